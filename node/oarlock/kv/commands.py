@@ -11,7 +11,8 @@ Rules of this module:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import struct
+from collections.abc import Callable, Sequence
 from enum import IntEnum
 from typing import TypeAlias
 
@@ -197,9 +198,8 @@ def encode_compact(revision: int) -> bytes:
     return _encoder.encode(Compact(revision))
 
 
-def decode_operation(payload: bytes) -> Operation:
-    """Raises msgspec.DecodeError, and RecursionError for what is nested too deeply."""
-    return _decoder.decode(payload)
+decode_operation: Callable[[bytes], Operation] = _decoder.decode
+"""Raises msgspec.DecodeError, and RecursionError for what is nested too deeply."""
 
 
 def encode(operation: Operation) -> bytes:
@@ -220,10 +220,7 @@ def queue_key(name: bytes, lease: int) -> bytes:
     return b"%s/%x" % (name, lease)
 
 
-def pack_number(number: int) -> bytes:
-    return number.to_bytes(8, "big")
+pack_number: Callable[[int], bytes] = struct.Struct(">Q").pack
 
-
-def result_number(body: bytes) -> int:
-    """The version or mod_revision in a result's body."""
-    return int.from_bytes(body, "big")
+result_number: Callable[[bytes], int] = int.from_bytes
+"""The version or mod_revision in a result's body."""

@@ -34,14 +34,12 @@ from oarlock.kv.commands import (
 from oarlock.kv.layout import (
     AFTER_KEY,
     BURIED,
-    DIGEST_MODULUS,
     MAX_KEY_BYTES,
     MAX_VALUE_BYTES,
     META,
     REVISION_BYTES,
     TOMBSTONE,
     escape,
-    invert_revision,
     lease_of,
     pack_meta,
     pack_record,
@@ -294,9 +292,7 @@ class Change:
             create_revision = revision
         new = version_digest(revision, create_revision, version, key, value, sub, lease)
         meta = pack_meta(create_revision, version, new, lease)
-        session._txn.put(escaped + invert_revision(revision, sub), meta, db=session._keys)
-        session._txn.put(pack_revision(revision, sub), pack_record(0, key, value), append=True, db=session._revisions)
-        session._count(new, digest)
+        session._write(escaped, pack_revision(revision, sub), meta, pack_record(0, key, value), new, digest)
         if lease:
             session.leases.attach(lease, escaped, key, new, revision)
         return version
@@ -324,10 +320,8 @@ class Change:
         tombs = [(escaped + place, BURIED) for (escaped, _), place in zip(keys, inverted, strict=True)]
         records = pack_tombs([unescape(escaped) for escaped, _ in keys])
         session._cursor.putmulti(tombs)
-        with session._txn.cursor(session._revisions) as cursor:
-            cursor.putmulti(list(zip(places, records, strict=True)), append=True)
-        gone = sum([int.from_bytes(digest, "big") for _, digest in keys])
-        session._digest = (session._digest - gone) % DIGEST_MODULUS
+        session._appending.putmulti(list(zip(places, records, strict=True)), append=True)
+        session._digest -= sum([int.from_bytes(digest, "big") for _, digest in keys])
 
     def _place(self, count: int = 1) -> tuple[int, int]:
         if not self._revision:

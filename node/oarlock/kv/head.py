@@ -39,7 +39,7 @@ EMPTY = StoreHead(0, 0, 0, 0, bytes(DIGEST_BYTES))
 
 
 def read_head(trees: Trees) -> StoreHead:
-    data = trees.txn.get(_HEAD, db=trees.named[KV])
+    data = trees.txn.get(_HEAD, None, trees.named[KV])
     return EMPTY if data is None else StoreHead(*_STRUCT.unpack(data))
 
 

@@ -46,11 +46,16 @@ _GROUP = 8
 _ZERO = b"\0"
 _MORE = b"\x08"
 _COUNTS = tuple(bytes((n,)) for n in range(_GROUP))
+_TWO_GROUPS = struct.Struct("8sB8sB")  # it cuts what is longer, and fills what is shorter with zeros
 _REVISION = struct.Struct(">QI")
 _ALL_ONES = (1 << 64) - 1
 _SUB_ONES = (1 << 32) - 1
 _RECORD = struct.Struct(">BH")
 _DIGESTED = struct.Struct(">QIQQH")
+_UNSALTED = blake2b(digest_size=DIGEST_BYTES)
+
+INVERSE = bytes(range(255, -1, -1))
+"""For `bytes.translate`: inverts every bit."""
 
 AFTER_KEY = b"\xff" * (REVISION_BYTES + 1)
 """`escape(key) + AFTER_KEY` sorts after every version of the key and before the next key."""
@@ -60,6 +65,8 @@ def escape(key: bytes) -> bytes:
     size = len(key)
     if size < _GROUP:
         return key.ljust(_GROUP, _ZERO) + _COUNTS[size]
+    if size < 2 * _GROUP:
+        return _TWO_GROUPS.pack(key, _GROUP, key[_GROUP:], size - _GROUP)
     full = size & -_GROUP
     groups = [key[at : at + _GROUP] for at in range(0, full, _GROUP)]
     groups.append(key[full:].ljust(_GROUP, _ZERO))
@@ -124,13 +131,13 @@ def pack_meta(create_revision: int, version: int, digest: bytes, lease: int) -> 
 
 def inverted(packed: bytes) -> bytes:
     """Turns a packed revision into an inverted one, and back."""
-    main, sub = _REVISION.unpack(packed)
-    return _REVISION.pack(_ALL_ONES - main, _SUB_ONES - sub)
+    return packed.translate(INVERSE)
 
 
 def revision_of(keys_key: bytes) -> int:
     """The revision in a key of the tree `keys`."""
-    return _ALL_ONES - int.from_bytes(keys_key[-REVISION_BYTES : -REVISION_BYTES + 8], "big")
+    main: int = _REVISION.unpack_from(keys_key, -REVISION_BYTES)[0]
+    return _ALL_ONES - main
 
 
 def pack_record(flags: int, key: bytes, value: bytes) -> bytes:
@@ -160,4 +167,6 @@ def version_digest(
     data = _DIGESTED.pack(revision, sub, create_revision, version, len(key)) + key + value
     if lease:
         return blake2b(data, digest_size=DIGEST_BYTES, salt=lease.to_bytes(8, "big")).digest()
-    return blake2b(data, digest_size=DIGEST_BYTES).digest()
+    digest = _UNSALTED.copy()  # faster than a new one, whose keywords must be parsed
+    digest.update(data)
+    return digest.digest()

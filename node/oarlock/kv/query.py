@@ -82,7 +82,7 @@ def version_from(trees: Trees, key: bytes, place: bytes) -> KeyValue | None:
     if not cursor.set_range(escaped + place):
         return None
     found, meta = cursor.item()
-    if not found.startswith(escaped):
+    if found[:-REVISION_BYTES] != escaped:
         return None
     flags, create_revision, version, _ = META.unpack_from(meta)
     if flags & TOMBSTONE:
@@ -158,7 +158,7 @@ def list_page(
 
 
 def _value(trees: Trees, found: bytes, key: bytes) -> bytes:
-    record = trees.txn.get(inverted(found[-REVISION_BYTES:]), db=trees.named[REVISIONS])
+    record = trees.txn.get(inverted(found[-REVISION_BYTES:]), None, trees.named[REVISIONS])
     assert record is not None, "a version without its value"
     return record_value(record, key)
 

@@ -18,12 +18,13 @@ from oarlock.kv.layout import (
     BURIED,
     DIGEST_BYTES,
     DIGEST_MODULUS,
+    INVERSE,
     MAX_KEY_BYTES,
     MAX_VALUE_BYTES,
     META,
+    REVISION_BYTES,
     TOMBSTONE,
     escape,
-    invert_revision,
     lease_of,
     pack_record,
     pack_revision,
@@ -38,6 +39,9 @@ _OK = int(Status.OK)
 _CREATED = int(Status.CREATED)
 _PRECONDITION = int(Status.PRECONDITION)
 
+_ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
+_number = int.from_bytes  # big-endian
+
 Work: TypeAlias = Generator[None, None, Result]
 """A command that may take long: it yields where its slice may end."""
 
@@ -46,31 +50,27 @@ class PlainSession(SessionWithoutVersions):
     """What `head` remembers is kept here, and written once."""
 
     __slots__ = (
+        "_appending",
         "_changed_ms",
         "_cursor",
         "_digest",
         "_floor",
-        "_keys",
         "_leases",
         "_revision",
-        "_revisions",
         "_sampled_ms",
         "_trees",
-        "_txn",
     )
 
     def __init__(self, trees: Trees) -> None:
         self._trees = trees
-        self._txn = trees.txn
-        self._keys = trees.named[KEYS]
-        self._revisions = trees.named[REVISIONS]
-        self._cursor = trees.txn.cursor(self._keys)
+        self._cursor = trees.txn.cursor(trees.named[KEYS])
+        self._appending = trees.txn.cursor(trees.named[REVISIONS])
         head = read_head(trees)
         self._revision = head.revision
         self._floor = head.floor
         self._changed_ms = head.changed_ms
         self._sampled_ms = head.sampled_ms
-        self._digest = int.from_bytes(head.digest, "big")
+        self._digest = _number(head.digest)  # `finish` takes the modulus
         self._leases: Leases | None = None  # until a command needs them
 
     @property
@@ -84,7 +84,7 @@ class PlainSession(SessionWithoutVersions):
             operation = decode_operation(payload)
         except (msgspec.DecodeError, RecursionError):
             return Result(Status.INVALID, self._revision)
-        if isinstance(operation, Put):
+        if type(operation) is Put:
             return self._put(operation, context.time_ms)
         if isinstance(operation, Delete):
             return self._delete(operation, context.time_ms)
@@ -101,7 +101,7 @@ class PlainSession(SessionWithoutVersions):
     def finish(self) -> None:
         if self._leases is not None:
             self._leases.finish()
-        digest = self._digest.to_bytes(DIGEST_BYTES, "big")
+        digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
         write_head(self._trees, StoreHead(self._revision, self._floor, self._changed_ms, self._sampled_ms, digest))
 
     def _put(self, put: Put, time_ms: int) -> Result:
@@ -120,9 +120,8 @@ class PlainSession(SessionWithoutVersions):
         if not current:
             create_revision = revision
         new = version_digest(revision, create_revision, version, key, value)
-        self._txn.put(escaped + invert_revision(revision), META.pack(0, create_revision, version, new), db=self._keys)
-        self._txn.put(pack_revision(revision), pack_record(0, key, value), append=True, db=self._revisions)
-        self._count(new, digest)
+        meta = META.pack(0, create_revision, version, new)
+        self._write(escaped, pack_revision(revision), meta, pack_record(0, key, value), new, digest)
         return Result(_OK if current else _CREATED, revision, pack_number(version))
 
     def _delete(self, delete: Delete, time_ms: int) -> Result:
@@ -139,9 +138,7 @@ class PlainSession(SessionWithoutVersions):
             self.leases.detach(lease, escaped)
             self.leases.settle()
         revision = self._advance(time_ms)
-        self._txn.put(escaped + invert_revision(revision), BURIED, db=self._keys)
-        self._txn.put(pack_revision(revision), pack_record(TOMBSTONE, key, b""), append=True, db=self._revisions)
-        self._count(bytes(DIGEST_BYTES), digest)
+        self._write(escaped, pack_revision(revision), BURIED, pack_record(TOMBSTONE, key, b""), b"", digest)
         return Result(_OK, revision)
 
     def _compact(self, compact: Compact) -> Result:
@@ -156,12 +153,12 @@ class PlainSession(SessionWithoutVersions):
         """mod_revision, create_revision, version, digest, lease of the key as it is; zeros if it does not exist."""
         if self._cursor.set_range(escaped):
             found, meta = self._cursor.item()
-            if found.startswith(escaped):
+            if found[:-REVISION_BYTES] == escaped:
                 flags, create_revision, version, digest = META.unpack_from(meta)
                 if not flags & TOMBSTONE:
                     lease = lease_of(meta) if flags else 0
                     return revision_of(found), create_revision, version, digest, lease
-        return 0, 0, 0, bytes(DIGEST_BYTES), 0
+        return _ABSENT
 
     def _advance(self, time_ms: int) -> int:
         """Takes the next revision."""
@@ -172,6 +169,11 @@ class PlainSession(SessionWithoutVersions):
         self._revision += 1
         return self._revision
 
-    def _count(self, new: bytes, old: bytes) -> None:
-        """The sum of digests after one version has taken another's place."""
-        self._digest = (self._digest + int.from_bytes(new, "big") - int.from_bytes(old, "big")) % DIGEST_MODULUS
+    def _write(self, escaped: bytes, place: bytes, meta: bytes, record: bytes, new: bytes, old: bytes) -> None:
+        """A version with the digest `new` replaces one with the digest `old`, at the packed revision `place`.
+
+        `_current` has left the cursor on the key's page, so LMDB does not search the tree again. Its binding parses
+        keywords slowly: the flags are dupdata, overwrite and append."""
+        self._cursor.put(escaped + place.translate(INVERSE), meta)
+        self._appending.put(place, record, True, True, True)
+        self._digest += _number(new) - _number(old)
