@@ -342,6 +342,19 @@ def test_configuration_is_not_proposed() -> None:
         solo.core.propose(b"", solo.now, EntryKind.CONFIGURATION)
 
 
+def test_followers_hear_of_the_last_commit_of_a_burst_soon() -> None:
+    """Appends carried the commits before it."""
+    solo = Solo()
+    solo.lead("b", "c")
+    solo.beat("b", "c")
+    for _ in range(3):
+        solo.now += 0.002
+        solo.core.propose(b"x", solo.now)
+        solo.take()
+        solo.accept("b", "c")
+    assert [beat.commit for beat in only(solo.tick(0.0101), Heartbeat)] == [5, 5]
+
+
 def test_idle_followers_hear_of_a_commit_soon() -> None:
     """The commit notice: within 10 ms when nothing carries it, and never beside an append that does."""
     solo = Solo()

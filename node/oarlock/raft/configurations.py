@@ -40,14 +40,11 @@ def placed_in(entries: Iterable[Entry]) -> list[PlacedConfiguration]:
 
 
 class Configurations:
-    __slots__ = ("_placed",)
+    __slots__ = ("_placed", "latest")
 
     def __init__(self, base: PlacedConfiguration, later: Iterable[PlacedConfiguration]) -> None:
         self._placed = [base, *later]
-
-    @property
-    def latest(self) -> PlacedConfiguration:
-        return self._placed[-1]
+        self.latest = self._placed[-1]  # no property: each turn reads it
 
     @property
     def previous(self) -> PlacedConfiguration:
@@ -68,13 +65,15 @@ class Configurations:
 
     def append(self, placed: PlacedConfiguration) -> None:
         self._placed.append(placed)
+        self.latest = placed
 
     def truncate(self, index: int) -> bool:
         """Drop those of entries from `index` on. Returns whether the latest changed."""
-        before = self._placed[-1]
+        before = self.latest
         while len(self._placed) > 1 and self._placed[-1].index >= index:
             self._placed.pop()
-        return self._placed[-1] is not before
+        self.latest = self._placed[-1]
+        return self.latest is not before
 
     def compact(self, index: int) -> None:
         while len(self._placed) > 1 and self._placed[1].index <= index:
@@ -82,3 +81,4 @@ class Configurations:
 
     def restart(self, placed: PlacedConfiguration) -> None:
         self._placed = [placed]
+        self.latest = placed

@@ -300,7 +300,8 @@ class Core(Views):
         if state.role is not Role.LEADER:
             election.conclude(state)
         while state.role is Role.LEADER:
-            replication.advance_commit(state)
+            if state.commit < state.log.last_index:
+                replication.advance_commit(state)
             if not state.at_rest and membership.advance(state):
                 continue  # the new configuration may commit what the old could not
             if state.transferring != NOBODY:

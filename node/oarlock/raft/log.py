@@ -52,7 +52,7 @@ class Log:
         offset = index - self.start_index
         if offset == 0:
             return self.start_term
-        if 0 < offset <= len(self._entries):
+        if offset > 0 and index <= self.last_index:
             return self._entries[offset - 1].term
         return None
 
@@ -81,7 +81,7 @@ class Log:
     def batch(self, low: int, max_bytes: int) -> tuple[Entry, ...]:
         """A contiguous run from `low`, at most `max_bytes` long, at least one entry if there is one."""
         offset = low - self.start_index - 1
-        if offset + 1 == len(self._entries):  # the common case: one new entry
+        if low == self.last_index:  # the common case: one new entry
             return (self._entries[offset],)
         taken: list[Entry] = []
         room = max_bytes

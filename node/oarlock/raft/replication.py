@@ -99,7 +99,7 @@ def regular_heartbeat(state: State) -> None:
 def notice_commit(state: State) -> None:
     """The notice is due: if some follower could know of the commit and was not told, heartbeats tell it."""
     state.notice_at = None
-    if any(peer.sent_commit < min(state.notice_commit, peer.match) for peer in state.peers.values()):
+    if state.owes_notice():
         send_heartbeats(state)
 
 
@@ -109,8 +109,6 @@ def notice_commit(state: State) -> None:
 def advance_commit(state: State) -> None:
     """What a majority holds durably is committed. The leader itself counts only after its own disk said so."""
     commit = state.commit
-    if commit == state.log.last_index:
-        return
     held = {state.id: state.durability.durable_index}
     further = int(held[state.id] > commit)
     for peer in state.peers.values():

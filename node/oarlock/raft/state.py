@@ -12,6 +12,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from msgspec import Struct
+
 from oarlock.raft import quorum
 from oarlock.raft.configurations import Configurations
 from oarlock.raft.durability import Durability
@@ -30,16 +32,14 @@ class Role(StrEnum):
     LEADER = "leader"
 
 
-@dataclass(frozen=True, slots=True)
-class Read:
+class Read(Struct, frozen=True):
     """A read that waits for a round on the leader; `origin` is who asked, the leader itself included."""
 
     origin: NodeId
     context: int
 
 
-@dataclass(frozen=True, slots=True)
-class Round:
+class Round(Struct, frozen=True):
     """A read round in flight: heartbeats numbered `number` and later confirm it; then `index` is safe to read at."""
 
     number: int
@@ -233,12 +233,19 @@ class State:
                 self.uncommitted_bytes = 0
             else:
                 self.uncommitted_bytes -= sum(map(size_of, self.log.entries(self.commit + 1, index)))
-            if self.notice_at is None:
+            if self.notice_at is None or not self.owes_notice():  # under load it moves on, and never comes due
                 self.notice_at = self.now + self.options.commit_notice_seconds
                 self.notice_commit = index
         before, self.commit = self.commit, index
         if self.configurations.latest.index > before:  # else the committed one stays
             self.notice_removal()
+
+    def owes_notice(self) -> bool:
+        """Could a follower know of `notice_commit`, and was not told?"""
+        for peer in self.peers.values():
+            if peer.sent_commit < self.notice_commit and peer.sent_commit < peer.match:
+                return True
+        return False
 
     def notice_removal(self) -> None:
         """Only a tombstone in a committed configuration removes; absence means nothing (rule 10)."""
