@@ -8,7 +8,6 @@ again until space returns.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import queue
 import threading
@@ -151,9 +150,8 @@ class WalThread:
                 items = [self._queue.get(timeout=due)]
             except queue.Empty:
                 items = []
-            with contextlib.suppress(queue.Empty):
-                while items:
-                    items.append(self._queue.get_nowait())
+            while not self._queue.empty():
+                items.append(self._queue.get())
             due = self.step(items)
 
     def _step(self, items: Sequence[Item]) -> float | None:
@@ -225,6 +223,8 @@ class WalThread:
 
 def _fitting(batch: Sequence[Submission]) -> int:
     """How many of them go out in one write; the first always does."""
+    if len(batch) == 1:
+        return 1
     sizes = itertools.accumulate(sum(map(size_of, submission.frame.entries)) for submission in batch)
     return max(1, sum(size <= WRITE_BYTES for size in sizes))
 

@@ -59,7 +59,7 @@ class DataDirectory:
         self.files = files
         self.ballast = Ballast(path / "ballast", files)
         self._lock = lock
-        self._identity = identity
+        self.identity = identity  # as it is on the disk: `save` changes it
         self._stopped_cleanly = stopped_cleanly
         self._new_incarnation = new_incarnation
         self._moving = threading.Lock()  # of quarantines: one is made, or deleted
@@ -98,10 +98,6 @@ class DataDirectory:
         return cls(path, files, lock, identity, stopped_cleanly, new_incarnation)
 
     @property
-    def identity(self) -> Identity:
-        return self._identity
-
-    @property
     def wal(self) -> Path:
         return self.path / "wal"
 
@@ -120,10 +116,10 @@ class DataDirectory:
 
     def save(self, identity: Identity) -> None:
         """Replace the identity, atomically and durably. Raises ValueError for another node's, OSError."""
-        if (identity.name, identity.node_id) != (self._identity.name, self._identity.node_id):
+        if (identity.name, identity.node_id) != (self.identity.name, self.identity.node_id):
             raise ValueError("a node id changes by quarantine only")
         replace_file(self.files, self.path / "identity", encode_identity(identity))
-        self._identity = identity
+        self.identity = identity
 
     @property
     def stopped_cleanly(self) -> bool:
@@ -146,7 +142,7 @@ class DataDirectory:
             return self._quarantine(request_id, why, detail)
 
     def _quarantine(self, request_id: str, why: Why, detail: str) -> Path:
-        old, target = self._identity, self._begin_quarantine(why, detail)
+        old, target = self.identity, self._begin_quarantine(why, detail)
         node_id = self.new_node_id()
         record = (ResetRecord(request_id, old.node_id, node_id, target.name),) if request_id else ()
         fresh = Identity(
@@ -161,11 +157,11 @@ class DataDirectory:
         return target
 
     def new_node_id(self) -> NodeId:
-        return f"{self._identity.name}-{self._new_incarnation()}"
+        return f"{self.identity.name}-{self._new_incarnation()}"
 
     def _begin_quarantine(self, why: Why, detail: str) -> Path:
         """With nothing in it yet but whose it will be."""
-        old = self._identity
+        old = self.identity
         reason = Reason(
             why=why, detail=detail, node_id=old.node_id, cluster_id=old.cluster_id, states_alike=old.states_alike
         )
@@ -179,8 +175,8 @@ class DataDirectory:
     def _become(self, fresh: Identity) -> None:
         """This is the step that counts: what is left to be moved, the next `open` moves."""
         replace_file(self.files, self.path / "identity", encode_identity(fresh))
-        self._identity = fresh
-        self._identity = _finish_quarantine(self.path, self.files, fresh)
+        self.identity = fresh
+        self.identity = _finish_quarantine(self.path, self.files, fresh)
 
     def succeed(self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int) -> None:
         """Put all data aside, and become `node_id`, the first member of another cluster, with what `successor` holds.
@@ -189,7 +185,7 @@ class DataDirectory:
         """
         self._stopped_cleanly = False
         with self._moving:
-            old = self._identity
+            old = self.identity
             target = self._begin_quarantine(Why.RECOVERED, f"its cluster lost its quorum, and went on as {cluster_id}")
             fresh = Identity(
                 name=old.name,

@@ -20,6 +20,9 @@ from typing import ClassVar, Protocol, TypeVar
 from oarlock.logs import log
 
 CHUNK_BYTES = 1024 * 1024
+WRITE_BYTES = 64 << 10
+"""Of one write to a file that small writes will change later. Linux caches a file in pieces as large as the writes that
+made it, and each later write or sync goes through a whole piece: with 1 MiB, a sync takes half as long again."""
 _MAX_BUFFERS = 512  # below IOV_MAX (1024)
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # to spare, for this process or for all
 _NO_FILE_SECONDS = 0.1  # between two tries

@@ -16,7 +16,7 @@ from struct import Struct as Layout
 from google_crc32c import value as crc32c
 
 from oarlock.storage.errors import Corrupt, NewerFormat, WalFailed, out_of_space
-from oarlock.storage.files import CHUNK_BYTES, FileSystem
+from oarlock.storage.files import WRITE_BYTES, FileSystem
 from oarlock.storage.frame import ALIGNMENT_BYTES, FORMAT_VERSION, NONCE_BYTES, Frame
 
 SEGMENT_HEADER_BYTES = ALIGNMENT_BYTES
@@ -24,7 +24,7 @@ _MAGIC = b"OarS"
 _HEADER = Layout(f"<4sHH{NONCE_BYTES}sQ")
 _CRC = Layout("<I")
 _NAME = re.compile(r"([0-9a-f]{16})\.wal")
-_ZEROS = bytes(CHUNK_BYTES)
+_ZEROS = bytes(WRITE_BYTES)
 
 
 def segment_path(directory: Path, sequence: int) -> Path:
@@ -78,8 +78,10 @@ class Segment:
 
     def note(self, frame: Frame, keeps_tail: bool) -> None:
         """A frame is in this segment now."""
-        for index in (frame.entries[-1].index if frame.entries else 0, frame.marker.index if frame.marker else 0):
-            self.max_index = max(self.max_index, index)
+        if frame.entries and frame.entries[-1].index > self.max_index:
+            self.max_index = frame.entries[-1].index
+        if frame.marker is not None:
+            self.max_index = max(self.max_index, frame.marker.index)
         self.anchored = self.anchored or bool(frame.entries) or (frame.marker is not None and not keeps_tail)
 
 
@@ -111,7 +113,7 @@ class Preparation:
                 self._files.write(self._handle, (self._head,), 0)
                 self._written = len(self._head)
             while self._written < stop:
-                part = _ZEROS[: min(CHUNK_BYTES, stop - self._written)]
+                part = _ZEROS[: min(WRITE_BYTES, stop - self._written)]
                 self._files.write(self._handle, (part,), self._written)
                 self._written += len(part)
         except OSError as error:

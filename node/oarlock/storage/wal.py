@@ -251,7 +251,7 @@ class Wal:
         self._hard_state = frames[-1][0].hard_state
         self._crc = crc
         segment.end = offset
-        self._end = Position(sequence, offset)
+        self._end = follows
         if segment is self._next:
             self._next = None
             if self._segments:
