@@ -10,7 +10,7 @@ no place on the hot path. Each check raises InvariantViolated with what it found
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from oarlock.raft import quorum
 from oarlock.raft.configurations import placed_of
@@ -21,13 +21,22 @@ from oarlock.raft.progress import ProgressState
 from oarlock.raft.state import Role, State
 from oarlock.raft.types import NOBODY, Entry, EntryKind, NodeId
 
+CONFIGURATION = int(EntryKind.CONFIGURATION)
+
 
 def _require(holds: bool, what: str, core: Core) -> None:
     if not holds:
         raise InvariantViolated(f"{core.node_id}: {what}")
 
 
-def check_basic(core: Core) -> None:
+def kept(before: list[Entry], entries: list[Entry]) -> int:
+    """How many of `entries` were there `before`, if the log has only grown; else 0. Comparing lists of the same objects
+    costs next to nothing, and an entry cannot change."""
+    return len(before) if entries[: len(before)] == before else 0
+
+
+def check_basic(core: Core, checked: Glimpse | None = None) -> None:
+    """`checked`: has passed this check, so the order among its entries is known."""
     state: State = core._state
     log = state.log
     start = log.start_index
@@ -36,7 +45,8 @@ def check_basic(core: Core) -> None:
     _require(start == 0 or (state.snapshot is not None and start <= state.snapshot.index), "start <= snapshot", core)
     _require(state.durability.durable_index <= log.last_index, "durable <= last", core)
     _require(start < log.next_to_persist <= log.last_index + 1, "next to persist in the log", core)
-    _check_log(core, core.entries(log.first_index, log.last_index))
+    entries = core.entries(log.first_index, log.last_index)
+    _check_log(core, entries, kept(checked.entries, entries) if checked else 0)
     _require(state.halves == quorum.halves(core.placed.configuration), "the halves are those in force", core)
     _require(
         state.removed == (core.node_id in core.committed_placed.configuration.tombstones),
@@ -46,9 +56,12 @@ def check_basic(core: Core) -> None:
     _check_role(core, state)
 
 
-def _check_log(core: Core, entries: list[Entry]) -> None:
+def _check_log(core: Core, whole: list[Entry], known: int) -> None:
+    """Of the first `known` entries, the first and the last stand for all."""
     log = core._state.log
-    indices = list(range(log.first_index, log.first_index + len(entries)))
+    entries, indices = whole, list(range(log.first_index, log.first_index + len(whole)))
+    if known > 2:
+        entries, indices = whole[:1] + whole[known - 1 :], indices[:1] + indices[known - 1 :]
     terms = [log.start_term, *[entry.term for entry in entries]]
     if entries:  # a snapshot that was fetched may be of a later term than this core has heard of
         terms.append(core.term)
@@ -56,7 +69,7 @@ def _check_log(core: Core, entries: list[Entry]) -> None:
     _require([entry.index for entry in entries] == indices, "indices are contiguous", core)
     _require(terms == sorted(terms), "terms never decrease, nor pass the current one", core)
     _require(times == sorted(times), "cluster time never goes back", core)
-    placed = [entry for entry in entries if entry.kind == EntryKind.CONFIGURATION]
+    placed = [entry for entry in whole if entry.kind == CONFIGURATION]
     if placed:
         _require(placed_of(placed[-1]) == core.placed, "the last configuration of the log is in force", core)
     else:
@@ -89,8 +102,7 @@ def _check_role(core: Core, state: State) -> None:
     _require(not state.asked or core.leader not in (NOBODY, core.node_id), "only a follower asks its leader", core)
 
 
-@dataclass(frozen=True, slots=True)
-class Glimpse:
+class Glimpse(Struct, frozen=True):
     """What `check_delta` remembers of a core."""
 
     term: int
@@ -116,6 +128,8 @@ def check_delta(before: Glimpse, core: Core) -> None:
     if stays_leader and core.commit_index > before.commit:
         _require(core.term_at(core.commit_index) == core.term, "only the own term is committed by counting", core)
     first, last = core.first_index, core.last_index
+    if kept(before.entries, core.entries(first, last)):
+        return
     stay = [e for e in before.entries if first <= e.index and (stays_leader or e.index <= before.commit)]
     held = core.entries(first, last)[: len(stay)]
     _require(held == stay, f"{len(stay)} entries from {first} on must stay, and the log ends at {last}", core)
@@ -140,10 +154,8 @@ class Witness:
         before = self._seen.get(core.node_id)
         if before is not None and before == seen:
             return
-        known = {(entry.index, entry.term) for entry in before.entries} if before is not None else set()
-        for entry in seen.entries:
-            if (entry.index, entry.term) not in known:
-                self._match(core, entry)
+        for entry in seen.entries[kept(before.entries, seen.entries) if before else 0 :]:
+            self._match(core, entry)
         for index in range(max(core.first_index, before.commit + 1 if before else 0), seen.commit + 1):
             term = core.term_at(index)
             if term is not None:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from tests.majorities import has_majorities
-from tests.raft_invariants import Glimpse, Witness, check_basic, check_delta, glimpse
+from tests.raft_invariants import Glimpse, Witness, check_basic, check_delta, glimpse, kept
 from tests.simulation import coverage
 from tests.simulation.ledger import Ledger
 from tests.simulation.scheduler import Violated, World
@@ -52,6 +52,7 @@ class Oracles:
         self._ahead_ms = float("inf")  # the least that cluster time ever was ahead of `most_ms`
         self._seen: dict[str, tuple[Core, Glimpse, int]] = {}
         self._alone: dict[str, tuple[float, int]] = {}  # leaders that reach no majority: since when, in which term
+        self._on_disk: dict[NodeId, list[Entry]] = {}  # of which `durable` was made
         self._quick: dict[str, tuple[object, ...]] = {}
         self._placed: dict[str, tuple[Core, PlacedConfiguration]] = {}
 
@@ -61,11 +62,11 @@ class Oracles:
         if not process.up or node is None or node.driver is None or node.driver.halted:
             return
         driver = node.driver
-        core, environment = driver.core, driver.environment
+        core, environment = driver.replica.core, driver.environment
         state, log, disk = core._state, core._state.log, core._state.durability
         quick = (core, state.term, state.vote, state.role, state.commit, state.applied, log.last_index, log.last_term,
-                 log.start_index, disk.durable_index, environment.applied.index, state.leader,
-                 core.placed, disk.durable_sequence)  # fmt: skip
+                 log.start_index, disk.durable_index, environment._now.position.index, state.leader,
+                 state.configurations.latest, disk.durable_sequence)  # fmt: skip
         if self._quick.get(process.name) == quick:
             return
         self._quick[process.name] = quick
@@ -76,8 +77,8 @@ class Oracles:
         self._applied(process.name, node.node_id, environment)
 
     def _core(self, name: str, core: Core) -> None:
-        check_basic(core)
         before = self._seen.get(name)
+        check_basic(core, before[1] if before else None)
         if before is None or before[0] is not core:
             self.witness.forget(core.node_id)
             if core.term < self.terms.get(core.node_id, 0):
@@ -193,10 +194,15 @@ class Oracles:
     def _remember_disk(self, core: Core) -> bool:
         """Has it less than before, or another's?"""
         first = core.first_index
-        held = {entry.index: entry.term for entry in core.entries(first, core.durable_index)}
-        before = self.durable.get(core.node_id, {})
-        lost = any(held.get(index) != term for index, term in before.items() if index >= first)
-        self.durable[core.node_id] = held
+        entries, before = core.entries(first, core.durable_index), self.durable.get(core.node_id, {})
+        known = kept(self._on_disk.get(core.node_id, []), entries)
+        self._on_disk[core.node_id] = entries
+        if known and known == len(before):
+            lost = False
+            before.update({entry.index: entry.term for entry in entries[known:]})
+        else:
+            held = self.durable[core.node_id] = {entry.index: entry.term for entry in entries}
+            lost = any(held.get(index) != term for index, term in before.items() if index >= first)
         if core.snapshot is not None:
             self.floors[core.node_id] = max(self.floors.get(core.node_id, 0), core.snapshot.index)
         state = core._state

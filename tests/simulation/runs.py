@@ -5,6 +5,7 @@ Rule of this module: a run is its seed's alone, so it does not matter which proc
 
 from __future__ import annotations
 
+import gc
 import itertools
 import os
 import re
@@ -65,13 +66,17 @@ def run(seed: int, events: int, without: Collection[str] = (), within: str | Non
     )
 
 
+def _begin_process() -> None:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    gc.freeze()  # or the collection before each story would go through all modules
+
+
 def run_all(seeds: Iterable[int], events: int, without: Collection[str] = ()) -> Iterator[Told]:
     """What each told, in the order of the seeds. Ctrl-C ends the processes at once, as a story would take the exception
     for one of its own; so the directories that they leave are removed here."""
-    at_once = (signal.SIGINT, signal.SIG_DFL)
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as directory,
-        ProcessPoolExecutor(os.cpu_count(), get_context("spawn"), signal.signal, at_once) as pool,
+        ProcessPoolExecutor(os.cpu_count(), get_context("spawn"), _begin_process) as pool,
     ):
         further = (itertools.repeat(one) for one in (events, without, directory))
         yield from pool.map(run, seeds, *further)

@@ -62,6 +62,21 @@ def test_wrong_log_is_found() -> None:
             check_basic(solo.core)
 
 
+@pytest.mark.parametrize("index", range(3, 9))
+def test_wrong_entry_is_found_in_a_log_that_was_checked_before(index: int) -> None:
+    """Among the entries that were there, and among the new ones."""
+    solo = leading()
+    for _ in range(4):
+        solo.core.propose(b"x", solo.now)
+    checked = glimpse(solo.core)
+    for _ in range(2):
+        solo.core.propose(b"x", solo.now)
+    check_basic(solo.core, checked)
+    solo.core._state.log._entries[index - 1] = command(index, 1)
+    with pytest.raises(InvariantViolated, match="terms"):
+        check_basic(solo.core, checked)
+
+
 def test_configuration_out_of_step_with_the_log_is_found() -> None:
     solo = leading()
     solo.core._state.configurations.restart(type(solo.core.placed)(1, 1, configuration("ab")))
