@@ -25,9 +25,10 @@ venv: .venv/ready ## the environment with everything, from the lock files (needs
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@touch $@
 
+# Tests import a small part of these packages, and Python compiles that part when they do.
 .venv/ready: .venv/member requirements/dev.txt
-	@echo "Installing what the tests need into .venv: 300 MB more, about two minutes"
-	@$(PIP) --require-hashes -r requirements/dev.txt
+	@echo "Installing what the tests need into .venv: 250 MB more, about a minute"
+	@$(PIP) --no-compile --require-hashes -r requirements/dev.txt
 	@touch $@
 
 lock: ## resolve the dependencies anew (needs uv)

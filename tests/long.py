@@ -88,6 +88,8 @@ def main() -> int:
     for tier in (*tiers.TIERS, tiers.ALERTS):
         if tier.name == part:
             tiers.prepare_tier(tier)
+            if part == "e2e":
+                tiers.next_images()
     progress = tiers.ROOT / f"build/long-{part}.json"
     results = run(scenarios(part, hours), commit, progress)
     ended = evidence.Run(

@@ -125,7 +125,12 @@ def kubernetes_if_possible() -> None:
 def images() -> None:
     for target in ("node", "operator"):
         os.environ[f"OARLOCK_{target.upper()}_ARCHIVE"] = prepare(PYTHON, "tests/images/build.py", target)
-        prepare(PYTHON, "tests/images/build.py", target, "--version", "0.2.1")  # what e2e upgrades to
+
+
+def next_images() -> None:
+    """What the long scenarios upgrade to."""
+    for target in ("node", "operator"):
+        prepare(PYTHON, "tests/images/build.py", target, "--version", "0.2.1")
 
 
 # -- Python 3.13, from this machine or from a Debian root file system --------------------------------------------------

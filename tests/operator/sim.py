@@ -254,8 +254,8 @@ class Sim:
         return {disk.node_id: disk for _, disk in self.running() if disk.cluster_id == group.cluster_id}
 
     def running(self) -> Iterator[tuple[Manifest, Disk]]:
-        for (kind, name), pod in sorted(self.objects.items()):
-            if kind == "Pod" and self.runs(name, pod) and (disk := self.disk_of(name)) is not None:
+        for name, pod in sorted([(name, one) for (kind, name), one in self.objects.items() if kind == "Pod"]):
+            if self.runs(name, pod) and (disk := self.disk_of(name)) is not None:
                 yield pod, disk
 
     def runs(self, name: str, pod: Manifest) -> bool:

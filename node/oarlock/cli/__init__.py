@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 import sys
 
@@ -12,6 +13,7 @@ LONG_RUNNING = ("serve", "dev")
 
 def main() -> None:
     """The entry point. The commands' own imports wait until one of them runs, so that `--help` is quick."""
+    gc.set_threshold(100_000)  # imports make many objects and no garbage
     if sys.argv[1:] and sys.argv[1] in LONG_RUNNING:  # first of all, as a complaint about an option is output too
         stdio.write_in_background()
         # Without a handler, the first process of a container ignores it; the command has its own a second later.
