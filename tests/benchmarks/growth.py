@@ -5,7 +5,9 @@ The stores are filled first. Then both systems start each of theirs in turn, tak
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import os
 import statistics
 import time
 from collections.abc import Callable
@@ -71,6 +73,7 @@ def kill_all(system: System) -> None:
 
 async def once(system: System, store: Store, case: Case, lasting: int) -> None:
     """From kill -9 to kill -9."""
+    await asyncio.to_thread(os.sync)  # or this system would wait while the kernel writes the pages of the one before
     began = time.monotonic()
     for name in system.names:
         system.start(name)
