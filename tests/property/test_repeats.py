@@ -94,3 +94,18 @@ def test_a_length_without_a_number_is_none() -> None:
         heads.remember(data, {"method": "", "headers": []})
         assert heads.find(data) is not None
     assert heads.find(b"POST /v1/commands/add HTTP/1.1\r\ncontent-length: \r\nhost: a\r\n\r\n") is None
+
+
+@pytest.mark.parametrize(
+    ("seen", "other"),
+    [
+        (b"X-Length: 2\r\nContent-Length: 2\r\n\r\nab", b"X-Length: 3\r\nContent-Length: 2\r\n\r\nabc"),
+        (b"Content-Length: 00\r\n\r\n", b"Content-Length: 10\r\n\r\na"),
+        (b"Content-Length: 0\r\n\r\n", b"Content-L\r\n\r\n"),
+        (b"Accept: */*\r\n\r\n", b"Accept: */*\r\n\r\nGET"),
+    ],
+)
+def test_only_the_whole_content_length_says_how_long_a_body_is(seen: bytes, other: bytes) -> None:
+    heads, line = Heads(), b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\n"
+    heads.remember(line + seen, {"headers": Parsed(line + seen).headers})
+    assert heads.find(line + other) is None

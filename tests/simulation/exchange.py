@@ -13,6 +13,7 @@ from contextvars import ContextVar
 from types import coroutine
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from oarlock.api.lines import Lines, lines_of, pairs_of
 from oarlock.api.whole import SCOPE_KEY, Stream
 from oarlock.machine.command import Command
 from oarlock.runtime.node import Node
@@ -46,11 +47,11 @@ class Answer(NamedTuple):
 
 
 class Streaming:
-    def __init__(self, whole: Callable[[int, Headers, bytes, bool], bool], stream: Stream) -> None:
+    def __init__(self, whole: Callable[[int, Lines, bytes, bool], bool], stream: Stream) -> None:
         self._whole, self._stream = whole, stream
 
-    def __call__(self, status: int, headers: Headers, body: bytes, head: bool) -> bool:
-        return self._whole(status, headers, body, head)
+    def __call__(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+        return self._whole(status, lines, body, head)
 
     def stream(self) -> Stream:
         return self._stream
@@ -114,11 +115,11 @@ class Exchange:
         if message.get("more_body", False):
             await self._turn()
         else:
-            self._answer(self._status, self._headers, b"".join(self._body), False)
+            self._answer(self._status, lines_of(self._headers), b"".join(self._body), False)
 
-    def _answer(self, status: int, headers: Headers, body: bytes, head: bool) -> bool:
+    def _answer(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
         if self._here:
-            self._told(Answer(status, dict(headers), body))
+            self._told(Answer(status, dict(pairs_of(lines)), body))
         return True
 
     def _turn(self) -> asyncio.Future[None]:

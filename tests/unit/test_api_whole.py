@@ -6,6 +6,7 @@ import pytest
 from tests.unit.test_api_protocol import Port, Transport
 
 from oarlock.api.asgi import Receive, Scope, Send, respond
+from oarlock.api.lines import lines_of
 from oarlock.api.whole import SCOPE_KEY
 
 HEADERS = [(b"etag", b'"7"'), (b"content-type", b"application/json")]
@@ -23,7 +24,7 @@ class Answering(Port):
         await receive()
         head = scope["method"] == "HEAD"
         if self.whole:
-            assert scope[SCOPE_KEY](self.status, list(HEADERS), self.body, head)
+            assert scope[SCOPE_KEY](self.status, lines_of(HEADERS), self.body, head)
         else:
             await respond(send, self.status, list(HEADERS), self.body, head=head)
 
@@ -62,7 +63,7 @@ async def test_whole_answer_is_refused_while_the_client_takes_nothing() -> None:
     protocol.pause_writing()
     assert protocol.active is not None
     answer = protocol.active.scope[SCOPE_KEY]  # type: ignore[literal-required]
-    assert not answer(200, [], b"v", False)
+    assert not answer(200, b"", b"v", False)
     assert transport.written == b""
     protocol.resume_writing()
     protocol.data_received(b"x")

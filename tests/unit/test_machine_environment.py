@@ -52,6 +52,17 @@ def test_a_new_file_is_an_empty_state(kv: Driver) -> None:
     assert kv.path.stat().st_mode & 0o777 == 0o600
 
 
+def test_a_shared_view_outlives_neither_its_block_nor_a_commit(kv: Driver) -> None:
+    """Rule 25; and no read gets an older state than the one that its answer names."""
+    environment = kv.environment
+    with environment.sharing():
+        assert environment.shared is not None
+    assert environment.shared is None
+    with environment.sharing():
+        kv.command(encode_put(b"k", b"v"))
+        assert environment.shared is None
+
+
 def test_its_page_counts_say_how_large_a_copy_would_be(kv: Driver, tmp_path: Path) -> None:
     """Exactly; and what was swept is room inside of the file."""
     for n in range(30):

@@ -8,6 +8,7 @@ Rules of this module:
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple, NoReturn
 
 from oarlock.api.problems import ApiError
@@ -71,8 +72,14 @@ OURSELVES: Final = Caller(MEMBER, None)
 class RequestHeaders(dict[bytes, bytes]):
     """Those that the applications know, and who has sent them."""
 
-    caller: Caller = EVERYBODY
-    plain = False  # nothing in them changes what a write does
+    __slots__ = ("accepts_json", "caller", "id_line", "plain")
+
+    def __init__(self, headers: Mapping[bytes, bytes] | None = None) -> None:
+        super().__init__(headers or ())
+        self.caller = EVERYBODY
+        self.plain = False  # nothing in them changes what a write does
+        self.accepts_json = False
+        self.id_line = b""  # for the answer, if the client gave a valid request id
 
 
 def caller_of(node: Node, authorization: bytes | None) -> Caller | None:

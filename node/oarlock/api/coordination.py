@@ -16,12 +16,13 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.api import store
-from oarlock.api.asgi import JSON, NO_STORE, Client, Receive, Scope, Send
+from oarlock.api.asgi import Client, Receive, Scope, Send
 from oarlock.api.callers import RequestHeaders, note
 from oarlock.api.conditions import parse_lease, parse_seconds, said_seconds
 from oarlock.api.deadlines import DeadlineExceeded
 from oarlock.api.direct import Answer, DirectAnswer
 from oarlock.api.elections import Elections
+from oarlock.api.lines import UNCACHED_JSON
 from oarlock.api.locks import Locks
 from oarlock.api.parsing import MAX_REVISION, idempotency_key, parse_query, unescape
 from oarlock.api.plain_app import Found, check_origin, decoded
@@ -188,7 +189,7 @@ class Coordination:
         result = await self._app.propose(encode(Revoke(parse_lease(name))), headers, grows=False)
         if result.status != Status.OK:
             raise store.refusal(result)
-        return 204, [], b"", result.revision
+        return 204, b"", b"", result.revision
 
     # -- many at once -----------------------------------------------------------------------------------------------
 
@@ -220,7 +221,7 @@ class Coordination:
                     error.outcome = "unknown" if results.changes else "not_applied"  # the writes did take effect
                     raise error from None
                 await client.turn()
-        return 200, [JSON, NO_STORE], msgspec.json.encode(results.body), results.revision
+        return 200, UNCACHED_JSON, msgspec.json.encode(results.body), results.revision
 
     async def _batch(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:
         """Each by itself, proposed together: they share an entry of the log."""
@@ -249,7 +250,7 @@ class Coordination:
                 raise bad_request(f"operations[{position}]: a batch takes put and delete; the rest goes into a txn")
         results = await asyncio.gather(*waiting, return_exceptions=True)
         body = b",".join(map(self._of_batch, steps, results))
-        return 200, [JSON, NO_STORE], b'{"results":[%s]}' % body, 0
+        return 200, UNCACHED_JSON, b'{"results":[%s]}' % body, 0
 
     def _of_batch(self, step: Any, result: Result | BaseException) -> bytes:
         error: ApiError
@@ -309,4 +310,4 @@ def kept(lease: int, result: Result) -> Answer:
 
 
 def answer(body: dict[str, Any], result: Result | None = None, status: int = 200) -> Answer:
-    return status, [JSON, NO_STORE], msgspec.json.encode(body), result.revision if result else 0
+    return status, UNCACHED_JSON, msgspec.json.encode(body), result.revision if result else 0

@@ -9,7 +9,7 @@ driver stands below; every request gets one answer; what is said is what the app
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from time import perf_counter
 from typing import Any, Protocol, TypeAlias
 
@@ -17,7 +17,8 @@ from oarlock.api.asgi import NO_STORE, Scope
 from oarlock.api.callers import RequestHeaders
 from oarlock.api.deadlines import Deadlines
 from oarlock.api.http_counts import OTHER
-from oarlock.api.problems import CONTENT_TYPE, ApiError, Headers, body_of, from_refused, timed_out
+from oarlock.api.lines import Lines, lines_of
+from oarlock.api.problems import CONTENT_TYPE, ApiError, body_of, from_refused, timed_out
 from oarlock.api.whole import AnswerWhole
 from oarlock.logs import log
 from oarlock.machine import Result
@@ -29,7 +30,7 @@ MAX_BODY_BYTES = 16 << 10
 NO_HEADERS = RequestHeaders()
 
 
-Answer: TypeAlias = tuple[int, Headers, bytes, int]
+Answer: TypeAlias = tuple[int, Lines, bytes, int]
 """Status, headers, body, and the revision of the state that it tells of, or 0."""
 
 
@@ -39,7 +40,7 @@ class Says(Protocol):
     deadlines: Deadlines
     count: Callable[[str, int, float], None]  # route, status, seconds
 
-    def common(self, request_headers: Mapping[bytes, bytes], revision: int) -> Headers: ...
+    def common_lines(self, request_headers: RequestHeaders, revision: int) -> Lines: ...
 
 
 def is_small(scope: Scope) -> bool:
@@ -79,11 +80,11 @@ class DirectAnswer:
 
     def set_result(self, result: Result | int) -> None:
         try:
-            status, headers, body, revision = self.says(result)
+            status, lines, body, revision = self.says(result)
         except Exception as e:
             self.set_exception(e)
         else:
-            self._write(status, headers + self._app.common(self.headers, revision), body)
+            self._write(status, lines + self._app.common_lines(self.headers, revision), body)
 
     def set_exception(self, error: Exception) -> None:
         if isinstance(error, Refused):
@@ -92,20 +93,20 @@ class DirectAnswer:
             log.error("request_failed", exc_info=error)
             why = "the member failed at this request; its log says why"
             error = ApiError(500, "internal", why, outcome="unknown" if self.writes else "not_applied")
-        headers = [*self._app.common(self.headers, error.revision), CONTENT_TYPE, NO_STORE, *error.headers]
-        self._write(error.status, headers, body_of(error))
+        lines = self._app.common_lines(self.headers, error.revision)
+        self._write(error.status, lines + lines_of([CONTENT_TYPE, NO_STORE, *error.headers]), body_of(error))
 
     def cancel(self, msg: object = None) -> None:
         """Its time is over."""
         self.set_exception(timed_out(write=self.writes, seconds=self._app.deadlines.seconds))
 
-    def _write(self, status: int, headers: Headers, body: bytes) -> None:
+    def _write(self, status: int, lines: Lines, body: bytes) -> None:
         if self._done:
             return  # what is written now would be the answer to the next request of the connection
         self._done = True
         self._app.deadlines.forget(self)
         try:
-            if not self._answer(status, headers, body, False):
+            if not self._answer(status, lines, body, False):
                 log.error("answer_not_written")
             self._app.count(self.route, status, perf_counter() - self._since)
         except Exception:

@@ -8,12 +8,13 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.api import store
-from oarlock.api.asgi import JSON, NO_STORE, Client, Disconnected, Receive, Scope, Send
+from oarlock.api.asgi import Client, Disconnected, Receive, Scope, Send
 from oarlock.api.callers import RequestHeaders, check_still
 from oarlock.api.deadlines import DeadlineExceeded
 from oarlock.api.direct import Answer
 from oarlock.api.events import Form, problem
 from oarlock.api.kv_list import NDJSON
+from oarlock.api.lines import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.locks import Locks, token_of, wanted
 from oarlock.api.parsing import parse_query
 from oarlock.api.plain_app import check_origin, decoded
@@ -51,7 +52,7 @@ class Elections:
         want = wanted(name, asked.value.encode(), asked)
         place, revision = await self._locks.enter(want, scope, headers, receive, "value")
         body = {"value": asked.value, "token": place.token, "lease": f"{place.lease:x}"}
-        return 201, [JSON, NO_STORE, (b"etag", b'"%d"' % place.token)], msgspec.json.encode(body), revision
+        return 201, UNCACHED_JSON + ETAG_LINE % place.token, msgspec.json.encode(body), revision
 
     async def leader(self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:
         headers.caller.sees_lock(name)
@@ -60,7 +61,7 @@ class Elections:
         found = self._locks.places(name, "value", 1)
         if not found:
             raise ApiError(404, "not_elected", "nobody leads this election now")
-        return 200, [JSON, NO_STORE], msgspec.json.encode(found[0]), 0
+        return 200, UNCACHED_JSON, msgspec.json.encode(found[0]), 0
 
     async def proclaim(
         self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
@@ -79,7 +80,7 @@ class Elections:
             raise store.refusal(result)
         kind, text = store.text_or_base64("value", value)
         body = {kind: text, "token": token, "lease": f"{result_number(result.body):x}"}
-        return 200, [JSON, NO_STORE], msgspec.json.encode(body), result.revision
+        return 200, UNCACHED_JSON, msgspec.json.encode(body), result.revision
 
     async def observe(self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> int:
         """Who leads now, and whoever leads next. A client that reads slowly misses some, and never the last."""

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from oarlock.api import store
-from oarlock.api.asgi import JSON, NO_STORE, Client, Receive, Scope, Send
+from oarlock.api.asgi import Client, Receive, Scope, Send
 from oarlock.api.callers import Caller, RequestHeaders, check_still
 from oarlock.api.conditions import Conditions, conditions_of, fenced, parse_lease, parse_seconds
 from oarlock.api.coordination import KEEPALIVE, LEASES, Coordination
@@ -21,6 +21,7 @@ from oarlock.api.direct import Answer, DirectAnswer, has_no_body, is_small
 from oarlock.api.http_counts import HttpCounts
 from oarlock.api.kv_list import ListPages
 from oarlock.api.limits import Limits
+from oarlock.api.lines import ETAG_LINE, JSON_LINE, NO_STORE_LINE
 from oarlock.api.parsing import (
     MAX_REVISION,
     NO_PARAMETERS,
@@ -34,7 +35,7 @@ from oarlock.api.parsing import (
     strongly_matches,
 )
 from oarlock.api.plain_app import Found, Handler, once
-from oarlock.api.problems import ApiError, Headers, bad_request, too_large
+from oarlock.api.problems import ApiError, bad_request, too_large
 from oarlock.api.protocol import UNTIL_CLOSED
 from oarlock.api.store_app import StoreApp
 from oarlock.api.watching import Watching
@@ -60,8 +61,8 @@ PREFIX_BYTES = len(PREFIX)
 ROUTES = {method: f"{method} /v1/kv/{{key}}" for method in ("PUT", "GET", "HEAD", "DELETE")}
 LIST_ROUTES = {method: f"{method} /v1/kv" for method in ("GET", "HEAD")}
 
-OCTETS = (b"content-type", b"application/octet-stream")
-NO_SNIFF = (b"x-content-type-options", b"nosniff")
+KEY_LINES = ETAG_LINE + b"oarlock-create-revision: %d\r\noarlock-version: %d\r\n" + NO_STORE_LINE
+OCTETS_LINES = b"content-type: application/octet-stream\r\nx-content-type-options: nosniff\r\n"
 
 PUT_PARAMETERS = frozenset({"key_b64", "redirect", "lease", "ttl_seconds"})
 GET_PARAMETERS = frozenset(
@@ -126,7 +127,8 @@ class KvApp(StoreApp):
         if scope["method"] == "GET":
             key = key_of(scope["raw_path"], PREFIX, NO_PARAMETERS, self.limits)
             caller = headers.caller
-            caller.reads(key)
+            if caller.rights is not None:
+                caller.reads(key)
             waiter.route, waiter.writes = ROUTES["GET"], False
             waiter.says = partial(self._says_key, key, headers, caller, self.node.access)
             return None
@@ -201,7 +203,7 @@ class KvApp(StoreApp):
             found = result.status == Status.OK
             if not found and not (idempotent and result.status == Status.NOT_FOUND):
                 raise store.refusal(result)
-            return 204, [], b"", result.revision
+            return 204, b"", b"", result.revision
         self.coordinates()
         result = await self.propose(encode(transaction(key, conditions, DeleteKeys(key))), headers, grows=False)
         if result.status != Status.OK:
@@ -209,7 +211,7 @@ class KvApp(StoreApp):
         holds, number = numbers_of(result.body)
         if not holds:
             raise store.unmatched(number, result.revision)
-        return 204, [], b"", result.revision
+        return 204, b"", b"", result.revision
 
     async def _delete_below(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:
         parameters = parse_query(scope["query_string"], PREFIX_PARAMETERS)
@@ -225,7 +227,7 @@ class KvApp(StoreApp):
         if result.status != Status.OK:
             raise store.refusal(result)
         _, count = numbers_of(result.body)
-        return 200, [JSON], b'{"deleted":%d,"revision":%d}' % (count, result.revision), result.revision
+        return 200, JSON_LINE, b'{"deleted":%d,"revision":%d}' % (count, result.revision), result.revision
 
     # -- reads ------------------------------------------------------------------------------------------------------
 
@@ -244,36 +246,24 @@ class KvApp(StoreApp):
         if parameters:
             await self.reached(number(parameters, "min_revision", 1, MAX_REVISION))
             if not await self._newer(key, parameters, scope, receive):
-                return 304, [NO_STORE], b"", self.node.revision
+                return 304, NO_STORE_LINE, b"", self.node.revision
         return self._found_now(key, revision, headers)
 
     def _found_now(self, key: bytes, revision: int | None, headers: RequestHeaders) -> Answer:
         """What the state says of it in this turn of the loop. Raises ApiError."""
         found = store.get(self.node, key, revision)
-        wanted = headers.get(b"if-match")
-        if wanted is not None and not (found and strongly_matches(wanted, found.mod_revision)):
+        if b"if-match" in headers and not (found and strongly_matches(headers[b"if-match"], found.mod_revision)):
             raise store.unmatched(found.mod_revision if found else 0, self.node.revision)
         if found is None:
             raise ApiError(404, "key_not_found", "there is no such key" + (" at that revision" if revision else ""))
-        extra: Headers = [
-            (b"etag", b'"%d"' % found.mod_revision),
-            (b"oarlock-create-revision", b"%d" % found.create_revision),
-            (b"oarlock-version", b"%d" % found.version),
-            NO_STORE,
-        ]
+        lines = KEY_LINES % (found.mod_revision, found.create_revision, found.version)
         if found.lease:
-            extra.append((b"oarlock-lease", b"%x" % found.lease))
-        seen = headers.get(b"if-none-match")
-        if seen is not None and etag_matches(seen, found.mod_revision):
-            return 304, extra, b"", 0
-        if b"application/json" in headers.get(b"accept", b""):
-            body = msgspec.json.encode(store.envelope(found))
-            extra.append(JSON)
-        else:
-            body = found.value
-            extra.append(OCTETS)
-            extra.append(NO_SNIFF)
-        return 200, extra, body, 0
+            lines += store.LEASE_LINE % found.lease
+        if b"if-none-match" in headers and etag_matches(headers[b"if-none-match"], found.mod_revision):
+            return 304, lines, b"", 0
+        if headers.accepts_json:
+            return 200, lines + JSON_LINE, msgspec.json.encode(store.envelope(found)), 0
+        return 200, lines + OCTETS_LINES, found.value, 0
 
     async def _newer(self, key: bytes, parameters: Mapping[str, bytes], scope: Scope, receive: Receive) -> bool:
         """Waits until the key has changed after `wait_revision`. False: the time is over."""

@@ -16,11 +16,12 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.api import store
-from oarlock.api.asgi import JSON, NO_STORE, Client, Disconnected, Receive, Scope, Send
+from oarlock.api.asgi import Client, Disconnected, Receive, Scope, Send
 from oarlock.api.callers import Caller, RequestHeaders
 from oarlock.api.conditions import parse_lease, parse_seconds, said_seconds
 from oarlock.api.deadlines import DeadlineExceeded
 from oarlock.api.direct import Answer
+from oarlock.api.lines import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.parsing import parse_query
 from oarlock.api.plain_app import check_origin, decoded
 from oarlock.api.problems import ApiError, bad_request, from_refused
@@ -91,7 +92,7 @@ class Locks:
             raise bad_request(f"owner has at most {MOST_OWNER_BYTES} bytes")
         place, revision = await self.enter(wanted(name, owner, asked), scope, headers, receive, "owner")
         body = {**_name("lock", name), "token": place.token, "lease": f"{place.lease:x}", "owner": asked.owner}
-        return 201, [JSON, NO_STORE, (b"etag", b'"%d"' % place.token)], msgspec.json.encode(body), revision
+        return 201, UNCACHED_JSON + ETAG_LINE % place.token, msgspec.json.encode(body), revision
 
     async def enter(
         self, want: Wanted, scope: Scope, headers: RequestHeaders, receive: Receive, shown: str
@@ -214,7 +215,7 @@ class Locks:
         await self._app.fresh(parameters)
         places = self.places(name, "owner", MOST_SHOWN)
         body = {**_name("lock", name), "holder": places[0] if places else None, "queue": places[1:]}
-        return 200, [JSON, NO_STORE], msgspec.json.encode(body), 0
+        return 200, UNCACHED_JSON, msgspec.json.encode(body), 0
 
     def places(self, name: bytes, shown: str, most: int) -> list[dict[str, Any]]:
         """Who holds, and who waits, as JSON."""
@@ -249,7 +250,7 @@ class Locks:
             "lease": f"{holder.lease:x}",
             "ttl_seconds": said_seconds(ttl_ms),
         }
-        return 200, [JSON, NO_STORE], msgspec.json.encode(body), 0
+        return 200, UNCACHED_JSON, msgspec.json.encode(body), 0
 
     async def release(self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:
         headers.caller.locks(name)
@@ -260,7 +261,7 @@ class Locks:
         result = await self._app.propose(command, headers, grows=False)
         if result.status != Status.OK:
             raise store.refusal(result)
-        return 204, [], b"", result.revision
+        return 204, b"", b"", result.revision
 
 
 def token_of(headers: RequestHeaders) -> int:

@@ -13,12 +13,13 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from oarlock.api.asgi import JSON, NO_STORE, Receive, Scope, Send
+from oarlock.api.asgi import Receive, Scope, Send
 from oarlock.api.callers import RequestHeaders
 from oarlock.api.direct import Answer, DirectAnswer, is_small
 from oarlock.api.http_counts import HttpCounts
 from oarlock.api.json_body import check_names
 from oarlock.api.limits import Limits
+from oarlock.api.lines import UNCACHED_JSON
 from oarlock.api.parsing import MAX_PARAMETERS
 from oarlock.api.plain_app import Found, PlainApp, check_origin, once
 from oarlock.api.problems import ApiError, bad_request
@@ -152,7 +153,7 @@ class MachineApp(PlainApp):
 
 def _answer(result: Any, revision: int) -> Answer:
     body = b'{"result":%s,"revision":%d}' % (msgspec.json.encode(result), revision)
-    return 200, [JSON, NO_STORE], body, revision
+    return 200, UNCACHED_JSON, body, revision
 
 
 def _arguments(call: Call, body: bytes) -> msgspec.Struct:

@@ -36,6 +36,7 @@ from oarlock.api.direct import NO_HEADERS, Answer, DirectAnswer
 from oarlock.api.http_counts import OTHER, HttpCounts
 from oarlock.api.json_body import check_names, check_size
 from oarlock.api.limits import Limits
+from oarlock.api.lines import Lines, pairs_of
 from oarlock.api.parsing import MAX_REVISION, content_length, idempotency_key, number, request_id, stale_allowed
 from oarlock.api.problems import ApiError, BodyRefused, Headers, bad_request, from_refused, timed_out
 from oarlock.api.whole import SCOPE_KEY, STREAM_KEY, AnswerWhole
@@ -60,6 +61,9 @@ _ONCE = frozenset(
 )
 
 _CHANGE_A_WRITE = frozenset({b"if-match", b"if-none-match", b"idempotency-key", b"oarlock-fence"})
+
+_STANDING = b"oarlock-revision: %d\r\noarlock-term: %d\r\noarlock-leader: %s\r\noarlock-member: %s\r\n"
+_ID_LINE = b"x-request-id: %s\r\n"
 
 HEADERS_KEY = "oarlock.headers"
 """Where the scope of a request that is served directly keeps them: the next one may have the same (repeats.py)."""
@@ -88,9 +92,9 @@ class PlainApp:
         self._bodies = Bodies(limits.max_bodies_bytes, counts)
         self.deadlines = Deadlines(limits.request_seconds)
         self.callers = Callers(node)
-        self._place: tuple[int, str, str] = (-1, "", "")  # term, leader and own id that the cached headers stand for
-        self._place_headers: Headers = []
-        self._request_prefix = os.urandom(6).hex().encode()
+        self._standing = (-1, (0, ""), "")  # of the member, when the next lines were made
+        self._standing_lines = b""
+        self._id_line = _ID_LINE % (os.urandom(6).hex().encode() + b"-%x")
         self._request_numbers = count(1)
 
     def find(self, scope: Scope) -> Found:
@@ -121,10 +125,10 @@ class PlainApp:
                 return
             if access is not self.node.access and not writes:
                 check_still(self.node, headers.caller)
-            status, extra, body, revision = answer
-            extra += self.common(headers, revision)
-            if whole is None or not whole(status, extra, body, head):
-                await respond(send, status, extra, body, head=head)
+            status, lines, body, revision = answer
+            lines += self.common_lines(headers, revision)
+            if whole is None or not whole(status, lines, body, head):
+                await respond(send, status, pairs_of(lines), body, head=head)
             self._counts.add(route, status, perf_counter() - started)
             return
         # Without their tracebacks: those lead to this frame, and to the body, in a cycle that waits for the collector.
@@ -160,27 +164,22 @@ class PlainApp:
             raise unauthorized(given=given is not None)
         headers.caller = caller
 
-    def common(self, request_headers: Mapping[bytes, bytes] = NO_HEADERS, revision: int = 0) -> Headers:
-        """The headers of every answer: revision, term, leader, member and request id. A new list.
+    def common(self, request_headers: RequestHeaders = NO_HEADERS, revision: int = 0) -> Headers:
+        """`common_lines`, for ASGI."""
+        return pairs_of(self.common_lines(request_headers, revision))
+
+    def common_lines(self, request_headers: RequestHeaders, revision: int) -> Lines:
+        """The headers of every answer: revision, term, leader, member and request id.
 
         `revision`: what the answer tells of it. Of a write that was forwarded it may be ahead of this member's state.
         """
-        node = self.node
-        applied, place = node.revision, node.place
-        if applied > revision:
-            revision = applied
-        if place != self._place:
-            self._place = term, leader, member = place
-            self._place_headers = [
-                (b"oarlock-term", b"%d" % term),
-                (b"oarlock-leader", leader.encode()),
-                (b"oarlock-member", member.encode()),
-            ]
-        given = request_headers.get(b"x-request-id")
-        request = request_id(given) if given is not None else b""
-        if not request:
-            request = b"%s-%x" % (self._request_prefix, next(self._request_numbers))
-        return [(b"oarlock-revision", b"%d" % revision), (b"x-request-id", request), *self._place_headers]
+        standing = self.node.standing
+        if revision > standing[0]:
+            standing = (revision, *standing[1:])
+        if standing != self._standing:  # it is the same for all answers of a batch
+            self._standing = revision, (term, leader), member = standing
+            self._standing_lines = _STANDING % (revision, term, leader.encode(), member.encode())
+        return self._standing_lines + (request_headers.id_line or self._id_line % next(self._request_numbers))
 
     async def body(self, headers: RequestHeaders, receive: Receive) -> bytes:
         """Raises 413 before it reads anything, where the size is announced."""
@@ -270,6 +269,9 @@ def headers_of(scope: Scope) -> RequestHeaders:
                 raise bad_request(f"the header {name.decode()} is given twice")
             headers[name] = value
     headers.plain = _CHANGE_A_WRITE.isdisjoint(headers)
+    headers.accepts_json = b"application/json" in headers.get(b"accept", b"")
+    if b"x-request-id" in headers and (given := request_id(headers[b"x-request-id"])):
+        headers.id_line = _ID_LINE % given
     if headers.get(b"content-encoding", b"identity").lower() != b"identity":
         raise ApiError(415, "packed_body", "bodies are taken as they are: send it without Content-Encoding")
     return headers

@@ -75,12 +75,16 @@ class DirectApp(Protocol):
 class BoundedProtocol(HttpToolsProtocol):
     """One connection. Made by `protocol_for`, which binds `limits` and the counts of its port."""
 
+    # Python finds attributes quickly in objects with at most 30, or in slots. uvicorn's alone are nearly as many.
+    __slots__ = (
+        *("active", "answering", "body_since", "direct", "ended", "gathering", "head_bytes", "head_since"),
+        *("idle_since", "on_drained", "parting", "stalled_since", "unlike"),
+    )
+
     limits: Limits
     rejected: dict[str, int]  # by reason, for the metrics
     resting: dict[BoundedProtocol, None]  # those of the port with nothing under way, idle longest first
     heads: Heads  # that requests of the port have had
-    ended: bool = False  # a bound was reached: the rest of what arrives is dropped
-    parting: bool = False  # the port goes down: the next answer is the last
 
     def __init__(
         self,
@@ -90,6 +94,8 @@ class BoundedProtocol(HttpToolsProtocol):
         _loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
+        self.ended = False  # a bound was reached: the rest of what arrives is dropped
+        self.parting = False  # the port goes down: the next answer is the last
         self.head_since: float | None = None  # a request's head is awaited since then
         self.body_since: float | None = None
         self.stalled_since: float | None = None
@@ -125,7 +131,7 @@ class BoundedProtocol(HttpToolsProtocol):
             known = self.heads.find(data)
             fits = not self.flow.write_paused and len(data) <= self.limits.max_head_bytes
             if known is not None and fits and self.direct is not None and self.direct.knows(known[0]):
-                self._repeat(self.answering, *known)
+                self._repeat(self.answering, known[0], known[1])
                 return
         answering = self.answering
         self._parse(data)
@@ -138,9 +144,9 @@ class BoundedProtocol(HttpToolsProtocol):
         self.idle_since = None
         self.resting.pop(self, None)
         self.unlike = 0
-        self.active = self.cycle = answering.again()
-        self.cycle.default_headers = self.server_state.default_headers  # the date moves on
-        self.direct.direct(scope, body, answering)  # type: ignore[union-attr]  # as the one before
+        self.active = self.cycle = answering.again(self.server_state.default_headers)
+        answer = answering.__call__  # Python calls a method faster than an object
+        self.direct.direct(scope, body, answer)  # type: ignore[union-attr]  # as the one before
 
     def _parse(self, data: bytes) -> None:
         head_only = self.head_since is not None
@@ -275,7 +281,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self.server_state.total_requests += 1
         if self.transport.is_closing():
             return
-        self.flow.resume_reading()
+        if self.flow.read_paused:
+            self.flow.resume_reading()
         if self.pipeline:
             self._start_asgi_task(*self.pipeline.pop())
         elif self.head_since is None and self.body_since is None:

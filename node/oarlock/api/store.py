@@ -13,13 +13,14 @@ from typing import Any
 import msgspec
 
 from oarlock import kv
-from oarlock.api.asgi import JSON
 from oarlock.api.callers import REPLACED
 from oarlock.api.direct import Answer
-from oarlock.api.problems import ApiError, Headers
+from oarlock.api.lines import ETAG_LINE, JSON_LINE
+from oarlock.api.problems import ApiError
 from oarlock.kv import KeyValue, Page, encode_delete, encode_put, result_number
 from oarlock.kv.commands import pack_number
 from oarlock.kv.history import last_change, whole_from
+from oarlock.kv.query import version_from
 from oarlock.machine import Result, Status
 from oarlock.runtime.node import Node
 
@@ -77,7 +78,10 @@ def check_version(node: Node) -> None:
 def get(node: Node, key: bytes, revision: int | None) -> KeyValue | None:
     """The key now, or as it was at `revision`. Raises ApiError (400, 410) for a revision that cannot be read, and
     Refused for a member that has no state."""
-    with node.environment.reader() as trees:
+    environment = node.working().environment
+    if revision is None and environment.shared is not None:  # one of many reads that a round has confirmed
+        return version_from(environment.shared, key, b"")
+    with environment.reader() as trees:
         try:
             return kv.get(trees, key, revision)
         except kv.RevisionUnavailable as e:
@@ -172,6 +176,8 @@ def _expired(seconds: int) -> ApiError:
 _PLAIN = re.compile(rb"[\w.~:@/-]+")
 """What JSON and HTTP write as it is; \\w are ASCII's letters, digits and _."""
 
+LEASE_LINE = b"oarlock-lease: %x\r\n"
+_PUT_LINES = JSON_LINE + ETAG_LINE + b"oarlock-version: %d\r\n"
 _PUT_STATUS = {int(Status.CREATED): 201, int(Status.OK): 200}
 
 
@@ -182,11 +188,11 @@ def put_answer(key: bytes, result: Result, lease: int = 0) -> Answer:
     revision = result.revision
     version = result_number(result.body)
     body = b'{%s,"revision":%d,"version":%d}' % (json_key(key), revision, version)
-    extra: Headers = [JSON, (b"etag", b'"%d"' % revision), (b"oarlock-version", b"%d" % version)]
+    lines = _PUT_LINES % (revision, version)
     if lease:
         body = b'%s,"lease":"%x"}' % (body[:-1], lease)
-        extra.append((b"oarlock-lease", b"%x" % lease))
-    return status, extra, body, revision
+        lines += LEASE_LINE % lease
+    return status, lines, body, revision
 
 
 def json_key(key: bytes) -> bytes:

@@ -16,6 +16,7 @@ from typing import Protocol, TypeAlias
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
 from oarlock.api.asgi import Scope
+from oarlock.api.lines import Lines, lines_of
 from oarlock.api.problems import Headers
 
 SCOPE_KEY = "oarlock.answer"
@@ -26,7 +27,7 @@ STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10
 """What a stream keeps for a client that does not read, before it counts as paused; and what the kernel does."""
 
-AnswerWhole: TypeAlias = Callable[[int, Headers, bytes, bool], bool]
+AnswerWhole: TypeAlias = Callable[[int, Lines, bytes, bool], bool]
 """(status, headers, body, head only) -> written. False: nothing has been done."""
 
 
@@ -48,23 +49,28 @@ class Stream(Protocol):
 class Answering:
     """For one request."""
 
-    __slots__ = ("_cycle",)
+    __slots__ = ("_cycle", "_date", "_repeated")
 
     def __init__(self, cycle: RequestResponseCycle) -> None:
         self._cycle = cycle
+        self._date = lines_of(cycle.default_headers)
+        self._repeated = False
 
     @property
     def scope(self) -> Scope:
         """The request's."""
         return self._cycle.scope  # type: ignore[return-value]  # a TypedDict is a dictionary
 
-    def again(self) -> RequestResponseCycle:
+    def again(self, default_headers: Headers) -> RequestResponseCycle:
         """For the next request on this connection, once this one is answered."""
         cycle = self._cycle
         cycle.response_started = cycle.response_complete = False
+        self._repeated = True
+        if default_headers is not cycle.default_headers:  # uvicorn makes a new list once a second, with the date
+            cycle.default_headers, self._date = default_headers, lines_of(default_headers)
         return cycle
 
-    def __call__(self, status: int, headers: Headers, body: bytes, head: bool) -> bool:
+    def __call__(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
         """Does what `RequestResponseCycle.send` does for a start and a last body."""
         cycle = self._cycle
         if cycle.response_started or cycle.flow.write_paused:
@@ -73,18 +79,14 @@ class Answering:
             return True  # nobody is there any more
         cycle.response_started = cycle.response_complete = True
         cycle.waiting_for_100_continue = False
-        parts = [STATUS_LINE[status]]
-        for name, value in cycle.default_headers:
-            parts += (name, b": ", value, b"\r\n")
-        for name, value in headers:
-            parts += (name, b": ", value, b"\r\n")
         last = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
         if status in (204, 304):
-            parts.append(last)
+            length = body = b""
         else:
-            parts += (b"content-length: %d\r\n" % len(body), last, b"" if head else body)
-        cycle.transport.write(b"".join(parts))
-        cycle.message_event.set()
+            length = b"content-length: %d\r\n" % len(body)
+        cycle.transport.write(b"".join((STATUS_LINE[status], self._date, lines, length, last, b"" if head else body)))
+        if not self._repeated:  # else it is set already
+            cycle.message_event.set()
         if not cycle.keep_alive:
             cycle.transport.close()
         cycle.on_response()
@@ -128,9 +130,9 @@ class _Stream:
         protocol.on_drained = self._drained  # type: ignore[attr-defined]  # of api/protocol.py
         cycle.response_started = True
         cycle.waiting_for_100_continue = False
-        lines = [b"%s: %s\r\n" % header for header in (*cycle.default_headers, *headers)]
+        lines = lines_of([*cycle.default_headers, *headers])
         last = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
-        cycle.transport.write(b"".join((STATUS_LINE[200], *lines, last)))
+        cycle.transport.write(b"".join((STATUS_LINE[200], lines, last)))
 
     def write(self, data: bytes) -> None:
         cycle = self._cycle

@@ -69,7 +69,7 @@ def read_lease_head(trees: Trees) -> LeaseHead | None:
 
 def lease_digest(trees: Trees) -> bytes:
     """What leases add to the state hash: nothing before the first one."""
-    data = trees.txn.get(_HEAD, b"", db=trees.named[KV])
+    data = trees.txn.get(_HEAD, b"", trees.named[KV])
     return data[-DIGEST_BYTES:]
 
 

@@ -11,13 +11,13 @@ from msgspec import Struct
 from oarlock.kv.head import KEYS, REVISIONS, StoreHead, read_head
 from oarlock.kv.layout import (
     AFTER_KEY,
+    INVERSE,
     META,
     REVISION_BYTES,
     TOMBSTONE,
     end_of,
     escape,
     invert_revision,
-    inverted,
     lease_of,
     prefix_end,
     record_value,
@@ -158,7 +158,7 @@ def list_page(
 
 
 def _value(trees: Trees, found: bytes, key: bytes) -> bytes:
-    record = trees.txn.get(inverted(found[-REVISION_BYTES:]), None, trees.named[REVISIONS])
+    record = trees.txn.get(found[-REVISION_BYTES:].translate(INVERSE), None, trees.named[REVISIONS])
     assert record is not None, "a version without its value"
     return record_value(record, key)
 

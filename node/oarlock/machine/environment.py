@@ -96,11 +96,13 @@ class Environment:
             access = read_access(txn, own.state)
             self._now = Committed(state.read_position(txn, own.state), placed, machine.head(trees), origin, access)
         self._placed_digest = state.placed_digest(placed)
+        self.revision = self._now.head.revision  # no property: every answer tells it
         if self.cluster_version > machine.version:
             raise NewerState(
                 f"the state is of cluster version {self.cluster_version}; this program knows {machine.version}"
             )
         self._job: ApplyJob | None = None
+        self.shared: Trees | None = None  # see `sharing`
         self._lock = threading.Lock()  # around the two fields below: a copy runs in the snapshot thread
         self._copies = 0
         self._closing = False
@@ -168,10 +170,6 @@ class Environment:
         return self._now.origin
 
     @property
-    def revision(self) -> int:
-        return self._now.head.revision
-
-    @property
     def access(self) -> Access:
         """Another object whenever it has changed."""
         return self._now.access
@@ -213,6 +211,15 @@ class Environment:
     def reader(self) -> Reader:
         """A view of the last committed state, for this turn of the loop (rule 25)."""
         return Reader(self._env, self._named)
+
+    @contextmanager
+    def sharing(self) -> Iterator[None]:
+        """Within it `shared` is a view for all who read, until a job ends. For a `with` without an `await` in it."""
+        with self.reader() as self.shared:
+            try:
+                yield
+            finally:
+                self.shared = None
 
     def maintain(self, budget_seconds: float, clock: Callable[[], float]) -> bool:
         """One slice of the machine's invisible work, in a small write transaction. True if there is more to do.
@@ -289,11 +296,12 @@ class Environment:
             self._env.close()
 
     def _job_over(self, committed: Committed | None) -> None:
-        self._job = None
+        self._job = self.shared = None
         if committed is not None:
             if committed.placed is not self._now.placed:
                 self._placed_digest = state.placed_digest(committed.placed)
             self._now = committed
+            self.revision = committed.head.revision
 
 
 def _reserve_lock(path: Path) -> None:

@@ -8,6 +8,7 @@ Rules of this module:
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import StrEnum
 from typing import Annotated, TypeAlias, get_args
 
@@ -138,8 +139,7 @@ KINDS = {
 """Commands travel on the data stream, whichever way they go; everything else is control."""
 
 
-def encode_message(message: PeerMessage) -> bytes:
-    return _encoder.encode(message)
+encode_message: Callable[[PeerMessage], bytes] = _encoder.encode
 
 
 def decode_message(payload: bytes) -> PeerMessage:

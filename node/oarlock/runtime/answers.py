@@ -14,6 +14,8 @@ from oarlock.runtime.errors import Refused
 from oarlock.runtime.forwarding import Slot, to_wire
 from oarlock.runtime.turn import Turn, Waiter
 
+_NOTHING_READY = Ready()
+
 
 class Answers:
     def __init__(self) -> None:
@@ -49,7 +51,7 @@ class Answers:
 
     def take(self) -> Turn:
         """Only the answers. Messages to peers wait for the next turn."""
-        turn = Turn(Ready(), [], self.results, self.refusals, self.readable)
+        turn = Turn(_NOTHING_READY, [], self.results, self.refusals, self.readable)
         self.results, self.refusals, self.readable = [], [], []
         return turn
 

@@ -176,9 +176,10 @@ class Applier:
             results = self._job.commit()
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
-            if len(results) < len(entries):  # the next one is unknown here: the next job stops at it (rule 34)
-                self._queue.appendleft(entries[len(results) :])
-            self._on_applied(entries[: len(results)], results, self._work_clock() - self._began)
+            done = len(results)
+            if rest := entries[done:]:  # the next one is unknown here: the next job stops at it (rule 34)
+                self._queue.appendleft(rest)
+            self._on_applied(entries[:done], results, self._work_clock() - self._began)
 
     def _joined(self, head: list[Entry]) -> list[Entry]:
         """`head`, and what the queue has after it, up to a swap."""

@@ -129,7 +129,7 @@ class Driver:
         writes.submit(command, waiter, self.now(), grows=grows)
         if writes.could_begin:
             self._turn()  # replicated while the rest of a burst is parsed
-        else:
+        elif not self._turn_due:
             self.wake()
 
     def ask(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
@@ -169,7 +169,8 @@ class Driver:
 
     def read(self, waiter: ReadWaiter) -> None:
         self.replica.read(waiter, self.now())
-        self.wake()
+        if not self._turn_due:
+            self.wake()
 
     def receive(self, message: PeerMessage) -> None:
         if self.halted:
@@ -182,7 +183,7 @@ class Driver:
         except Exception as e:
             self._failed(e)
             return
-        if message.__class__ not in _ANSWERS or self.replica.has_work():
+        if not self._turn_due and (message.__class__ not in _ANSWERS or self.replica.has_work()):
             self.wake()  # most acknowledgements commit nothing: the one before did, or the next will
 
     def connected(self, peer: NodeId) -> None:
@@ -299,11 +300,12 @@ class Driver:
         for message in turn.messages:
             if not send(message):
                 replica.not_sent(message)
-        self.metrics.commands_forwarded = replica.writes.commands_forwarded
+            if message.__class__ is Forward:
+                self.metrics.commands_forwarded = replica.writes.commands_forwarded
         if ready.committed:
             self._observe_commits(ready.committed, now)
             self._applier.add(ready.committed)
-        if not self._applier.idle:
+        if ready.committed or not self._applier.idle:
             # A follower's apply keeps nobody waiting but its own readers. At once, it would hold up the log's thread,
             # and with it the leader's next commit; and a put costs less, the more of them share a transaction.
             if replica.core.role is Role.LEADER or replica.awaits_applying:
@@ -333,11 +335,12 @@ class Driver:
         if turn.readable:
             index = self.environment.applied.index
             questions = []
-            for waiter in turn.readable:
-                if waiter.__class__ is Asked:
-                    questions.append(waiter.asked)
-                elif not waiter.done():
-                    waiter.set_result(index)
+            with self.environment.sharing():
+                for waiter in turn.readable:
+                    if waiter.__class__ is Asked:
+                        questions.append(waiter.asked)
+                    elif not waiter.done():
+                        waiter.set_result(index)
             if questions:
                 self._keeping.answer(questions)
 
@@ -382,11 +385,11 @@ class Driver:
             for message in submission.after:
                 send(message)
         try:
-            self.core.persisted(durable.submissions[-1].token, self.now())
+            self.replica.core.persisted(durable.submissions[-1].token, self.now())
         except Exception as e:
             self._failed(e)
             return
-        if self.replica.has_work():
+        if not self._turn_due and self.replica.has_work():
             self.wake()
 
     def _wal_failed(self, error: BaseException) -> None:
@@ -419,7 +422,7 @@ class Driver:
         if [e for e in entries if e.kind != EntryKind.COMMANDS]:
             self._note_versions(replica)
             self._events.changed()
-        if replica.has_work():
+        if not self._turn_due and replica.has_work():
             self.wake()
 
     def _apply_failed(self, error: BaseException) -> None:
@@ -547,7 +550,7 @@ class Driver:
         return replica
 
     def _note_state(self, replica: Replica) -> None:
-        environment = self.environment
+        environment = self._applier.environment
         replica.reports.states.note(environment.applied.index, environment.state_hash)
         replica.reports.origin = environment.origin
 

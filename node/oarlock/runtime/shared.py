@@ -92,13 +92,13 @@ class Shared:
         return self.driver.environment.revision if self.driver is not None else 0
 
     @property
-    def place(self) -> tuple[int, NodeId, NodeId]:
-        """Term, leader and this member."""
+    def standing(self) -> tuple[int, tuple[int, NodeId], NodeId]:
+        """What every answer tells: revision, term and leader, this member."""
         driver, member = self.driver, self.directory.identity.node_id
         if driver is None:
-            return 0, NOBODY, member
-        term, leader = driver.replica.core.place
-        return term, NOBODY if driver.halted else leader, member
+            return 0, (0, NOBODY), member
+        place = driver.replica.core.place
+        return driver.environment.revision, (place[0], NOBODY) if driver.halted else place, member
 
     def read(self) -> asyncio.Future[int]:
         """Resolves with the applied index once `environment` may answer a linearizable read that began now."""

@@ -151,13 +151,15 @@ class Writes:
     @property
     def _gathers(self) -> bool:
         """Does this leader hold a few commands back, for a moment, while an entry of its own is under way?"""
-        few = 0 < len(self.queue) < self._limits.gather_commands and not self._gathered
-        return few and bool(self._proposed) and self._core.role is Role.LEADER and not self._core.transferring
+        if not self._proposed or self._gathered:
+            return False
+        few = 0 < len(self.queue) < self._limits.gather_commands
+        return few and self._core.role is Role.LEADER and not self._core.transferring
 
     def _next_batch(self, queue: deque[Pending]) -> list[Pending]:
         """At most 512 commands and 1 MiB; one larger command goes alone."""
         limits = self._limits
-        if len(queue) <= limits.batch_commands and sum([pending.size for pending in queue]) <= limits.batch_bytes:
+        if len(queue) <= limits.batch_commands and self.in_flight_bytes <= limits.batch_bytes:  # queued ones count too
             batch = list(queue)
             queue.clear()
             return batch
