@@ -273,6 +273,8 @@ class Recoveries:
                 return
             if lost[0] not in successors:
                 if not careless and await drive(confirmed_leader(found)) is not None:
+                    if self.ended:  # a recovery that was broken off may have left members frozen beside the leader
+                        await drive(cancel(request_id, lost[0], urls, self._gone(here)))
                     return
                 everybody = await drive(freeze(request_id, lost[0], urls))
                 judgement = everybody.judge(self._gone(here), start_over=self._may_start_over(lost[0]))
