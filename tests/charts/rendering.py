@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -37,7 +38,7 @@ def template(chart: Path, *flags: object, release: str = "op", namespace: str = 
 def manifests(chart: Path, *flags: object, release: str = "op", **values: Any) -> dict[str, Object]:
     """Manifests by "Kind/name"."""
     text = template(chart, *flags, release=release, **values)
-    return {f"{m['kind']}/{m['metadata']['name']}": m for m in yaml.safe_load_all(text) if m}
+    return {f"{m['kind']}/{m['metadata']['name']}": m for m in yaml.load_all(text, yaml.CSafeLoader) if m}
 
 
 def notes(chart: Path, release: str = "op", **values: Any) -> str:
@@ -47,6 +48,7 @@ def notes(chart: Path, release: str = "op", **values: Any) -> str:
     return done.stdout.partition("\nNOTES:\n")[2]
 
 
+@cache
 def crds() -> list[Object]:
     return [yaml.safe_load(file.read_text()) for file in sorted((OPERATOR / "files").glob("raft*.yaml"))]
 

@@ -7,7 +7,7 @@ counter at zero means that the test no longer tests what it says, and fails it.
 
 from __future__ import annotations
 
-import copy
+import pickle
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -434,6 +434,11 @@ def elects_alone(cluster: Cluster, ids: Sequence[NodeId]) -> bool:
     return comes_true(cluster, nodes, led)
 
 
+def copied(cluster: Cluster) -> Cluster:
+    """Several times as fast as `copy.deepcopy`."""
+    return pickle.loads(pickle.dumps(cluster))  # noqa: S301
+
+
 def test_any_majority_elects_a_leader() -> None:
     """One of them has a log that all others vote for, whichever they are and whatever came before. A whole
     cluster does not show it: who won the last election wins again by the same votes."""
@@ -444,11 +449,11 @@ def test_any_majority_elects_a_leader() -> None:
             chaos.run(ACTIONS // PARTS)
             if part % 2:
                 chaos.depose()
-            cluster = copy.deepcopy(chaos.cluster)
+            cluster = copied(chaos.cluster)
             end_faults(cluster)
             for ids in smallest_majorities(cluster):
                 tried += 1
-                alone = copy.deepcopy(cluster)
+                alone = copied(cluster)
                 told = "; ".join(state_of(alone.nodes[id]) for id in ids)
                 assert elects_alone(alone, ids), f"seed {seed}, part {part}: no leader among {told}"
     assert tried > 5 * SEEDS
