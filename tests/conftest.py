@@ -6,7 +6,7 @@ from hypothesis import settings
 
 settings.register_profile("default", derandomize=True, database=None)
 
-gc.set_threshold(20_000)  # importing and collecting tests makes a million objects that stay
+gc.set_threshold(20_000)  # importing and collecting tests makes many objects that stay
 
 
 def pytest_collection_finish() -> None:

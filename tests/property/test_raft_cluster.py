@@ -435,7 +435,7 @@ def elects_alone(cluster: Cluster, ids: Sequence[NodeId]) -> bool:
 
 
 def copied(cluster: Cluster) -> Cluster:
-    """Several times as fast as `copy.deepcopy`."""
+    """A deep copy. Pickle runs in C, and `copy.deepcopy` in Python."""
     return pickle.loads(pickle.dumps(cluster))  # noqa: S301
 
 

@@ -1,6 +1,6 @@
 """An answer's headers as they go over the wire. Pure.
 
-One format operation makes all lines of a put's answer. A list of pairs, which ASGI wants, costs several times as much.
+One format operation makes several lines. A list of pairs, which ASGI wants, needs objects for each header.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ class PlainApp:
         self._bodies = Bodies(limits.max_bodies_bytes, counts)
         self.deadlines = Deadlines(limits.request_seconds)
         self.callers = Callers(node)
-        self._standing = (-1, (0, ""), "")  # of the member, when the next lines were made
+        self._standing = (-1, (0, ""), "")  # `_standing_lines` was formatted from this
         self._standing_lines = b""
         self._id_line = _ID_LINE % (os.urandom(6).hex().encode() + b"-%x")
         self._request_numbers = count(1)

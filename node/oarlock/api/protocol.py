@@ -75,7 +75,7 @@ class DirectApp(Protocol):
 class BoundedProtocol(HttpToolsProtocol):
     """One connection. Made by `protocol_for`, which binds `limits` and the counts of its port."""
 
-    # Python finds attributes quickly in objects with at most 30, or in slots. uvicorn's alone are nearly as many.
+    # Attribute access is slower in objects with more than 30 attributes. Slots do not count towards that limit.
     __slots__ = (
         *("active", "answering", "body_since", "direct", "ended", "gathering", "head_bytes", "head_since"),
         *("idle_since", "on_drained", "parting", "stalled_since", "unlike"),

@@ -39,7 +39,7 @@ def cut(data: bytes) -> tuple[Shape, bytes, bytes] | None:
     except ValueError:
         return None
     route, size = _PATH.fullmatch(path), len(body)
-    before, length, after = rest.partition(b"ength: %d" % size)
+    before, length, after = rest.partition(b"ength: %d" % size)  # Content-Length or content-length: see `_is_plain`
     if route is None or size > (MAX_BODY_BYTES if length else 0):
         return None
     return (method, route[1], before, after if length else None), path, body

@@ -233,7 +233,7 @@ class State:
                 self.uncommitted_bytes = 0
             else:
                 self.uncommitted_bytes -= sum(map(size_of, self.log.entries(self.commit + 1, index)))
-            if self.notice_at is None or not self.owes_notice():  # under load it moves on, and never comes due
+            if self.notice_at is None or not self.owes_notice():  # under load, each commit postpones the notice
                 self.notice_at = self.now + self.options.commit_notice_seconds
                 self.notice_commit = index
         before, self.commit = self.commit, index
