@@ -17,6 +17,7 @@ from oarlock.api.client_port import ClientApp
 from oarlock.api.direct import DirectAnswer
 from oarlock.api.http_counts import HttpCounts
 from oarlock.api.protocol import MOST_UNLIKE
+from oarlock.api.whole import BURST_BODY_BYTES
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -201,3 +202,36 @@ async def test_whose_request_it_is_is_asked_each_time(member: RunningMember) -> 
     assert client.parsed == 2, "it may be known in a moment: somebody has to wait for that"
     await member.peer.post("/admin/access", json={"enabled": False})
     assert b" 20" in await client.ask(put("a", b"", lines)), "everybody may write again"
+
+
+async def test_what_happens_to_a_connection_while_its_answer_waits_in_a_burst(
+    member: RunningMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.unit.test_api_protocol.LIMITS", member.limits)  # for more than two connections
+    port = port_of(member)
+    leaving, closing, piping, large = clients = [Client(port) for _ in range(4)]
+    values = {"first": b"<1>", "second": b"<2>", "large": b"x" * (BURST_BODY_BYTES + 1)}
+    for key, value in values.items():
+        await leaving.ask(put(key, value))
+    for client in clients:
+        await client.ask(get("first"))
+        client.transport.written = b""
+    burst = leaving.protocol.burst
+    flush, due = burst._flush, asyncio.Event()
+    burst._flush = due.set
+    for client in clients:
+        client.protocol.data_received(get("large" if client is large else "first"))
+    await asyncio.wait_for(due.wait(), 10)
+    assert [client for client in clients if client.transport.written] == [large]
+
+    leaving.protocol.connection_lost(None)
+    assert closing.protocol.eof_received()
+    piping.protocol.data_received(get("second"))
+    await member.node.read()
+    assert not piping.transport.written, "the second answer must not overtake the first"
+    flush()
+    assert not leaving.transport.written
+    assert closing.transport.written.endswith(b"connection: close\r\n\r\n<1>")
+    assert closing.transport.closed
+    await piping.ask()
+    assert re.findall(rb"<\d>", piping.transport.written) == [b"<1>", b"<2>"]

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol, runtime_checkable
 
 import httptools
@@ -24,7 +25,7 @@ from oarlock.api.limits import Limits
 from oarlock.api.problems import ApiError, body_of
 from oarlock.api.repeats import Heads
 from oarlock.api.unchunked import unchunked
-from oarlock.api.whole import SCOPE_KEY, Answering, AnswerWhole
+from oarlock.api.whole import SCOPE_KEY, Answering, AnswerWhole, Burst
 from oarlock.logs import log
 
 SWEEP_SECONDS = 1.0
@@ -85,6 +86,7 @@ class BoundedProtocol(HttpToolsProtocol):
     rejected: dict[str, int]  # by reason, for the metrics
     resting: dict[BoundedProtocol, None]  # those of the port with nothing under way, idle longest first
     heads: Heads  # that requests of the port have had
+    burst: Burst  # the port's
 
     def __init__(
         self,
@@ -145,7 +147,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self.resting.pop(self, None)
         self.unlike = 0
         self.active = self.cycle = answering.again(self.server_state.default_headers)
-        answer = answering.__call__  # Python calls a method faster than an object
+        # Writes gain nothing in a burst. Python calls a method faster than an object.
+        answer = partial(self.burst.add, answering) if scope["method"] == "GET" else answering.__call__
         self.direct.direct(scope, body, answer)  # type: ignore[union-attr]  # as the one before
 
     def _parse(self, data: bytes) -> None:
@@ -392,7 +395,7 @@ def protocol_for(limits: Limits, rejected: dict[str, int]) -> type[BoundedProtoc
     """A protocol class for one port; `rejected` counts, by reason, what it turned away."""
     for reason in REASONS:
         rejected.setdefault(reason, 0)
-    port = {"limits": limits, "rejected": rejected, "resting": {}, "heads": Heads()}
+    port = {"limits": limits, "rejected": rejected, "resting": {}, "heads": Heads(), "burst": Burst()}
     return type("PortProtocol", (BoundedProtocol,), port)
 
 

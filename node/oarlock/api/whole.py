@@ -9,6 +9,7 @@ Rule: only for answers whose headers are made by this program alone, and nothing
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from collections.abc import Callable
 from typing import Protocol, TypeAlias
@@ -18,6 +19,7 @@ from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCy
 from oarlock.api.asgi import Scope
 from oarlock.api.lines import Lines, lines_of
 from oarlock.api.problems import Headers
+from oarlock.logs import log
 
 SCOPE_KEY = "oarlock.answer"
 STREAM_KEY = "oarlock.stream"
@@ -26,6 +28,9 @@ STREAM_KEY = "oarlock.stream"
 STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10
 """What a stream keeps for a client that does not read, before it counts as paused; and what the kernel does."""
+
+BURST_BODY_BYTES = 4 << 10
+"""A larger answer goes out at once, so that a `Burst` holds little for each connection (rule 33)."""
 
 AnswerWhole: TypeAlias = Callable[[int, Lines, bytes, bool], bool]
 """(status, headers, body, head only) -> written. False: nothing has been done."""
@@ -75,8 +80,14 @@ class Answering:
         cycle = self._cycle
         if cycle.response_started or cycle.flow.write_paused:
             return False
-        if cycle.disconnected:
-            return True  # nobody is there any more
+        if not cycle.disconnected:
+            cycle.transport.write(self._begin(status, lines, body, head))
+            self._finish()
+        return True
+
+    def _begin(self, status: int, lines: Lines, body: bytes, head: bool) -> bytes:
+        """The answer's bytes. The caller writes them in this turn of the loop, and calls `_finish`."""
+        cycle = self._cycle
         cycle.response_started = cycle.response_complete = True
         cycle.waiting_for_100_continue = False
         last = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
@@ -84,13 +95,15 @@ class Answering:
             length = body = b""
         else:
             length = b"content-length: %d\r\n" % len(body)
-        cycle.transport.write(b"".join((STATUS_LINE[status], self._date, lines, length, last, b"" if head else body)))
+        return b"".join((STATUS_LINE[status], self._date, lines, length, last, b"" if head else body))
+
+    def _finish(self) -> None:
+        cycle = self._cycle
         if not self._repeated:  # else it is set already
             cycle.message_event.set()
         if not cycle.keep_alive:
             cycle.transport.close()
         cycle.on_response()
-        return True
 
     def write(self, data: bytes) -> bool:
         """Writes a part of a chunked body, whose answer `RequestResponseCycle.send` has begun. False: nothing has been
@@ -103,6 +116,41 @@ class Answering:
 
     def stream(self) -> Stream:
         return _Stream(self._cycle)
+
+
+class Burst:
+    """Small answers of one turn of the loop, to several connections. The next turn writes them back to back.
+
+    Python and the kernel push each other out of the processor's caches. So a member serves about a sixth more reads if
+    it makes all answers first, and all system calls then. To its connection, a queued answer is still under way."""
+
+    def __init__(self) -> None:
+        self._queued: list[tuple[Answering, int, Lines, bytes]] = []
+
+    def add(self, answering: Answering, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+        """Like calling `answering`, for a request that nothing else answers."""
+        if head or len(body) > BURST_BODY_BYTES:
+            return answering(status, lines, body, head)
+        if not self._queued:
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._queued.append((answering, status, lines, body))
+        return True
+
+    def _flush(self) -> None:
+        queued, self._queued = self._queued, []
+        begun = [
+            (answering, answering._begin(status, lines, body, False))
+            for answering, status, lines, body in queued
+            if not answering._cycle.disconnected
+        ]
+        for answering, data in begun:
+            if not answering._cycle.transport.is_closing():
+                answering._cycle.transport.write(data)
+        for answering, _ in begun:
+            try:
+                answering._finish()
+            except Exception:  # of one connection: the others go on
+                log.exception("request_failed")
 
 
 class _Stream:
