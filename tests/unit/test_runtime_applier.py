@@ -162,12 +162,13 @@ def test_one_slice_a_turn_however_often_it_is_asked() -> None:
         assert bench.environment.ran == before + 1
 
 
-def test_entries_are_joined_up_to_a_bound_and_applied_in_order() -> None:
-    """Rule 27."""
+@pytest.mark.parametrize("at_once", [1, 3, 8])
+def test_entries_are_joined_up_to_a_bound_and_applied_in_order(at_once: int) -> None:
+    """Rule 27. A backlog that comes at once, as after a restart, is divided likewise."""
     bench = Bench()
     third = apply.JOB_BYTES // 3
-    for index in range(1, 9):
-        bench.applier.add([entry(index, third)])
+    for first in range(1, 9, at_once):
+        bench.applier.add([entry(index, third) for index in range(first, min(9, first + at_once))])
     bench.applier.run()
     while bench.loop.turn():
         pass

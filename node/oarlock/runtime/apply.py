@@ -24,7 +24,9 @@ from oarlock.runtime.divergence import job_length
 SLICE_SECONDS = 0.01
 PATIENCE_SECONDS = 0.02  # of a member whose clients do not wait for what it applies
 WATCHED_SECONDS = 0.002  # of one that has watchers
-JOB_BYTES = 4 << 20  # entries joined into one transaction, at most; a follower that lags gains from large ones
+JOB_BYTES = 256 << 10
+"""A transaction takes no further entry once it has so many. LMDB copies each page that a transaction changes: with
+scattered keys, a whole backlog would grow the file by twice the tree of keys, for good."""
 MAINTAIN_SECONDS = 0.003
 NO_SPACE_SECONDS = 0.5  # between tries while the machine has no room (rule 5)
 
@@ -163,12 +165,8 @@ class Applier:
                 self._durable_markers -= head.has_marker
                 self._swapping = self._loop.create_task(self._run_swap(head.meta))
                 return
-            if self._queue:
-                head = self._joined(head)
-            most = job_length(head[0].index)
-            if len(head) > most:
-                self._queue.appendleft(head[most:])
-                head = head[:most]
+            if self._queue or len(head) > 1:
+                head = self._one_job(head)
             self._entries = head
             self._began = self._work_clock()
             self._job = self.environment.begin(head)
@@ -181,15 +179,21 @@ class Applier:
                 self._queue.appendleft(rest)
             self._on_applied(entries[:done], results, self._work_clock() - self._began)
 
-    def _joined(self, head: list[Entry]) -> list[Entry]:
-        """`head`, and what the queue has after it, up to a swap."""
-        size = sum([len(e.data) for e in head])
-        while self._queue and isinstance(self._queue[0], list) and size < JOB_BYTES:
-            more = self._queue.popleft()
-            assert isinstance(more, list)
-            size += sum([len(e.data) for e in more])
-            head = head + more
-        return head
+    def _one_job(self, head: list[Entry]) -> list[Entry]:
+        """The first entries of `head` and of the queue, up to a swap or a checkpoint. The others stay queued."""
+        job: list[Entry] = []
+        room, most = JOB_BYTES, job_length(head[0].index)
+        while True:
+            for at, entry in enumerate(head):
+                if room <= 0 or len(job) == most:
+                    self._queue.appendleft(head[at:])
+                    return job
+                job.append(entry)
+                room -= len(entry.data)
+            if not self._queue or isinstance(more := self._queue[0], Swap):
+                return job
+            head = more
+            self._queue.popleft()
 
     async def _run_swap(self, meta: SnapshotMeta) -> None:
         """The new environment is in its place before the old one closes: readers never find a closed one."""
