@@ -45,7 +45,7 @@ POINTS = (
     *("raft: a snapshot was offered", "raft: a follower's read was confirmed"),
     *("storage: a torn tail was cut", "storage: a failed write ended the process"),
     *("log: member_recovered, reused", "log: member_recovered, rebuilt", "log: member_disabled, Corrupt"),
-    *("log: disk_full", "log: snapshot_installed"),
+    *("log: disk_full", "log: snapshot_installed", "log: snapshot_compressed"),
     *("log: disk_space_low", "log: snapshot_taken", "log: member_stopped"),
     *("log: start_delayed", "log: snapshot_failed", "log: cluster_joined"),
     *("log: member_removed", "log: member_reset"),

@@ -21,6 +21,7 @@ from tests.simdisk import Crash, SimulatedFiles, _File, healthy
 from tests.simulation.scheduler import THREAD_SECONDS, Loop
 
 from oarlock.runtime.wal_thread import Durable, Item, Submission, WalThread
+from oarlock.storage.compressed import beside, decompress
 from oarlock.storage.snapshots import STATE_FILE
 from oarlock.storage.wal import Wal
 
@@ -199,8 +200,12 @@ class Disk(SimulatedFiles):
         return not self._rotten.isdisjoint(self.snapshot_files())
 
     def snapshot_files(self) -> list[Path]:
-        """Of what is published."""
-        return sorted((self.root / "snapshots").glob(f"[0-9]*/{STATE_FILE}"))
+        """Of what is published. A compressed one is on the simulated disk alone."""
+        plain = [home / STATE_FILE for home in sorted((self.root / "snapshots").glob("[0-9]*"))]
+        return [path if path.exists() else beside(path) for path in plain]
+
+    def snapshot_states(self) -> list[bytes]:
+        return [p.read_bytes() if p.exists() else b"".join(decompress(p, self)) for p in self.snapshot_files()]
 
     def _pull(self, path: Path) -> None:
         """What LMDB or a fetch wrote to a snapshot's file is written, and not synced."""

@@ -388,7 +388,7 @@ def keys_on(process: Process) -> set[bytes]:
     """In its log, and in its snapshots."""
     disk = process.disk
     entries = scan(disk.root / "wal", disk).recovered.entries if disk.exists(disk.root / "wal") else ()
-    data = [entry.data for entry in entries] + [path.read_bytes() for path in disk.snapshot_files()]
+    data = [entry.data for entry in entries] + disk.snapshot_states()
     return {key for part in data for key in KEY.findall(part)}
 
 

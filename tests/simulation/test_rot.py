@@ -47,7 +47,7 @@ def test_a_member_is_helped_though_the_leaders_snapshots_rot(story: Story, rots:
     assert leader is not None
     if rots:
         for path in leader.disk.snapshot_files():
-            leader.disk.flip(path, 5000, 3)
+            leader.disk.flip(path, len(leader.disk.contents(path)) // 2, 3)
     other = wipe_another(story, leader)
     assert story.world.run(400_000, 10.0, lambda: story.world.events % 20 == 0 and story.whole()), story.states()
     assert other.node is not None

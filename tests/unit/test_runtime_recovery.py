@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from tests.counter_machine import CounterMachine
 from tests.state_driver import publish
+from tests.unit.test_storage_compressed import compress
 
 from oarlock.machine.command import Batch, Command, encode_batch
 from oarlock.machine.environment import Environment
@@ -251,13 +252,16 @@ def test_a_state_that_is_no_state_is_rebuilt(home: Home) -> None:
     assert figures(home.restart(clean=True)) == (False, 5, 6, 9)
 
 
-def test_corrupt_snapshot_not_installed(home: Home) -> None:
+@pytest.mark.parametrize("compressed", [False, True])
+def test_corrupt_snapshot_not_installed(home: Home, compressed: bool) -> None:
     """S12: the newest is damaged; the older one and the log since it (rule 19) make up for it."""
     home.log(Frame(HardState(1, "", 9), entries(1, 9)))
     older = home.snapshot(entries(1, 4))
     newest = home.snapshot(entries(1, 7))
     assert home.directory is not None
     store = SnapshotStore(home.directory.snapshots, RealFiles())
+    if compressed:
+        compress(store, older)
     with store.path(newest).open("r+b") as file:
         file.seek(newest.size_bytes // 2)
         file.write(b"\xff" * 64)

@@ -190,7 +190,7 @@ def _storage(node: Node, status: MemberStatus) -> Iterator[Metric]:
         "Bytes of an incomplete write that the last start removed from the log",
         storage.cut_bytes,
     )
-    yield _gauge("oarlock_storage_free_bytes", "Free on the volume", storage.free_bytes)
+    yield _gauge("oarlock_storage_free_bytes", "Free on the volume, and not reserved", storage.free_bytes)
     yield _gauge(
         "oarlock_storage_low_on_space", "1 while this member's disk is low on space", float(storage.low_on_space)
     )

@@ -148,6 +148,10 @@ class Environment:
             return None
 
     @property
+    def path(self) -> Path:
+        return Path(self._env.path())
+
+    @property
     def applied(self) -> Applied:
         return self._now.position.applied
 

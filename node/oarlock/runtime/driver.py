@@ -33,7 +33,7 @@ from oarlock.runtime.forwarding import Pending, Slot, questions_of
 from oarlock.runtime.host import Host
 from oarlock.runtime.keeping import Keeping
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.recovery import Recovered, copy_state, drop_states, newest_state, next_state, sync_state
+from oarlock.runtime.recovery import Recovered, drop_states, newest_state, next_state, sync_state
 from oarlock.runtime.replica import Asked, Replica
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshotting import Snapshotter
@@ -103,6 +103,8 @@ class Driver:
         core = self._core(recovered.hard_state, recovered.entries, recovered.snapshot)
         self.replica = self._replica(core)
         self._wal.start()
+        if recovered.snapshot is not None and not recovered.reused_state:
+            self.snapshots.write_back(recovered.environment.path, recovered.snapshot)
         self.wake()
 
     # -- what others ask --------------------------------------------------------------------------------------------
@@ -431,7 +433,7 @@ class Driver:
     async def _swap(self, meta: SnapshotMeta) -> Environment:
         """Opens the installed snapshot as the next state (rule 18)."""
         path = next_state(self.directory)
-        await self.snapshots.with_file(meta, lambda source: copy_state(source, path))
+        await self.snapshots.copy_to(meta, path)
         environment = None
         try:
             environment = Environment.open(path, self.machine)

@@ -51,7 +51,13 @@ async def housekeep(node: Shared) -> None:
 
 async def _look_at_disk(node: Shared) -> None:
     node.remember()
-    node.free_bytes = await asyncio.to_thread(node.directory.free_bytes)
+    node.free_bytes = await _free_bytes(node)
+
+
+async def _free_bytes(node: Shared) -> int:
+    """Without the room that compressing a snapshot has saved: that is kept for the next snapshot (rule 19)."""
+    free = await asyncio.to_thread(node.directory.free_bytes)
+    return free if node.driver is None else max(0, free - node.driver.snapshots.compressor.saved_bytes)
 
 
 def _wanted_bytes(node: Shared) -> int:
@@ -84,7 +90,7 @@ async def discard_quarantines(node: Shared, wanted_bytes: int) -> None:
             why="the disk is low on space, and nobody needs it",
         )
         node.quarantines = tuple(kept for kept in node.quarantines if kept is not one)
-        node.free_bytes = await asyncio.to_thread(directory.free_bytes)
+        node.free_bytes = await _free_bytes(node)
 
 
 async def _keep_space(node: Shared, driver: Driver) -> None:

@@ -10,10 +10,10 @@ import contextlib
 import errno
 import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from oarlock.logs import log
 from oarlock.machine.address_space import map_bytes
@@ -178,7 +178,7 @@ def _open_state(
     fresh = next_state(directory)
     drop_states(directory)  # first: the copy may need their space
     if snapshot is not None:
-        copy_state(store.path(snapshot), fresh)
+        copy_snapshot(store, snapshot, fresh)
     return Environment.open(fresh, machine), False
 
 
@@ -243,22 +243,38 @@ def _number(path: Path) -> int:
     return int(path.stem.removeprefix("state-"))
 
 
+def copy_snapshot(store: SnapshotStore, meta: SnapshotMeta, destination: Path) -> None:
+    """Makes a state's file of a snapshot that was verified. Raises as `copy_state`."""
+    if store.is_compressed(meta):
+        with _copy_of(store.path(meta), destination) as file:
+            file.writelines(store.decompress(meta))
+    else:
+        copy_state(store.path(meta), destination)
+
+
 def copy_state(source: Path, destination: Path) -> None:
     """Copies in the kernel: a reflink where the file system has it. Where it cannot, plainly; the GIL is free
     meanwhile either way. Not synced.
 
     Raises OutOfSpace (nothing is left of the copy), OSError.
     """
+    with _copy_of(source, destination) as dst, source.open("rb") as src:
+        size = os.fstat(src.fileno()).st_size
+        if not _copied_in_kernel(src.fileno(), dst.fileno(), size):
+            src.seek(0)
+            dst.seek(0)
+            shutil.copyfileobj(src, dst, PLAIN_CHUNK_BYTES)
+            if dst.tell() != size:
+                raise OSError(f"{source} has {size} bytes, and {dst.tell()} were copied")
+
+
+@contextlib.contextmanager
+def _copy_of(source: Path, destination: Path) -> Iterator[BinaryIO]:
+    """A file that gets its name when it is whole."""
     partial = destination.with_suffix(".partial")
     try:
-        with source.open("rb") as src, partial.open("wb") as dst:
-            size = os.fstat(src.fileno()).st_size
-            if not _copied_in_kernel(src.fileno(), dst.fileno(), size):
-                src.seek(0)
-                dst.seek(0)
-                shutil.copyfileobj(src, dst, PLAIN_CHUNK_BYTES)
-                if dst.tell() != size:
-                    raise OSError(f"{source} has {size} bytes, and {dst.tell()} were copied")
+        with partial.open("wb") as file:
+            yield file
         partial.rename(destination)
     except OSError as error:
         partial.unlink(missing_ok=True)

@@ -19,18 +19,21 @@ from oarlock.machine.environment import Content, Environment
 from oarlock.machine.errors import Closed, out_of_space
 from oarlock.raft.core import Core
 from oarlock.raft.types import Configuration, NodeId, PlacedConfiguration, SnapshotMeta
+from oarlock.runtime.compressing import SINCE_VERSION, Compressor
 from oarlock.runtime.errors import Refused, overloaded, starting_a_thread, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.recovery import copy_snapshot
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.space import Room, Step, next_step
+from oarlock.runtime.write_back import BYTES_PER_SECOND, write_back
 from oarlock.storage.snapshots import SETTLING_BYTES, Settling, SnapshotStore
 from oarlock.storage.wal import Wal
 
 PIN_SECONDS = 60.0  # without progress (rule 19)
 PIN_CAP_BYTES = 1 << 30  # of log held back for slow peers; beyond it they start again from a newer snapshot
 MOST_READERS = 4  # clients that copy a snapshot at a time: each may keep a file on the disk that is deleted already
-SETTLING_SECONDS = SETTLING_BYTES / (64 << 20)  # between two steps: a disk writes 64 MiB/s without the log noticing
+SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # between two steps
 DURABLE_SECONDS = 30.0  # how long a finished copy waits for the log to catch up with it
 RETRY_SECONDS = 10.0  # after a failure
 BALLAST_ROUNDS = 2  # of housekeeping: if a sweep has no room for longer, the ballast was not enough
@@ -95,6 +98,9 @@ class Snapshotter:
         self._taking: asyncio.Task[SnapshotMeta] | None = None
         self._fetching: asyncio.Task[None] | None = None
         self._checking: asyncio.Task[None] | None = None
+        self._writing_back: asyncio.Task[None] | None = None
+        self.compressor = Compressor(store, self._in_thread, self._is_spare, self.doubt)
+        self.compressor.look(self._metas)
         self._not_before = self._check_not_before = 0.0
         self._hurried = 0  # callers who wait for one
         self._blocked_rounds = 0  # in which a sweep had no room
@@ -118,6 +124,7 @@ class Snapshotter:
             return  # a smaller one is to be had in a moment, and there is only one at an index
         entries = owner.environment.applied.index - (newest.index if newest is not None else 0)
         is_due = due(log.since, entries, newest, settings.snapshot_wal_bytes, settings.snapshot_entries)
+        is_due |= entries > 0 and newest is not None and self.compressor.has(newest)  # peers need a plain one
         older = 0 if newest is None or self._pins else log.before + sum(m.size_bytes for m in self._metas[:-1])
         replaced = log.after + (newest.size_bytes if newest is not None else 0) if entries else 0
         room = Room(free_bytes, pages.copy, replaced, older)
@@ -128,6 +135,15 @@ class Snapshotter:
             case Step.LET_GO | Step.LET_GO_AND_TAKE as step:
                 work = self._keep_newest_alone(and_take=step is Step.LET_GO_AND_TAKE)
                 self._checking = asyncio.get_running_loop().create_task(work)
+            case Step.NOTHING if self._metas and owner.environment.cluster_version >= SINCE_VERSION:
+                oldest = self._metas[0]
+                if worth <= oldest.size_bytes <= free_bytes - pages.copy - 2 * bound:
+                    self.compressor.begin(oldest)
+
+    def _is_spare(self, meta: SnapshotMeta) -> bool:
+        """Is it kept only in case that the newest is damaged, and not about to be deleted?"""
+        is_older = meta in self._metas and self.newest is not None and meta.index < self.newest.index
+        return is_older and not self._pins and self._taking is None and self._fetching is None
 
     async def _keep_newest_alone(self, *, and_take: bool) -> None:
         """It is read whole first: there is no other then, should it be damaged."""
@@ -272,7 +288,7 @@ class Snapshotter:
             await asyncio.sleep(0.01)
 
     def doubt(self, meta: SnapshotMeta) -> None:
-        """A peer refused it. If its file has rotted since it was published, nobody can be helped with it: it is set
+        """It seems damaged. If its file has rotted since it was published, nobody can be helped with it: it is set
         aside, and another is taken. The file is read whole, so this is done now and then only."""
         if self._checking is None and self._owner.host.monotonic() >= self._check_not_before:
             self._checking = asyncio.get_running_loop().create_task(self._check(meta))
@@ -328,19 +344,27 @@ class Snapshotter:
                 self._fetching = None
         owner.snapshot_fetched(meta)
 
-    async def with_file(self, meta: SnapshotMeta, work: Callable[[Path], None]) -> None:
-        """Runs `work(file of meta)` in the thread, while no snapshot is published; from here on it is the newest."""
+    async def copy_to(self, meta: SnapshotMeta, path: Path) -> None:
+        """Makes a state's file of it, while no snapshot is published; from here on it is the newest."""
         async with self._files_lock:
-            await self._in_thread(work, self._store.path(meta))
+            await self._in_thread(copy_snapshot, self._store, meta, path)
+            self.write_back(path, meta)
             if self.newest is None or meta.index > self.newest.index:
                 self.newest = meta
+
+    def write_back(self, path: Path, meta: SnapshotMeta) -> None:
+        """The state's file at `path` was just copied from that snapshot."""
+        if self._writing_back is not None:
+            self._writing_back.cancel()
+        work = write_back(path, meta.size_bytes, self._owner.host.files)
+        self._writing_back = asyncio.get_running_loop().create_task(work)
 
     # -- serving and letting go -------------------------------------------------------------------------------------
 
     def file_for(self, digest: str) -> Path | None:
         """The finished file with this digest, for a peer."""
         for meta in self._metas:
-            if meta.digest == digest:
+            if meta.digest == digest and not self.compressor.has(meta):
                 return self._store.path(meta)
         return None
 
@@ -356,12 +380,12 @@ class Snapshotter:
 
     async def finished(self, *, fresh: bool) -> SnapshotMeta:
         """The newest finished snapshot; one is taken first if there is none, or `fresh`. Raises Refused."""
-        if fresh or self.newest is None:
+        if fresh or self.newest is None or self.compressor.has(self.newest):
             await self.take()
         return self._finished()
 
     def _finished(self) -> SnapshotMeta:
-        if self.newest is None:
+        if self.newest is None or self.compressor.has(self.newest):
             raise Refused("no_snapshot", "there is no snapshot yet", status=503)
         return self.newest
 
@@ -458,10 +482,11 @@ class Snapshotter:
 
     def _look(self) -> None:
         self._metas = self._store.metas()
+        self.compressor.look(self._metas)
         self.damaged = len(self._store.damaged())
 
     async def close(self) -> None:
-        for task in (self._checking, self._taking, self._fetching):
+        for task in (self.compressor.task, self._checking, self._taking, self._fetching, self._writing_back):
             if task is not None:
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)

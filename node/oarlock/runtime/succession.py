@@ -21,7 +21,7 @@ from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId,
 from oarlock.runtime.divergence import job_length
 from oarlock.runtime.errors import OUTDATED, Refused, disk_refused, out_of_order, stopping
 from oarlock.runtime.host import Host
-from oarlock.runtime.recovery import Opened, copy_state, open_log
+from oarlock.runtime.recovery import Opened, copy_snapshot, open_log
 from oarlock.runtime.resetting import Life, begin_again, cease
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.shared import Shared
@@ -126,7 +126,7 @@ def prepare(
     store = SnapshotStore(home / "snapshots", files)
     path = store.staging(SnapshotMeta(0, 0, 0, NOTHING_PLACED, 0, 0, ""))
     if opened.snapshot is not None:
-        copy_state(opened.store.path(opened.snapshot), path)
+        copy_snapshot(opened.store, opened.snapshot, path)
     environment = Environment.open(path, machine)
     try:
         _apply_all(environment, opened)

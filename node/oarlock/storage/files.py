@@ -9,6 +9,7 @@ spare, it waits, since nothing has been written then that could be lost.
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import fcntl
 import os
@@ -26,6 +27,9 @@ made it, and each later write or sync goes through a whole piece: with 1 MiB, a 
 _MAX_BUFFERS = 512  # below IOV_MAX (1024)
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # to spare, for this process or for all
 _NO_FILE_SECONDS = 0.1  # between two tries
+
+_libc = ctypes.CDLL(None)
+_BEGIN_WRITING = 2  # SYNC_FILE_RANGE_WRITE
 
 T = TypeVar("T")
 
@@ -173,7 +177,8 @@ class RealFiles:
         os.fdatasync(handle)
 
     def write_back(self, handle: int, length: int, offset: int) -> None:
-        os.posix_fadvise(handle, offset, length, os.POSIX_FADV_DONTNEED)  # Linux keeps the pages that it writes first
+        # A hint: the next `sync` reports what fails. posix_fadvise would also drop the pages that are clean already.
+        _libc.sync_file_range(handle, ctypes.c_int64(offset), ctypes.c_int64(length), _BEGIN_WRITING)
 
     def size(self, handle: int) -> int:
         return os.fstat(handle).st_size

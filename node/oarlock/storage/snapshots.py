@@ -14,12 +14,14 @@ import hashlib
 import re
 import threading
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 from google_crc32c import value as crc32c
 
 from oarlock.raft.types import SnapshotMeta
+from oarlock.storage import compressed
 from oarlock.storage.errors import Corrupt, NewerFormat, WalFailed, out_of_space
 from oarlock.storage.files import CHUNK_BYTES, FileSystem, read_file, remove_tree, write_file
 
@@ -134,8 +136,26 @@ class SnapshotStore:
         return sorted(found, key=_order)
 
     def path(self, meta: SnapshotMeta) -> Path:
-        """The published state file. It must not be changed."""
+        """The published state file, unless it is compressed. It must not be changed."""
         return self._home(meta) / STATE_FILE
+
+    def compression(self, meta: SnapshotMeta) -> compressed.Compression:
+        """The work that compresses it; nothing of it is done yet."""
+        return compressed.Compression(self.path(meta), meta, self._files)
+
+    def is_compressed(self, meta: SnapshotMeta) -> bool:
+        return self._files.exists(compressed.beside(self.path(meta))) and not self._files.exists(self.path(meta))
+
+    def compressed_bytes(self, meta: SnapshotMeta) -> int:
+        handle = self._files.open(compressed.beside(self.path(meta)))
+        try:
+            return self._files.size(handle)
+        finally:
+            self._files.close(handle)
+
+    def decompress(self, meta: SnapshotMeta) -> Iterator[bytes]:
+        """The state file of a compressed one, in parts. Raises Corrupt."""
+        return compressed.decompress(compressed.beside(self.path(meta)), self._files)
 
     def staging(self, meta: SnapshotMeta) -> Path:
         """Where to write the file that will be published as `meta`; what a broken transfer left there may be continued.
@@ -180,6 +200,8 @@ class SnapshotStore:
 
     def verify(self, meta: SnapshotMeta) -> bool:
         """Whether the published file has the digest and size of `meta`. Reads all of it."""
+        if self.is_compressed(meta):
+            return compressed.matches(compressed.beside(self.path(meta)), meta, self._files)
         try:
             return digest_file(self.path(meta), self._files) == (meta.digest, meta.size_bytes)
         except FileNotFoundError:
