@@ -31,7 +31,7 @@ from tests.benchmarks.report import Report, table
 from tests.benchmarks.scale import FULL, QUICK, Scale
 from tests.benchmarks.systems import DATA, compile_sources
 
-LIMIT_MINUTES = 42
+LIMIT_MINUTES = 52
 PAGE = tiers.ROOT / "docs/performance.md"
 
 
@@ -48,7 +48,7 @@ PARTS = {  # the longest one last: if a machine is too slow for it, the others a
     "members": Part(members.measure, 5),
     "failover": Part(failover.measure, 5),
     "snapshots": Part(snapshots.measure, 3),
-    "growth": Part(growth.measure, 15),
+    "growth": Part(growth.measure, 22),
 }
 
 

@@ -37,6 +37,7 @@ from oarlock.cli.authority import Authority
 
 WATCHERS, LEASES, KEYS = 10_000, 10_000, 100_000
 PUTS = Case("put", 64)
+PAIRS = 21  # of loads of one second: a machine changes its speed by more than a token costs, but not that fast
 TICK = os.sysconf("SC_CLK_TCK")
 
 
@@ -58,8 +59,8 @@ def processor_seconds(member: MemberProcess) -> float:
     return (int(fields[11]) + int(fields[12])) / TICK
 
 
-async def puts_a_second(url: str) -> float:
-    return (await asyncio.to_thread(wrk, url, OarlockDialect().script(PUTS), 64, 4)).per_second
+async def puts_a_second(url: str, seconds: int = 4, authorization: str = "") -> float:
+    return (await asyncio.to_thread(wrk, url, OarlockDialect().script(PUTS, authorization), 64, seconds)).per_second
 
 
 async def idle_watchers(running: Cluster) -> AsyncIterator[Row]:
@@ -272,22 +273,20 @@ async def tokens(running: Cluster) -> AsyncIterator[Row]:
     """The same members with access rights, and without, in turn."""
     leader = running.members[await running.leader()]
     await puts_a_second(leader.client_url)
-    without, with_them = [], []
-    for _ in range(3):
-        without.append(await puts_a_second(leader.client_url))
+    ratios = []
+    for _ in range(PAIRS):
+        without = await puts_a_second(leader.client_url, 1)
         answer = await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": True})
-        script = OarlockDialect().script(PUTS, f"Bearer {answer.json()['token']}")
-        with_them.append((await asyncio.to_thread(wrk, leader.client_url, script, 64, 4)).per_second)
+        ratios.append(await puts_a_second(leader.client_url, 1, f"Bearer {answer.json()['token']}") / without)
         await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": False})
-    ratio = statistics.median(with_them) / statistics.median(without)
+    ratio = statistics.median(ratios)
     yield Row("puts with a token, 64 connections", f"{ratio:.2f}x of those without", "0.95x", ratio >= 0.95)
 
 
 async def tls(running: Cluster) -> AsyncIterator[Row]:
     """A cluster that speaks it on every port, and one that does not, in turn."""
-    plain, encrypted = running.members[await running.leader()], []
+    plain = running.members[await running.leader()]
     await puts_a_second(plain.client_url)
-    without = [await puts_a_second(plain.client_url)]
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         files = Authority(pathlib.Path(root), datetime.datetime.now(datetime.UTC)).issue("all", ["127.0.0.1"])
         options = ["--tls-cert", str(files.certificate), "--tls-key", str(files.key), "--tls-ca", str(files.authority)]
@@ -296,10 +295,9 @@ async def tls(running: Cluster) -> AsyncIterator[Row]:
         ) as other:
             url = other.members[await other.leader()].client_url
             await puts_a_second(url)
-            for _ in range(3):
-                encrypted.append(await puts_a_second(url))
-                without.append(await puts_a_second(plain.client_url))
-    ratio = statistics.median(encrypted) / statistics.median(without)
+            # Loads of one second would measure the handshakes.
+            ratios = [await puts_a_second(url) / await puts_a_second(plain.client_url) for _ in range(7)]
+    ratio = statistics.median(ratios)
     yield Row("puts over TLS, 64 connections", f"{ratio:.2f}x of plain ones", "0.75x", ratio >= 0.75)
 
 

@@ -22,8 +22,14 @@ async def warm(system: System) -> str:
     return url
 
 
+async def fill_singly(system: System, keys: int) -> None:
+    """One put for each key, scattered, as clients write. It is slow, and for figures that depend on the log's shape."""
+    case, url = Case("fill", 256, keys=keys), system.url(await system.leader())
+    await asyncio.to_thread(loads.wrk_until, url, system.dialect.script(case), case.connections, keys + 1)
+
+
 async def fill(system: System, keys: int) -> None:
-    """Each key is put once."""
+    """Each key is put once, in transactions."""
     url = system.url(await system.leader())
 
     async with client(60) as http:

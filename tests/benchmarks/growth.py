@@ -12,15 +12,18 @@ import statistics
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from tests.benchmarks import loads
 from tests.benchmarks.dialects import Case
-from tests.benchmarks.filling import fill
+from tests.benchmarks.filling import fill_singly
 from tests.benchmarks.programs import Programs
 from tests.benchmarks.report import Plot, Report, Target, a_second, at_least, at_most, compare, megabytes, seconds
 from tests.benchmarks.scale import Scale
 from tests.benchmarks.systems import System, makers, running
 from tests.benchmarks.watching import all_accept, own_memory, settled
+
+from oarlock.storage.snapshots import META_FILE, decode_meta
 
 
 @dataclass
@@ -28,6 +31,7 @@ class Store:
     """Of one system, with one number of keys."""
 
     disk: list[float] = field(default_factory=list)
+    plain: list[float] = field(default_factory=list)  # on the disk, if nothing were compressed
     puts: list[float] = field(default_factory=list)
     p99: list[float] = field(default_factory=list)
     memory: list[float] = field(default_factory=list)
@@ -52,10 +56,13 @@ async def measure(scale: Scale, programs: Programs) -> Report:
                     continue
                 began = time.monotonic()
                 system = clusters[keys, name] = await stack.enter_async_context(running(make))
-                await fill(system, keys)
+                await fill_singly(system, keys)
                 filled = time.monotonic() - began
-                found[name][keys].disk.append(await settled(system.directory(await system.leader())))
+                directory = system.directory(await system.leader())
+                disk = await settled(directory)
                 kill_all(system)
+                found[name][keys].disk.append(disk)
+                found[name][keys].plain.append(disk + saved_by_compression(directory))
                 print(f"filled   {name:12} {keys:9,} keys in {filled:.0f} s", flush=True)
         for number in range(scale.rounds):
             for (keys, name), system in clusters.items():
@@ -64,6 +71,11 @@ async def measure(scale: Scale, programs: Programs) -> Report:
                 told = f"{store.puts[-1]:,.0f} puts/s, {store.again[-1]:.2f} s, {store.memory[-1] / 1e6:.0f} MB"
                 print(f"round {number + 1}  {name:12} {keys:9,} keys {told}", flush=True)
     return report(found)
+
+
+def saved_by_compression(directory: Path) -> int:
+    files = directory.glob("snapshots/*/*.zst")
+    return sum(decode_meta(file.with_name(META_FILE).read_bytes()).size_bytes - file.stat().st_size for file in files)
 
 
 def kill_all(system: System) -> None:
@@ -80,6 +92,7 @@ async def once(system: System, store: Store, case: Case, lasting: int) -> None:
     store.again.append(await all_accept(system) - began)
     leader = await system.leader()
     await settled(system.directory(leader), REST_SECONDS)  # snapshots that were due have a row of their own
+    await asyncio.to_thread(os.sync)  # what the restart wrote is no cost of the puts
     figure = await loads.http(system.url(leader), system.dialect.script(case), case, lasting)
     store.puts.append(figure.per_second)
     store.p99.append(figure.p99_ms)
@@ -103,6 +116,7 @@ def report(found: Found) -> Report:
     name = f"puts with {most:,} keys (with {few:,} keys)"
     made.rows.append(compare(name, puts[most], puts[few], a_second, at_least(1)))
     beside(f"bytes on disk, {most:,} keys of 256 bytes", "disk", megabytes, at_most(1.2))
+    beside("the same without compression: these values compress better than real ones", "plain", megabytes, None)
     beside(f"memory of the leader, {most:,} keys", "memory", megabytes, at_most(1))
     name, again = f"until all members accept writes after kill -9 of all, {most:,} keys", ours[most].again
     restarts = {f"{name} ({etcd})": statistics.median(stores[most].again) for etcd, stores in etcds.items()}

@@ -34,11 +34,29 @@ def median(figures: Collection[Figure]) -> Figure:
     return Figure(*map(statistics.median, fields))
 
 
-def wrk(url: str, script: str, connections: int, seconds: int) -> Figure:
+def _wrk(url: str, script: str, connections: int, seconds: int) -> str:
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as file:
         file.write(script)
         file.flush()
-        output = _run(["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "-s", file.name, url])
+        return _run(["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "-s", file.name, url])
+
+
+def wrk_until(url: str, script: str, connections: int, requests: int, seconds: int = 1200) -> None:
+    """Sends until so many requests have succeeded. Nothing is measured, so one in a thousand may be refused."""
+    counting = f"""
+local good, bad = 0, 0
+response = function(status, headers, body)
+  if status < 300 then good = good + 1 else bad = bad + 1 end
+  if bad > {requests // 1000} then print(status, body); os.exit(1) end
+  if good == {requests} then os.exit(0) end
+end
+done = function() print("only a part was sent in time"); os.exit(1) end
+"""
+    _wrk(url, script + counting, connections, seconds)
+
+
+def wrk(url: str, script: str, connections: int, seconds: int) -> Figure:
+    output = _wrk(url, script, connections, seconds)
     if "Non-2xx" in output or "Socket errors" in output:
         raise LoadFailed(output)
     return of_wrk(output)

@@ -12,6 +12,7 @@ from tests.benchmarks.programs import Programs
 from tests.benchmarks.report import Report, at_most, compare, milliseconds
 from tests.benchmarks.scale import Scale
 from tests.benchmarks.systems import Oarlock, running
+from tests.benchmarks.watching import settled
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
@@ -23,8 +24,9 @@ async def measure(scale: Scale, programs: Programs) -> Report:
         await fill(system, scale.most_keys)
         leader = await system.leader()
         url, script = system.url(leader), system.dialect.script(case)
-        for number in range(scale.rounds):
+        for number in range(2 * scale.rounds - 1):  # a p99 varies more than a rate
             await take_snapshot(system, leader)  # so that none is due during the load that follows
+            await settled(system.directory(leader), 2)  # the one before it is being compressed
             usual.append((await loads.http(url, script, case, scale.seconds)).p99_ms)
             over = asyncio.Event()
             taking = asyncio.create_task(take_snapshots(system, leader, over))

@@ -7,6 +7,8 @@ import os
 import pathlib
 import time
 from collections.abc import Iterable
+from contextlib import closing, suppress
+from urllib.parse import urlsplit
 
 import httpx
 from tests.benchmarks.systems import System
@@ -18,14 +20,14 @@ def client(timeout: float = 2) -> httpx.AsyncClient:
     return httpx.AsyncClient(trust_env=False, timeout=timeout, limits=httpx.Limits(max_connections=None))
 
 
-async def accepts(http: httpx.AsyncClient, system: System, name: str) -> float:
+async def accepts(system: System, name: str) -> float:
     """When this member first answered a put that was sent from now on, in seconds of the monotonic clock.
 
     One is sent every 50 ms, whatever became of the others: a member may hold one back for seconds."""
     tries: set[asyncio.Task[float | None]] = set()
     try:
         while True:
-            tries.add(asyncio.create_task(_try(http, system, name)))
+            tries.add(asyncio.create_task(_try(system, name)))
             await asyncio.sleep(EVERY_SECONDS)
             over = {one for one in tries if one.done()}
             if good := [at for one in over if (at := one.result()) is not None]:
@@ -37,25 +39,30 @@ async def accepts(http: httpx.AsyncClient, system: System, name: str) -> float:
         await asyncio.gather(*tries, return_exceptions=True)
 
 
-async def _try(http: httpx.AsyncClient, system: System, name: str) -> float | None:
-    put = system.dialect.put("beside")
-    try:
-        answer = await http.request(put.method, f"{system.url(name)}{put.path}", content=put.body)
-    except httpx.HTTPError:
-        return None
-    return time.monotonic() if answer.is_success else None
+async def _try(system: System, name: str) -> float | None:
+    """Without httpx, which would take a third of a core from the members that start."""
+    put, url = system.dialect.put("beside"), urlsplit(system.url(name))
+    head = f"{put.method} {put.path} HTTP/1.1\r\nhost: {url.netloc}\r\ncontent-length: {len(put.body)}\r\n\r\n"
+    with suppress(OSError):  # a timeout is one
+        async with asyncio.timeout(2):
+            reader, writer = await asyncio.open_connection(url.hostname, url.port)
+            with closing(writer):
+                writer.write((head + put.body).encode())
+                if (await reader.readline()).startswith(b"HTTP/1.1 2"):
+                    return time.monotonic()
+    return None
 
 
 async def all_accept(system: System, seconds: float = 300) -> float:
     """When the last member did."""
-    async with client() as http, asyncio.timeout(seconds):
-        return max(await asyncio.gather(*[accepts(http, system, name) for name in system.names]))
+    async with asyncio.timeout(seconds):
+        return max(await asyncio.gather(*[accepts(system, name) for name in system.names]))
 
 
 async def one_accepts(system: System, names: Iterable[str], seconds: float = 60) -> float:
     """When the first of these members did."""
-    async with client() as http, asyncio.timeout(seconds):
-        tasks = [asyncio.create_task(accepts(http, system, name)) for name in names]
+    async with asyncio.timeout(seconds):
+        tasks = [asyncio.create_task(accepts(system, name)) for name in names]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             return min(one.result() for one in done)

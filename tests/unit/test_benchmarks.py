@@ -55,9 +55,9 @@ def test_puts_stand_beside_the_faster_etcd() -> None:
 
 
 def test_without_etcd_growth_tells_ours_alone() -> None:
-    store = growth.Store([1e6], [100], [1], [1e6], [0.5])
+    store = growth.Store([1e6], [1e6], [100], [1], [1e6], [0.5])
     made = growth.report({"Oarlock": {1_000: store, 2_000: store}})
-    assert [row.theirs for row in made.rows] == ["100/s", "", "", "", ""]  # the first one: with fewer keys
+    assert [row.theirs for row in made.rows] == ["100/s", "", "", "", "", ""]  # the first one: with fewer keys
 
 
 def test_the_page_names_what_is_missing() -> None:
