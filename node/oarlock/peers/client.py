@@ -7,7 +7,6 @@ Rules of this module:
 
 from __future__ import annotations
 
-import asyncio
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -84,22 +83,14 @@ class PeerClient:
 
     def __init__(self, tokens: Tokens, tls: ssl.SSLContext | None = None) -> None:
         self._tokens = tokens
-        self._has_authorities = tls is not None
-        self._tls = tls if tls is not None else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # it trusts nobody
+        self._tls = tls if tls is not None else ssl.create_default_context()
         self._http = _http(self._tls)
         self._before: httpx.AsyncClient | None = None  # what is under way goes on there
 
     def show(self, tls: ssl.SSLContext) -> None:
         """From now on, for new connections."""
-        self._tls, self._has_authorities = tls, True
+        self._tls = tls
         self._before, self._http = self._http, _http(tls)
-
-    async def _load_authorities(self, address: Address) -> None:
-        """The system's, if nobody gave others. Few members need them, and they would add a tenth to each start."""
-        if not self._has_authorities and address.base_url.startswith("https:"):
-            tls = await asyncio.to_thread(ssl.create_default_context)
-            if not self._has_authorities:
-                self.show(tls)
 
     async def close(self) -> None:
         for client in (self._http, self._before):
@@ -121,7 +112,6 @@ class PeerClient:
             HEADER_NAME.encode(),
             encode_hello(hello),
         )
-        await self._load_authorities(address)
         tls = self._tls if address.base_url.startswith("https:") else None
         try:
             connection = await connect(address.connect_to, address.port, request, tls, address.name)
@@ -151,7 +141,6 @@ class PeerClient:
 
         Raises OpeningRefused and PeerUnreachable; the body is the caller's to read, and to bound.
         """
-        await self._load_authorities(address)
         request = self._http.build_request(
             "GET",
             address.base_url + path,
