@@ -17,10 +17,11 @@ OLD := Oarlock needs Python 3.11 or newer. If you have one under another name: m
 
 venv: .venv/ready ## the environment with everything, from the lock files (needs Python >= 3.11 with venv)
 
+# An environment that exists keeps its Python: making it again with another one would mix the two.
 .venv/member: requirements/node.txt requirements/build.txt pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit("$(OLD)" if sys.version_info < (3, 11) else 0)'
 	@echo "Installing what a member needs into .venv: 105 MB, about a minute"
-	@$(PYTHON) -m venv .venv
+	@$(BIN)/python -c "import pip" 2>/dev/null || $(PYTHON) -m venv --clear .venv
 	@$(PIP) --require-hashes -r requirements/node.txt -r requirements/build.txt
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@touch $@
