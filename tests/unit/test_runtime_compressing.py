@@ -10,9 +10,10 @@ from tests.unit.test_runtime_snapshotting import rot
 
 from oarlock.kv import KvMachine
 from oarlock.runtime import node as node_module
-from oarlock.runtime import write_back
+from oarlock.runtime import snapshotting, write_back
 from oarlock.runtime.housekeeping import housekeep
 from oarlock.storage.files import RealFiles
+from oarlock.storage.wal import Wal
 
 VALUE = b"0123456789" * 120_000
 FREE = 1 << 30
@@ -35,7 +36,7 @@ async def two_snapshots(member):
 async def keep_house(member):
     await housekeep(member.node)
     snapshots = member.node.driver.snapshots
-    await until(member.node, lambda: not (snapshots.compressor.task or snapshots.is_taking))
+    await until(member.node, lambda: not (snapshots.compressor.task or snapshots.is_taking or snapshots._checking))
 
 
 def files(directory):
@@ -68,6 +69,28 @@ async def test_what_keeps_it_plain(tmp_path, monkeypatch, why):
         assert files(tmp_path) == ["state.mdb", "state.mdb"]
 
 
+async def test_it_is_not_deleted_for_room_that_it_no_longer_takes(tmp_path, monkeypatch):
+    async with running_member(tmp_path) as member:
+        await two_snapshots(member)
+        await keep_house(member)
+        monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0)
+        rooms = []
+        monkeypatch.setattr(snapshotting, "next_step", lambda room, **_: rooms.append(room))
+        monkeypatch.setattr(Wal, "releasable_bytes", lambda *_: 0)
+        await keep_house(member)
+        (file,) = tmp_path.glob("snapshots/*/*.zst")
+        assert [room.free + room.older for room in rooms] == [file.stat().st_size]
+        assert member.node.status().storage.free_bytes == 0
+
+
+async def test_compressing_leaves_the_newest_alone(tmp_path):
+    async with running_member(tmp_path) as member:
+        _, newest = await two_snapshots(member)
+        member.node.driver.snapshots.file_for(newest.digest).with_name("meta").write_bytes(b"rotten")
+        await keep_house(member)
+        assert hashlib.sha256((await member.client.get("/v1/snapshot")).content).hexdigest() == newest.digest
+
+
 async def test_damage_that_compressing_finds_is_set_aside(tmp_path):
     async with running_member(tmp_path) as member:
         older, _ = await two_snapshots(member)
@@ -78,8 +101,8 @@ async def test_damage_that_compressing_finds_is_set_aside(tmp_path):
         assert files(tmp_path) == ["state.mdb"]
 
 
-@pytest.mark.parametrize("then", ["housekeeping", "a backup"])
-async def test_a_member_starts_from_it_and_has_a_plain_one_again(tmp_path, then):
+@pytest.mark.parametrize("then", ["housekeeping", "a full disk", "a backup"])
+async def test_a_member_starts_from_it_and_has_a_plain_one_again(tmp_path, monkeypatch, then):
     async with running_member(tmp_path) as member:
         older, newest = await two_snapshots(member)
         await keep_house(member)
@@ -90,7 +113,9 @@ async def test_a_member_starts_from_it_and_has_a_plain_one_again(tmp_path, then)
         assert [(await member.client.get(f"/v1/kv/{key}")).content for key in "ab"] == [VALUE, VALUE]
         snapshots = member.node.driver.snapshots
         assert snapshots.newest == older
-        if then == "housekeeping":
+        if then == "a full disk":
+            monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0 if any(tmp_path.glob("*/damaged-*")) else FREE)
+        if then != "a backup":
             await keep_house(member)
         else:
             backup = await member.client.get("/v1/snapshot")

@@ -41,6 +41,8 @@ def test_a_crash_at_any_operation_leaves_a_sound_snapshot():
     outcomes = set()
     for left in every_crash(published, lambda disk, _: compress(SnapshotStore(DIRECTORY, disk), META), None):
         store = SnapshotStore(DIRECTORY, left.disk)
+        store.discard_partial()
+        assert len(left.disk.listdir(store.path(META).parent)) == 2, "the meta file, and one state"
         assert store.verify(META), left
         outcomes.add(store.is_compressed(META))
         if not store.is_compressed(META):

@@ -39,8 +39,11 @@ class Compressor:
 
     def look(self, metas: list[SnapshotMeta]) -> None:
         """At the start, and in the thread whenever snapshots came or went."""
+        self._saved = self._savings(metas)
+
+    def _savings(self, metas: list[SnapshotMeta]) -> dict[str, int]:
         compressed = [meta for meta in metas if self._store.is_compressed(meta)]
-        self._saved = {meta.digest: meta.size_bytes - self._store.compressed_bytes(meta) for meta in compressed}
+        return {meta.digest: meta.size_bytes - self._store.compressed_bytes(meta) for meta in compressed}
 
     @property
     def saved_bytes(self) -> int:
@@ -60,7 +63,7 @@ class Compressor:
 
         def end() -> None:
             work.abandon()
-            self.look(self._store.metas())
+            self._saved = self._saved | self._savings([meta])
 
         try:
             await self._in_thread(work.begin)
@@ -70,8 +73,7 @@ class Compressor:
                 await self._in_thread(work.finish)
                 log.info("snapshot_compressed", index=meta.index)
         except Corrupt:
-            self._failed = meta
-            self._doubt(meta)
+            self._doubt(meta)  # if that has no time for it now, the next try finds the damage again
         except Exception as e:
             if self._is_spare(meta):  # else it was deleted meanwhile
                 self._failed = meta

@@ -55,9 +55,10 @@ async def _look_at_disk(node: Shared) -> None:
 
 
 async def _free_bytes(node: Shared) -> int:
-    """Without the room that compressing a snapshot has saved: that is kept for the next snapshot (rule 19)."""
+    """Without the room that compressing a snapshot has saved: that is kept for the next snapshot (rule 19).
+    Negative if something else has taken a part of it."""
     free = await asyncio.to_thread(node.directory.free_bytes)
-    return free if node.driver is None else max(0, free - node.driver.snapshots.compressor.saved_bytes)
+    return free if node.driver is None else free - node.driver.snapshots.compressor.saved_bytes
 
 
 def _wanted_bytes(node: Shared) -> int:

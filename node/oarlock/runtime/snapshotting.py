@@ -25,7 +25,7 @@ from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.recovery import copy_snapshot
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.space import Room, Step, next_step
+from oarlock.runtime.space import SLACK_BYTES, Room, Step, next_step
 from oarlock.runtime.write_back import BYTES_PER_SECOND, write_back
 from oarlock.storage.snapshots import SETTLING_BYTES, Settling, SnapshotStore
 from oarlock.storage.wal import Wal
@@ -124,7 +124,11 @@ class Snapshotter:
             return  # a smaller one is to be had in a moment, and there is only one at an index
         entries = owner.environment.applied.index - (newest.index if newest is not None else 0)
         is_due = due(log.since, entries, newest, settings.snapshot_wal_bytes, settings.snapshot_entries)
-        is_due |= entries > 0 and newest is not None and self.compressor.has(newest)  # peers need a plain one
+        if entries > 0 and newest is not None and self.compressor.has(newest):
+            is_due = True  # peers and backups need a plain one
+            if self.damaged and free_bytes < pages.copy + SLACK_BYTES:  # the damaged one has its room
+                self._checking = asyncio.get_running_loop().create_task(self._keep_newest_alone(and_take=True))
+                return
         older = 0 if newest is None or self._pins else log.before + sum(m.size_bytes for m in self._metas[:-1])
         replaced = log.after + (newest.size_bytes if newest is not None else 0) if entries else 0
         room = Room(free_bytes, pages.copy, replaced, older)

@@ -124,7 +124,7 @@ def status_of(node: Shared) -> MemberStatus:
         replay_target=driver.replay_target if state == "Replaying" and driver is not None else None,
         storage=StorageStatus(
             healthy=failure is None,
-            free_bytes=node.free_bytes,
+            free_bytes=max(0, node.free_bytes),
             wal_bytes=node.wal_bytes,
             cut_bytes=driver.cut_bytes if driver is not None else 0,
             low_on_space=driver is not None and driver.replica.reports.low_on_space,

@@ -40,7 +40,7 @@ class Compression:
         self._read = self._written = 0
 
     def begin(self) -> None:
-        self.abandon()  # what a crash left
+        self.abandon()  # what an earlier try left
         self._files.close(self._files.create(self._path))
 
     def step(self) -> bool:
@@ -65,9 +65,13 @@ class Compression:
         self._files.sync_directory(self._path.parent)
 
     def abandon(self) -> None:
-        """Deletes a compressed file that counts for nothing."""
-        if self._files.exists(self._plain) and self._files.exists(self._path):
-            self._files.unlink(self._path)
+        discard_unfinished(self._plain, self._files)
+
+
+def discard_unfinished(plain: Path, files: FileSystem) -> None:
+    """Deletes a compressed file that counts for nothing. Raises OSError."""
+    if files.exists(beside(plain)) and files.exists(plain):
+        files.unlink(beside(plain))
 
 
 def decompress(path: Path, files: FileSystem) -> Iterator[bytes]:

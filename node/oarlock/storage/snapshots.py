@@ -251,6 +251,8 @@ class SnapshotStore:
         for name in self._files.listdir(self._directory):
             if name.startswith(_PARTIAL):
                 remove_tree(self._files, self._directory / name)
+            elif _NAME.fullmatch(name):
+                compressed.discard_unfinished(self._directory / name / STATE_FILE, self._files)
 
     def _home(self, meta: SnapshotMeta) -> Path:
         return self._directory / f"{meta.term}-{meta.index}"
