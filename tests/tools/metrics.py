@@ -103,7 +103,7 @@ QUESTIONS: Mapping[str, Mapping[str, Row]] = {
         "oarlock_machine_slow_commands_total": Row("How often did it hold up the member for over 0.1 s?", "commands"),
     },
     "Disk": {
-        "oarlock_storage_free_bytes": Row("How much is free on the volume?"),
+        "oarlock_storage_free_bytes": Row("How much is free on the volume, and not reserved?"),
         "oarlock_storage_low_on_space": Row("Is that too little to take puts?", FLAG),
         "oarlock_storage_healthy": Row("Can it write to the disk?", FLAG),
         "oarlock_storage_quarantine_bytes": Row("How much do data take that were set aside?"),
