@@ -124,7 +124,7 @@ async def listening(
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
         door = Door(mode, lambda: certificates.now.to_openers if to_openers else certificates.now.to_clients)
-        acceptor = Acceptor(listener, door, Echo, lambda: refused.append(1), seconds)
+        acceptor = Acceptor(listener, door, Echo, lambda: refused.append(1), lambda: 1000, seconds)
         try:
             yield listener.getsockname()[1], refused
         finally:

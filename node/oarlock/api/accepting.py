@@ -1,8 +1,10 @@
-"""A port that speaks TLS, or both: what a client begins with says what it speaks.
+"""Accepts the connections of a port. Where it speaks TLS, or both, what a client begins with says what it speaks.
 
     accepted --> its first byte is looked at, and stays in the socket --> TLS or plain HTTP, as uvicorn knows it
 
 Rules of this module:
+* A turn of the loop accepts many connections. uvloop's own server accepts one, and a busy member takes few turns: the
+  clients that come back after a failover would wait for seconds.
 * Nobody holds a place here for long: not who says nothing, nor who does not finish the handshake.
 * The certificate is the present one: a new file counts for the next connection.
 """
@@ -22,6 +24,7 @@ from oarlock.tls import Mode
 
 HANDSHAKE: Final = 0x16  # the type of the first TLS record
 MOST_AT_THE_DOOR: Final = 1024
+MOST_AT_ONCE: Final = 128  # accepted in one turn of the loop
 SILENT_SECONDS: Final = 60.0
 MOST_REASONS: Final = 100
 MOST_READ: Final = 64 * 1024
@@ -38,68 +41,99 @@ class Door:
 
 
 class Acceptor:
-    """In the place of asyncio's server. `make` makes a connection's protocol; `refused` counts those that got none."""
+    """In the place of asyncio's server. Without a `door` the port speaks plain HTTP. `make` makes a connection's
+    protocol; `refused` counts those that the door turned away; `room` says how many more the port may have."""
 
     def __init__(
         self,
         listener: socket.socket,
-        door: Door,
+        door: Door | None,
         make: Callable[[], asyncio.Protocol],
         refused: Callable[[], None],
+        room: Callable[[], int],
         seconds: float,
     ) -> None:
-        self._listener, self._door, self._make, self._refused = listener, door, make, refused
+        self._listener, self._door, self._make, self._refused, self._room = listener, door, make, refused, room
         self._seconds = seconds
         self._loop = asyncio.get_running_loop()
         self._silent_until: dict[str, float] = {}
-        self._at_the_door: dict[asyncio.Task[None], None] = {}  # the first one first
-        self._accepting = self._loop.create_task(self._accept())
+        self._at_the_door: dict[asyncio.Task[None], socket.socket] = {}  # the first one first
+        self._paused: asyncio.TimerHandle | None = None
+        self._listen()
 
     def close(self) -> None:
-        for task in (self._accepting, *self._at_the_door):
-            task.cancel()
+        """A plain connection that was accepted is still served."""
+        self._loop.remove_reader(self._listener.fileno())
+        if self._paused is not None:
+            self._paused.cancel()
+        if self._door is not None:
+            for task in self._at_the_door:
+                task.cancel()
 
     async def wait_closed(self) -> None:
-        await asyncio.wait([self._accepting, *self._at_the_door])
+        if self._at_the_door:
+            await asyncio.wait(self._at_the_door)
 
-    async def _accept(self) -> None:
-        while True:
+    def _listen(self) -> None:
+        self._loop.add_reader(self._listener.fileno(), self._accept)
+
+    def _accept(self) -> None:
+        """A full port accepts one a turn, to refuse it or to make room: more would take the files of the log."""
+        room = min(self._room(), MOST_AT_THE_DOOR) - len(self._at_the_door)
+        for _ in range(max(1, min(room, MOST_AT_ONCE))):
             try:
-                connection, _ = await self._loop.sock_accept(self._listener)
+                connection, _ = self._listener.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
             except OSError as e:
                 log.warning("connection_not_accepted", why=str(e))
-                await asyncio.sleep(AGAIN_SECONDS)
-                continue
+                self._loop.remove_reader(self._listener.fileno())
+                self._paused = self._loop.call_later(AGAIN_SECONDS, self._listen)
+                return
             connection.setblocking(False)
             if len(self._at_the_door) >= MOST_AT_THE_DOOR:
-                next(iter(self._at_the_door)).cancel()
+                self._drop_oldest()
             task = self._loop.create_task(self._let_in(connection))
-            self._at_the_door[task] = None
-            task.add_done_callback(lambda task: self._at_the_door.pop(task, None))
+            self._at_the_door[task] = connection
+            task.add_done_callback(self._left)
+
+    def _drop_oldest(self) -> None:
+        for task in self._at_the_door:
+            if not task.cancelling() and task.cancel():
+                return
+
+    def _left(self, task: asyncio.Task[None]) -> None:
+        connection = self._at_the_door.pop(task)
+        if task.cancelled():  # perhaps before it began
+            connection.close()
 
     async def _let_in(self, connection: socket.socket) -> None:
         try:
-            async with asyncio.timeout(self._seconds):
-                first = await self._first_byte(connection)
-                if first == HANDSHAKE:
-                    context = self._door.context()
-                    await self._loop.connect_accepted_socket(
-                        *(self._make, connection), ssl=context, ssl_shutdown_timeout=GOODBYE_SECONDS
-                    )
-                elif first is not None and self._door.mode is Mode.PERMISSIVE:
-                    await self._loop.connect_accepted_socket(self._make, connection)
-                else:
-                    if first is not None:
-                        connection.recv(MOST_READ)  # what is unread at the close resets the connection
-                        connection.send(NEEDS_TLS)
-                    raise ConnectionError
-        except (OSError, TimeoutError) as e:
-            self._refused()
+            if self._door is None:
+                await self._loop.connect_accepted_socket(self._make, connection)
+            else:
+                async with asyncio.timeout(self._seconds):
+                    await self._through(self._door, connection)
+        except OSError as e:
             connection.close()
+            if self._door is not None:
+                self._refused()
             if isinstance(e, ssl.SSLError):
                 self._tell(e.verify_message if isinstance(e, ssl.SSLCertVerificationError) else e.reason or str(e))
-        except asyncio.CancelledError:
-            connection.close()
+
+    async def _through(self, door: Door, connection: socket.socket) -> None:
+        first = await self._first_byte(connection)
+        if first == HANDSHAKE:
+            await self._loop.connect_accepted_socket(
+                self._make, connection, ssl=door.context(), ssl_shutdown_timeout=GOODBYE_SECONDS
+            )
+        elif first is not None and door.mode is Mode.PERMISSIVE:
+            await self._loop.connect_accepted_socket(self._make, connection)
+        else:
+            if first is not None:
+                connection.recv(MOST_READ)  # what is unread at the close resets the connection
+                connection.send(NEEDS_TLS)
+            raise ConnectionError
 
     def _tell(self, why: str) -> None:
         """Once a minute for each reason: anybody may try."""

@@ -91,15 +91,16 @@ class _Server(uvicorn.Server):
         self._door, self._limits, self._rejected = door, limits, rejected
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        if self._door is None or not sockets:
-            await super().startup(sockets)
-            return
+        assert sockets, "the port is bound"
         await self.lifespan.startup()
         protocol: Any = self.config.http_protocol_class
         make = partial(protocol, self.config, self.server_state, self.lifespan.state)
-        acceptor = Acceptor(sockets[0], self._door, make, self._refuse, self._limits.head_seconds)
+        acceptor = Acceptor(sockets[0], self._door, make, self._refuse, self._room, self._limits.head_seconds)
         self.servers = [acceptor]  # type: ignore[list-item]  # it is only closed
         self.started = True
+
+    def _room(self) -> int:
+        return self._limits.max_connections - len(self.server_state.connections)
 
     def _refuse(self) -> None:
         self._rejected["no_tls"] += 1

@@ -1,0 +1,72 @@
+"""How a plain port accepts connections. test_tls.py has the ports with TLS."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections import Counter
+from contextlib import ExitStack
+
+import pytest
+from structlog.testing import capture_logs
+
+from oarlock.api import accepting
+from oarlock.api.accepting import Acceptor
+
+
+class Closing(asyncio.Protocol):
+    def connection_made(self, transport):
+        transport.close()
+
+
+class Listener(socket.socket):
+    """The first `failures` calls find no file."""
+
+    failures = 0
+
+    def accept(self):
+        if self.failures:
+            self.failures -= 1
+            raise OSError(errno.EMFILE, "too many open files")
+        return super().accept()
+
+
+async def accepted_by_turn(waiting, room, failures=0):
+    turn, made = 0, Counter()
+
+    def make():
+        made[turn] += 1
+        return Closing()
+
+    with Listener() as listener, ExitStack() as clients:
+        listener.failures = failures
+        listener.bind(("127.0.0.1", 0))
+        listener.listen(waiting)
+        listener.setblocking(False)
+        for _ in range(waiting):
+            clients.enter_context(socket.create_connection(listener.getsockname()))
+        acceptor = Acceptor(listener, None, make, pytest.fail, lambda: room - made.total(), 10)
+        async with asyncio.timeout(10):
+            while made.total() < waiting:
+                turn += 1
+                await asyncio.sleep(0)
+        acceptor.close()
+        await acceptor.wait_closed()
+    return list(made.values())
+
+
+async def test_connections_that_wait_are_accepted_together(monkeypatch):
+    monkeypatch.setattr(accepting, "MOST_AT_ONCE", 20)
+    assert await accepted_by_turn(50, room=1000) == [20, 20, 10]
+
+
+async def test_beyond_its_limit_a_port_accepts_one_a_turn():
+    assert await accepted_by_turn(8, room=5) == [5, 1, 1, 1]
+
+
+async def test_a_port_without_files_pauses_and_loses_nobody(monkeypatch):
+    monkeypatch.setattr(accepting, "AGAIN_SECONDS", 0)
+    with capture_logs() as logs:
+        assert await accepted_by_turn(3, room=1000, failures=2) == [3]
+    assert [line["event"] for line in logs] == ["connection_not_accepted"] * 2
