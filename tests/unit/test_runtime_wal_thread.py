@@ -234,3 +234,11 @@ async def test_calls_run_between_writes_and_errors_come_back() -> None:
     await bench.until(lambda: [i for r in bench.reports for i in r] == [1, 2])
     await bench.thread.close()
     assert not bench.failures
+
+
+async def test_a_pause_between_writes_prepares_a_segment_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The next write may come at any moment, and waits for one step at most."""
+    monkeypatch.setattr(wal_thread, "PREPARE_BYTES", 1 << 14)
+    bench = Bench()
+    assert [bench.thread.step(()) for _ in range(4)] == [0, 0, 0, None]
+    assert bench.wal.bytes() == 1 << 16

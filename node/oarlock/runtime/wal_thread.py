@@ -27,8 +27,9 @@ from oarlock.storage.wal import Wal
 SETTLE_SECONDS = 0.01  # idleness after which the last group commit gets its watermark (rule 3)
 NO_SPACE_SECONDS = 0.5  # between tries while the disk is full
 WRITE_BYTES = 2 << 20  # of one write, or a single larger frame: a disk that is only slow is heard of in between
-PREPARE_BYTES = 256 << 10  # of the next segment, after each write, or twice what was written: under load there is no
-# idle moment for it, and a write that had to wait for a whole new segment would look like a hang
+PREPARE_BYTES = 256 << 10
+"""Of the next segment, in one step: after each write (or twice what was written), and while nothing is queued. A write
+that came behind a whole segment would wait a tenth of a second, on all members at once."""
 
 
 class Submission(Struct):
@@ -163,8 +164,7 @@ class WalThread:
             else:
                 self._calls.append(item)
         if not self._batch and not items:
-            self._idle()
-            return None
+            return 0.0 if self._idle() else None
         while self._batch:
             if not self._write():
                 return NO_SPACE_SECONDS
@@ -192,24 +192,26 @@ class WalThread:
         self._prepare(max(PREPARE_BYTES, 2 * written))
         return True
 
-    def _idle(self) -> None:
+    def _idle(self) -> bool:
         """Also soon after each `look`, of which there is one a second: that is how a full disk is found to have space
-        again when nobody writes, since nobody may."""
+        again when nobody writes, since nobody may. True: there is more to do."""
         try:
             self._wal.settle()
         except OutOfSpace:  # a file system that copies on write; the next write vouches instead
             self._space(full=True)
-        self._prepare(None)
+        return self._prepare(PREPARE_BYTES)
 
-    def _prepare(self, most_bytes: int | None) -> None:
-        """After each write. That there is space again is said only here: while what is written still fits and the next
-        segment does not, a write's success would say so many times a second."""
+    def _prepare(self, most_bytes: int) -> bool:
+        """True: the next segment needs another step. That there is space again is said only here: while what is written
+        still fits and the next segment does not, a write's success would say so many times a second."""
         try:
-            self._wal.prepare(most_bytes)
+            whole = self._wal.prepare(most_bytes)
         except OutOfSpace:
             self._space(full=True)
-        else:
+            return False
+        if whole:
             self._space(full=False)
+        return not whole
 
     def _space(self, *, full: bool) -> None:
         if full != self._full:
