@@ -30,7 +30,7 @@ from oarlock.storage.recovery import Recovered as LogRecovered
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal, random_nonce
 
-COPY_CHUNK_BYTES = 64 << 20
+COPY_CHUNK_BYTES = 16 << 20
 PLAIN_CHUNK_BYTES = 1 << 20
 _NO_KERNEL_COPY = frozenset(  # not on this file system, or not in this sandbox
     (errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.EPERM, errno.EACCES)
@@ -297,4 +297,6 @@ def _copied_in_kernel(source: int, destination: int, size: int) -> bool:
         if copied == 0:
             return False
         left -= copied
+        with contextlib.suppress(OSError):  # the copy takes the source's place in the page cache, not as much again
+            os.posix_fadvise(source, 0, size - left, os.POSIX_FADV_DONTNEED)
     return True
