@@ -8,10 +8,12 @@ from __future__ import annotations
 import asyncio
 import pathlib
 import re
+import signal
 import statistics
 import subprocess
 import tempfile
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from tests.benchmarks.dialects import VALUE, Case
@@ -34,11 +36,17 @@ def median(figures: Collection[Figure]) -> Figure:
     return Figure(*map(statistics.median, fields))
 
 
-def _wrk(url: str, script: str, connections: int, seconds: int) -> str:
+@contextmanager
+def _wrk_command(url: str, script: str, connections: int, seconds: int) -> Iterator[list[str]]:
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as file:
         file.write(script)
         file.flush()
-        return _run(["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "-s", file.name, url])
+        yield ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "-s", file.name, url]
+
+
+def _wrk(url: str, script: str, connections: int, seconds: int) -> str:
+    with _wrk_command(url, script, connections, seconds) as command:
+        return _run(command)
 
 
 def wrk_until(url: str, script: str, connections: int, requests: int, seconds: int = 1200) -> None:
@@ -56,14 +64,25 @@ done = function() print("only a part was sent in time"); os.exit(1) end
 
 
 def wrk(url: str, script: str, connections: int, seconds: int) -> Figure:
-    output = _wrk(url, script, connections, seconds)
-    if "Non-2xx" in output or "Socket errors" in output:
-        raise LoadFailed(output)
-    return of_wrk(output)
+    return of_wrk(_wrk(url, script, connections, seconds))
 
 
 async def http(url: str, script: str, case: Case, seconds: int) -> Figure:
     return await asyncio.to_thread(wrk, url, script, case.connections, seconds)
+
+
+async def http_during(url: str, script: str, case: Case, work: Callable[[], Awaitable[None]]) -> Figure:
+    """From a moment before `work` until it ends; two minutes at most."""
+    with _wrk_command(url, script, case.connections, 120) as command:
+        load = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        try:
+            await asyncio.sleep(0.2)
+            await work()
+        finally:
+            if load.returncode is None:
+                load.send_signal(signal.SIGINT)  # wrk ends, and prints its figures
+            output, _ = await load.communicate()
+    return of_wrk(output.decode())
 
 
 async def grpc(program: pathlib.Path, url: str, case: Case, seconds: int) -> Figure:
@@ -75,7 +94,7 @@ async def grpc(program: pathlib.Path, url: str, case: Case, seconds: int) -> Fig
 
 def of_wrk(output: str) -> Figure:
     rate = re.search(r"Requests/sec:\s+([\d.]+)", output)
-    if rate is None:
+    if rate is None or "Non-2xx" in output or "Socket errors" in output:
         raise LoadFailed(output)
     return Figure(float(rate[1]), _milliseconds(output, "50%"), _milliseconds(output, "99%"))
 

@@ -1,8 +1,9 @@
-"""How long writes take while the leader takes snapshots of a large store, one after the other."""
+"""How long writes take while the leader takes a snapshot of a large store: from the request to the answer."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import statistics
 
 from tests.benchmarks import loads
@@ -25,28 +26,17 @@ async def measure(scale: Scale, programs: Programs) -> Report:
         leader = await system.leader()
         url, script = system.url(leader), system.dialect.script(case)
         for number in range(2 * scale.rounds - 1):  # a p99 varies more than a rate
-            await take_snapshot(system, leader)  # so that none is due during the load that follows
-            await settled(system.directory(leader), 2)  # the one before it is being compressed
+            await asyncio.gather(*[take_snapshot(system, name) for name in system.names])  # so that none is due
+            await settled(system.directory(leader), 5)  # the one before it is compressed, then its plain file freed
+            await asyncio.to_thread(os.sync)  # neither load pays for the pages of the one before
             usual.append((await loads.http(url, script, case, scale.seconds)).p99_ms)
-            over = asyncio.Event()
-            taking = asyncio.create_task(take_snapshots(system, leader, over))
-            beside.append((await loads.http(url, script, case, scale.seconds)).p99_ms)
-            over.set()
-            told = f"{beside[-1]:.1f} ms beside {await taking} snapshots"
-            print(f"round {number + 1}  p99 {usual[-1]:.1f} ms, {told}", flush=True)
-    name = f"p99 of puts while snapshots of {scale.most_keys:,} keys are taken (without)"
+            await asyncio.to_thread(os.sync)
+            beside.append((await loads.http_during(url, script, case, lambda: take_snapshot(system, leader))).p99_ms)
+            print(f"round {number + 1}  p99 {usual[-1]:.1f} ms, {beside[-1]:.1f} ms beside a snapshot", flush=True)
+    name = f"p99 of puts while a snapshot of {scale.most_keys:,} keys is taken (without)"
     return Report([compare(name, statistics.median(beside), statistics.median(usual), milliseconds, at_most(2))])
 
 
-async def take_snapshots(system: Oarlock, leader: str, over: asyncio.Event) -> int:
-    """Until it is over; how many."""
-    taken = 0
-    while not over.is_set():
-        await take_snapshot(system, leader)
-        taken += 1
-    return taken
-
-
-async def take_snapshot(system: Oarlock, leader: str) -> None:
-    url = f"{system.cluster.members[leader].peer_url}/admin/snapshot"
+async def take_snapshot(system: Oarlock, name: str) -> None:
+    url = f"{system.cluster.members[name].peer_url}/admin/snapshot"
     (await system.cluster.http.post(url, timeout=120)).raise_for_status()
