@@ -249,6 +249,9 @@ class SimulatedFiles:
         self._file(path)
         self._alter(parent, (path.name,), {})
 
+    def unlink_gradually(self, path: Path) -> None:
+        self.unlink(path)
+
     def rmdir(self, path: Path) -> None:
         parent = self._begin("rmdir", path)
         if self._directory(path).live:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import mmap
 import os
 import random
 from pathlib import Path
@@ -11,7 +12,7 @@ import pytest
 from structlog.testing import capture_logs
 from tests.simdisk import SECTOR, Crash, SimulatedFiles, crash_at, failing, healthy
 
-from oarlock.storage.files import RealFiles, read_file, remove_tree, replace_file, write_file
+from oarlock.storage.files import FREE_BYTES, RealFiles, read_file, remove_tree, replace_file, write_file
 
 ROOT = Path("/")
 
@@ -222,3 +223,40 @@ def test_capacity_crash_flip_and_lie(disk: SimulatedFiles) -> None:
     disk.power_loss(0)
     assert "third" in disk.listdir(ROOT)
     assert "fourth" not in disk.listdir(ROOT)
+
+
+LARGE = b"x" * (2 * FREE_BYTES + 5)
+
+
+def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path: Path) -> None:
+    path, steps = tmp_path / "large", []
+
+    class Watched(RealFiles):
+        def sync_directory(self, directory: Path) -> None:
+            steps.append(self.listdir(directory))
+
+        def truncate(self, handle: int, length: int) -> None:
+            super().truncate(handle, length)
+            steps.append(self.size(handle))
+
+    path.write_bytes(LARGE)
+    Watched().unlink_gradually(path)
+    assert steps == [[], 2 * FREE_BYTES, FREE_BYTES, 0]
+    with pytest.raises(FileNotFoundError):
+        Watched().unlink_gradually(path)
+
+
+def test_a_deleted_file_stays_whole_for_who_still_has_it(tmp_path: Path) -> None:
+    """A backup that is being downloaded, a tool that has mapped it, a copy made of hard links."""
+    opened, mapped, linked, other = (tmp_path / name for name in ("opened", "mapped", "linked", "other"))
+    for path in (opened, mapped, linked):
+        path.write_bytes(LARGE)
+    other.hardlink_to(linked)
+    (tmp_path / "symbolic").symlink_to(other)
+    with mapped.open("rb") as file:
+        view = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ)
+    with opened.open("rb") as reader, view:
+        for path in (opened, mapped, linked, tmp_path / "symbolic"):
+            RealFiles().unlink_gradually(path)
+        assert [len(reader.read()), view.size(), other.stat().st_size] == [len(LARGE)] * 3
+    assert list(tmp_path.iterdir()) == [other]

@@ -33,7 +33,7 @@ from oarlock.storage.wal import Wal
 PIN_SECONDS = 60.0  # without progress (rule 19)
 PIN_CAP_BYTES = 1 << 30  # of log held back for slow peers; beyond it they start again from a newer snapshot
 MOST_READERS = 4  # clients that copy a snapshot at a time: each may keep a file on the disk that is deleted already
-SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # between two steps
+SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # of a step, at least
 DURABLE_SECONDS = 30.0  # how long a finished copy waits for the log to catch up with it
 RETRY_SECONDS = 10.0  # after a failure
 BALLAST_ROUNDS = 2  # of housekeeping: if a sweep has no room for longer, the ballast was not enough
@@ -278,10 +278,12 @@ class Snapshotter:
     async def _settle(self, path: Path) -> tuple[str, int]:
         """Digest and size of a fresh copy, which goes to the disk meanwhile: slowly, as long as nobody waits for it."""
         settling = Settling(path, self._owner.host.files)
+        now = self._owner.host.monotonic
         while True:
+            next_at = now() + (SETTLING_SECONDS / 2 if self._hurried else SETTLING_SECONDS)
             if not await self._in_thread(settling.step):
                 return settling.digest, settling.size
-            await asyncio.sleep(SETTLING_SECONDS / 4 if self._hurried else SETTLING_SECONDS)
+            await asyncio.sleep(next_at - now())
 
     async def _until_durable(self, index: int) -> None:
         """A leader applies on its followers' quorum, perhaps before its own write is durable (rules 6 and 21)."""

@@ -61,7 +61,7 @@ class Compression:
         if (self._digest.hexdigest(), self._read) != (self._meta.digest, self._meta.size_bytes):
             raise Corrupt(f"{self._plain} does not match its digest")
         self._files.sync_directory(self._path.parent)
-        self._files.unlink(self._plain)
+        self._files.unlink_gradually(self._plain)
         self._files.sync_directory(self._path.parent)
 
     def abandon(self) -> None:

@@ -13,6 +13,7 @@ import ctypes
 import errno
 import fcntl
 import os
+import signal
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -24,6 +25,7 @@ CHUNK_BYTES = 1024 * 1024
 WRITE_BYTES = 64 << 10
 """Of one write to a file that small writes will change later. Linux caches a file in pieces as large as the writes that
 made it, and each later write or sync goes through a whole piece: with 1 MiB, a sync takes half as long again."""
+FREE_BYTES = 4 << 20  # of a large file that is deleted, in one step
 _MAX_BUFFERS = 512  # below IOV_MAX (1024)
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # to spare, for this process or for all
 _NO_FILE_SECONDS = 0.1  # between two tries
@@ -97,6 +99,10 @@ class FileSystem(Protocol):
         ...
 
     def unlink(self, path: Path) -> None: ...
+
+    def unlink_gradually(self, path: Path) -> None:
+        """The same for a large file. It takes longer, and the disk serves the log meanwhile."""
+        ...
 
     def rmdir(self, path: Path) -> None: ...
 
@@ -202,6 +208,29 @@ class RealFiles:
     def unlink(self, path: Path) -> None:
         os.unlink(path)
 
+    def unlink_gradually(self, path: Path) -> None:
+        # To free 400 MB at once stops every sync for 0.4 s where the file system discards what it frees.
+        try:
+            handle = os.open(path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
+        except OSError:
+            os.unlink(path)
+            return
+        try:
+            os.unlink(path)
+            with contextlib.suppress(OSError):  # closing frees the rest
+                if self.size(handle) > FREE_BYTES and _is_ours_alone(handle):
+                    self.sync_directory(path.parent)  # or a power loss could bring the name back, with half a file
+                    self._shrink(handle)
+        finally:
+            os.close(handle)
+
+    def _shrink(self, handle: int) -> None:
+        """After each step the disk is left alone for as long as the step took."""
+        for size in reversed(range(0, self.size(handle), FREE_BYTES)):
+            began = time.monotonic()
+            self.truncate(handle, size)
+            type(self).pause(time.monotonic() - began)
+
     def rmdir(self, path: Path) -> None:
         os.rmdir(path)
 
@@ -233,6 +262,17 @@ class RealFiles:
                     )
                     told = True
             type(self).pause(_NO_FILE_SECONDS)
+
+
+def _is_ours_alone(handle: int) -> bool:
+    """Has the file no name left, and has nobody else opened or mapped it? Only then does Linux grant a write lease.
+    Raises OSError where it does not."""
+    if os.fstat(handle).st_nlink:
+        return False
+    fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)  # for a lease that somebody breaks: SIGIO would end the process
+    fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+    return True
 
 
 def read_file(files: FileSystem, path: Path) -> bytes:
@@ -267,7 +307,7 @@ def replace_file(files: FileSystem, path: Path, data: bytes) -> None:
 def remove_tree(files: FileSystem, path: Path) -> None:
     """Remove a file, or a directory with all it holds. Not durable before the parent is synced."""
     if not files.is_directory(path):
-        files.unlink(path)
+        files.unlink_gradually(path)
         return
     for name in files.listdir(path):
         remove_tree(files, path / name)

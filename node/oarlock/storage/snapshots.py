@@ -27,7 +27,7 @@ from oarlock.storage.files import CHUNK_BYTES, FileSystem, read_file, remove_tre
 
 FORMAT_VERSION = 1
 KEPT = 2
-SETTLING_BYTES = 4 << 20  # in a step
+SETTLING_BYTES = 1 << 20  # in a step: a sync of the log may wait behind so much
 STATE_FILE = "state.mdb"
 META_FILE = "meta"
 _MAGIC = b"OarM"
