@@ -13,6 +13,8 @@ from structlog.testing import capture_logs
 
 from oarlock.api import accepting
 from oarlock.api.accepting import Acceptor
+from oarlock.api.limits import Limits
+from oarlock.api.server import _Server, bind, configuration
 
 
 class Closing(asyncio.Protocol):
@@ -70,3 +72,18 @@ async def test_a_port_without_files_pauses_and_loses_nobody(monkeypatch):
     with capture_logs() as logs:
         assert await accepted_by_turn(3, room=1000, failures=2) == [3]
     assert [line["event"] for line in logs] == ["connection_not_accepted"] * 2
+
+
+@pytest.mark.parametrize("turns", [1, 2, 3])
+async def test_a_connection_that_comes_just_before_a_stop_is_closed_too(turns):
+    config = configuration(lambda scope, receive, send: None, Limits(), {})
+    config.load()
+    server = _Server(config, None, Limits(), {})
+    server.lifespan = config.lifespan_class(config)
+    with bind("127.0.0.1", 0) as listener:
+        await server.startup([listener])
+        with socket.create_connection(listener.getsockname()):
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await server.shutdown([listener])
+            assert not server.server_state.connections

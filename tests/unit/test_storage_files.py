@@ -228,7 +228,9 @@ def test_capacity_crash_flip_and_lie(disk: SimulatedFiles) -> None:
 LARGE = b"x" * (2 * FREE_BYTES + 5)
 
 
-def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("seconds", "sizes"), [(600, [2 * FREE_BYTES, FREE_BYTES, 0]), (0, [])])
+def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path, monkeypatch, seconds, sizes) -> None:
+    monkeypatch.setattr("oarlock.storage.files.FREE_SECONDS", seconds)
     path, steps = tmp_path / "large", []
 
     class Watched(RealFiles):
@@ -241,7 +243,7 @@ def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path:
 
     path.write_bytes(LARGE)
     Watched().unlink_gradually(path)
-    assert steps == [[], 2 * FREE_BYTES, FREE_BYTES, 0]
+    assert steps == [[], *sizes]
     with pytest.raises(FileNotFoundError):
         Watched().unlink_gradually(path)
 

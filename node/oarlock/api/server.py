@@ -99,6 +99,13 @@ class _Server(uvicorn.Server):
         self.servers = [acceptor]  # type: ignore[list-item]  # it is only closed
         self.started = True
 
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        """uvicorn ends the connections that it knows, so those that were just accepted must reach it first."""
+        for acceptor in self.servers:
+            acceptor.close()
+            await acceptor.wait_closed()
+        await super().shutdown(sockets)
+
     def _room(self) -> int:
         return self._limits.max_connections - len(self.server_state.connections)
 

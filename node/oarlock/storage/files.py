@@ -26,6 +26,7 @@ WRITE_BYTES = 64 << 10
 """Of one write to a file that small writes will change later. Linux caches a file in pieces as large as the writes that
 made it, and each later write or sync goes through a whole piece: with 1 MiB, a sync takes half as long again."""
 FREE_BYTES = 4 << 20  # of a large file that is deleted, in one step
+FREE_SECONDS = 2.0  # then the rest goes at once: a stop, a transfer or a full disk may be waiting
 _MAX_BUFFERS = 512  # below IOV_MAX (1024)
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # to spare, for this process or for all
 _NO_FILE_SECONDS = 0.1  # between two tries
@@ -226,8 +227,11 @@ class RealFiles:
 
     def _shrink(self, handle: int) -> None:
         """After each step the disk is left alone for as long as the step took."""
+        end = time.monotonic() + FREE_SECONDS
         for size in reversed(range(0, self.size(handle), FREE_BYTES)):
             began = time.monotonic()
+            if began >= end:
+                return
             self.truncate(handle, size)
             type(self).pause(time.monotonic() - began)
 
