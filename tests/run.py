@@ -56,6 +56,11 @@ class Result:
     failed: int = 0
     skipped: int = 0
     skips: list[str] = field(default_factory=list)
+    whole: bool = True
+
+    @property
+    def planned_minutes(self) -> float:
+        return self.tier.minutes if self.whole else self.tier.quick
 
 
 def refusal(tier: Tier) -> str:
@@ -82,11 +87,11 @@ def plan(tiers: Collection[Tier], refusals: dict[str, str], *, whole: bool) -> N
         first = f"; the first time {tier.first_time}" if tier.first_time and not why else ""
         beside = ", beside the others" if tier.computes and others else ""
         print(f"    {tier.name:<12} {f'not run: {why}' if why else f'{minutes[tier.name]:g} min{beside}{first}'}")
-    print(flush=True)
+    print("A line follows when a tier has ended. Until then, its output is in build/test-logs/.\n", flush=True)
 
 
 def run(tier: Tier, *, whole: bool = True) -> Result:
-    result = Result(tier)
+    result = Result(tier, whole=whole)
     began = time.monotonic()
     try:
         prepare_tier(tier, whole=whole)
@@ -203,8 +208,8 @@ def count(result: Result, report: pathlib.Path) -> None:
 
 def tell(result: Result) -> None:
     """One line now, and the end of the log where something is wrong."""
-    late = result.seconds > result.tier.minutes * 60 and not result.tier.computes
-    took = f"{result.seconds:.1f} s of {result.tier.minutes:g} min{', longer than planned' if late else ''}"
+    late = result.seconds > result.planned_minutes * 60 and not result.tier.computes
+    took = f"{result.seconds:.1f} s of {result.planned_minutes:g} min{', longer than planned' if late else ''}"
     took += f", prepared in {result.prepared_seconds:.0f} s" if result.prepared_seconds >= 1 else ""
     counts = f"{result.passed} passed, {result.failed} failed, {result.skipped} skipped"
     said = [f"{result.tier.name:<12} {result.state:<7} {counts}; {took} {result.why}".rstrip()]
@@ -225,7 +230,7 @@ def summary(results: list[Result], must: Collection[str] = ()) -> int:
     print(f"\n{'tier':<12} {'':<10} {'seconds':>8} {'planned':>7} {'of cores':>8}  passed  failed  skipped")
     for r in results:
         word = {"ran": "ran", "failed": "FAILED", "cannot": "not run"}[r.state]
-        times = f"{r.seconds:>8.1f} {r.tier.minutes * 60:>7.0f} {r.processor_seconds:>8.0f}"
+        times = f"{r.seconds:>8.1f} {r.planned_minutes * 60:>7.0f} {r.processor_seconds:>8.0f}"
         numbers = f"{times} {r.passed:>7} {r.failed:>7} {r.skipped:>8}"
         print(f"{r.tier.name:<12} {word:<10} {numbers}  {r.why}".rstrip())
     for r in results:
@@ -278,7 +283,11 @@ def main() -> int:
         parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")
     refusals = {tier.name: refusal(tier) for tier in chosen}
     plan(chosen, refusals, whole=whole)
-    results = run_all(chosen, refusals, whole=whole)
+    try:
+        results = run_all(chosen, refusals, whole=whole)
+    except KeyboardInterrupt:
+        print("\nInterrupted. Tiers without a line above have no result.")
+        return 130
     if not whole:
         others = ", ".join(tier.name for tier in TIERS if not tier.quick)
         print(f"\nTIERS=all runs the others too ({others}), and what is slow of these.")

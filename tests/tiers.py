@@ -223,13 +223,13 @@ ISOLATED = (machine.root, machine.isolation)
 TIERS = (
     Tier("check", 1, ("tests/tools/check.py",), quick=0.5, computes=True, command=check),
     Tier("unit", 1, ("tests/unit", "tests/golden"), quick=1, options=BOTH),
-    Tier("property", 2, ("tests/property",), quick=2, computes=True, options=BOTH),
+    Tier("property", 2, ("tests/property",), quick=1, computes=True, options=BOTH, quick_options=NOT_SLOW),
     Tier(
         *("simulation", 5, ("tests/simulation",)),
         quick=1.5,
         computes=True,
         options=("-s",),
-        quick_options=("--stories", "60"),
+        quick_options=("--stories", "20"),
     ),
     Tier(
         *("integration", 7, ("tests/integration",)),

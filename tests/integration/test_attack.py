@@ -55,6 +55,7 @@ async def flood(url: str, answers: dict[str, httpx.Response], refused: asyncio.E
         await asyncio.gather(*(put(f"flood/{n}") for n in range(ATTACKERS)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("through", ["leader", "follower"])
 async def test_a_flood_of_writes_ends_in_429_and_the_leader_leads_on(tmp_path: pathlib.Path, through: str) -> None:
     options = ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100"]

@@ -13,6 +13,7 @@ CALLS = {1: 450, 64: 112}
 """By connections. Write a better figure down here; one that is more than a tenth worse fails."""
 
 
+@pytest.mark.slow
 async def test_a_put_costs_no_more_calls(tmp_path: pathlib.Path) -> None:
     found = {connections: calls for connections, (calls, _) in (await calls_per_put(tmp_path)).items()}
     print(found)

@@ -92,6 +92,7 @@ async def test_a_member_without_a_file_to_spare_goes_on_when_there_is_one(tmp_pa
         assert made.complaints() == []
 
 
+@pytest.mark.slow
 async def test_a_state_that_fills_its_addresses_stops_puts_alone(tmp_path: pathlib.Path) -> None:
     """Rule 5. `ulimit -v` refuses a map as kernels do that have 39 bits of addresses."""
     made = Cluster(tmp_path)

@@ -8,6 +8,7 @@ import pathlib
 import subprocess
 
 import httpx
+import pytest
 from tests.integration.members import OARLOCK, Cluster, cluster, free_ports
 
 
@@ -51,6 +52,7 @@ async def test_two_of_three_members_move_at_once(tmp_path: pathlib.Path) -> None
         assert await stored(running) == {member.peer_url for member in running.members.values()}
 
 
+@pytest.mark.slow
 async def test_all_members_move_and_are_told_where_the_others_are(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running:
         for member in running.members.values():

@@ -214,6 +214,7 @@ async def test_fetchers_are_bounded(tmp_path: Path) -> None:
         assert a.transport.counters.snapshot_bytes_sent < 2 * meta.size_bytes  # the first was not read to its end
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 async def test_heartbeats_unaffected_by_bulk(tmp_path: Path) -> None:
     """F1, rule 11: appended data by the window and a snapshot at once, and every heartbeat's echo within the election

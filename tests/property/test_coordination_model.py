@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.kv_model import Model
@@ -96,6 +97,7 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
             assert queue_of(trees, name, 99) == model.queue(name)
 
 
+@pytest.mark.slow
 @example([[Put(b"a", b""), Txn((Compare(b"a", Target.VERSION, Operator.EQ, 0, True),))]], False)
 @example([[Grant(1, 5000), Txn((), tuple(PutKey(key, b"x", 1) for key in KEYS[:5]))], [Revoke(1)]], True)
 @settings(max_examples=400, deadline=None)

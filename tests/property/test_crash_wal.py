@@ -131,6 +131,7 @@ def explore(killed: bool) -> tuple[int, set[int], set[int]]:
     return count, {left.operation for left in first}, found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True])
 def test_every_subset_at_every_crash(killed: bool) -> None:
     disks, stops, found = explore(killed)

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from itertools import product
 from typing import NamedTuple
 
+import pytest
+
 from oarlock.raft.types import Configuration, Member
 from oarlock.runtime.divergence import Finding, States, compare
 
@@ -88,6 +90,7 @@ def test_every_cluster_of_three_judges_only_who_is_wrong() -> None:
     assert some > 1000
 
 
+@pytest.mark.slow
 def test_clusters_of_other_sizes_judge_only_who_is_wrong() -> None:
     rng, some = random.Random(26), 0
     for _ in range(20_000):

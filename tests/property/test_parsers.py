@@ -335,6 +335,7 @@ def bent(data: bytes, how: list[tuple[str, int, int]]) -> bytes:
     return bytes(made)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PARSERS)
 @settings(max_examples=400, deadline=None)
 @given(how=bends, noise=st.one_of(st.none(), st.binary(max_size=200)))
@@ -507,6 +508,7 @@ def apply_entry(kind: int, data: bytes) -> bool:
             driver.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", EntryKind)
 @settings(max_examples=60, deadline=None)
 @given(how=bends)

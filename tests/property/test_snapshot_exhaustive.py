@@ -146,6 +146,7 @@ def other_lengths(whole: bytes, step: int) -> list[int]:
     return sorted({*range(0, min(PAGE, size), step), *range(0, size, 64), *borders} - {-1, size})
 
 
+@pytest.mark.slow
 def test_every_byte_of_the_only_snapshot() -> None:
     """It is the snapshot that was published, or the start is Corrupt; never an empty member, never another
     state. All bits of the meta file, one of each byte of the state."""
