@@ -13,7 +13,7 @@ from pathlib import Path
 from oarlock.storage.files import FileSystem
 
 BYTES_PER_SECOND = 64 << 20  # a disk writes so much without the log noticing
-STEP_BYTES = 1 << 20
+STEP_BYTES = 4 << 20
 
 
 async def write_back(path: Path, size_bytes: int, files: FileSystem) -> None:
