@@ -1,4 +1,4 @@
-"""Accepts the connections of a port. Where it speaks TLS, or both, what a client begins with says what it speaks.
+"""Accepts the connections of a port. On a port with TLS, a client's first byte tells TLS from plain HTTP.
 
     accepted --> its first byte is looked at, and stays in the socket --> TLS or plain HTTP, as uvicorn knows it
 
@@ -78,7 +78,7 @@ class Acceptor:
         self._loop.add_reader(self._listener.fileno(), self._accept)
 
     def _accept(self) -> None:
-        """A full port accepts one a turn, to refuse it or to make room: more would take the files of the log."""
+        """A full port accepts only one connection a turn. More could use up the descriptors that the log needs."""
         room = min(self._room(), MOST_AT_THE_DOOR) - len(self._at_the_door)
         for _ in range(max(1, min(room, MOST_AT_ONCE))):
             try:

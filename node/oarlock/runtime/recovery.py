@@ -297,6 +297,6 @@ def _copied_in_kernel(source: int, destination: int, size: int) -> bool:
         if copied == 0:
             return False
         left -= copied
-        with contextlib.suppress(OSError):  # the copy takes the source's place in the page cache, not as much again
+        with contextlib.suppress(OSError):  # evict the source, so that the page cache does not hold the data twice
             os.posix_fadvise(source, 0, size - left, os.POSIX_FADV_DONTNEED)
     return True

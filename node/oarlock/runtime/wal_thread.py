@@ -28,8 +28,8 @@ SETTLE_SECONDS = 0.01  # idleness after which the last group commit gets its wat
 NO_SPACE_SECONDS = 0.5  # between tries while the disk is full
 WRITE_BYTES = 2 << 20  # of one write, or a single larger frame: a disk that is only slow is heard of in between
 PREPARE_BYTES = 256 << 10
-"""Of the next segment, in one step: after each write (or twice what was written), and while nothing is queued. A write
-that came behind a whole segment would wait a tenth of a second, on all members at once."""
+"""One step fills this much of the next segment, or twice the last write. Steps run after each write and while idle.
+To fill a whole segment would delay the next write by a tenth of a second, on all members at once."""
 
 
 class Submission(Struct):

@@ -269,8 +269,8 @@ class RealFiles:
 
 
 def _is_ours_alone(handle: int) -> bool:
-    """Has the file no name left, and has nobody else opened or mapped it? Only then does Linux grant a write lease.
-    Raises OSError where it does not."""
+    """False if the file still has a hard link. Raises OSError if somebody else has opened or mapped it: Linux refuses
+    a write lease then."""
     if os.fstat(handle).st_nlink:
         return False
     fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)  # for a lease that somebody breaks: SIGIO would end the process
