@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import httpx
+from tests.forking import Forked
 
 from oarlock.raft.types import EntryKind
 from oarlock.storage.inspect import scan
@@ -66,7 +67,7 @@ class MemberProcess:
     host: str = "127.0.0.1"  # its address, where it runs
     scheme: str = "http"
     ports: list[int] = field(default_factory=lambda: free_ports(3))
-    process: subprocess.Popen[bytes] | None = None
+    process: subprocess.Popen[bytes] | Forked | None = None
 
     @property
     def directory(self) -> pathlib.Path:
@@ -91,12 +92,16 @@ class MemberProcess:
     def start(self, *wrapper: str) -> None:
         """`wrapper` goes before the command: `nsenter ...`, `strace ...`."""
         client, peer, ops = self.ports
-        command = [*wrapper, *self.python, *PROGRAM, "serve", "--name", self.name, "--data-dir", str(self.directory)]
+        command = ["serve", "--name", self.name, "--data-dir", str(self.directory)]
         command += ["--listen-client", f"{self.host}:{client}", "--listen-peer", f"{self.host}:{peer}"]
         command += ["--listen-ops", f"{self.host}:{ops}", "--cluster-token-file", str(self.token_file)]
         command += ["--log-format", "json", *self.options]
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+        python = [*wrapper, *self.python]
+        with self.log.open("ab") as log, open(os.devnull) as nothing:
+            if python == [sys.executable]:
+                self.process = Forked(command, (nothing, log, log))
+            else:
+                self.process = subprocess.Popen([*python, *PROGRAM, *command], stdin=nothing, stdout=log, stderr=log)
 
     def signal(self, number: int) -> None:
         assert self.process is not None, "not started"

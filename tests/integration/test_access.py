@@ -6,13 +6,13 @@ import asyncio
 import json
 import os
 import pathlib
-import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import httpx
 import pytest
-from tests.integration.members import OARLOCK, Cluster, cluster
+from tests import forking
+from tests.integration.members import Cluster, cluster
 
 KEYS = 3000
 
@@ -27,8 +27,7 @@ async def oarlock(running: Cluster, *arguments: str, token: str = "") -> tuple[i
         "OARLOCK_ENDPOINTS": ",".join(member.client_url for member in running.members.values()),
         "OARLOCK_CLIENT_TOKEN": token,
     }
-    command = [*OARLOCK, *arguments]
-    done = await asyncio.to_thread(subprocess.run, command, env=environment, capture_output=True, text=True)
+    done = await asyncio.to_thread(forking.run, *arguments, env=environment)
     return done.returncode, done.stdout, done.stderr
 
 

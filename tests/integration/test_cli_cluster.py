@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 
 import httpx
 import pytest
+from tests import forking
 from tests.integration.members import OARLOCK, MemberProcess, free_ports
 
 PATIENCE_SECONDS = 60.0
@@ -33,21 +34,11 @@ class Shell:
         }
 
     def fails(self, *arguments: str) -> tuple[int, str]:
-        done = subprocess.run(
-            [*OARLOCK, *arguments], env=self.environment, capture_output=True, text=True, timeout=120, check=False
-        )
+        done = forking.run(*arguments, env=self.environment)
         return done.returncode, done.stderr
 
     def __call__(self, *arguments: str, stdin: str = "") -> str:
-        done = subprocess.run(
-            [*OARLOCK, *arguments],
-            env=self.environment,
-            capture_output=True,
-            text=True,
-            input=stdin,
-            timeout=120,
-            check=False,
-        )
+        done = forking.run(*arguments, env=self.environment, stdin=stdin)
         assert done.returncode == 0, f"oarlock {' '.join(arguments)}: {done.stderr}"
         return done.stdout.strip()
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import pathlib
-import subprocess
 
 import httpx
 import pytest
-from tests.integration.members import OARLOCK, Cluster, cluster, free_ports
+from tests import forking
+from tests.integration.members import Cluster, cluster, free_ports
 
 
 async def move(running: Cluster, *names: str) -> None:
@@ -45,9 +45,9 @@ async def test_two_of_three_members_move_at_once(tmp_path: pathlib.Path) -> None
         await running.participating("a", "b", "c")
         urls = [running.members[name].peer_url for name in ("b", "c")]
         for url in urls:
-            command = [*OARLOCK, "member", "move", url, "--token-file", str(running.token_file), "-p", ",".join(urls)]
+            command = ["member", "move", url, "--token-file", str(running.token_file), "-p", ",".join(urls)]
             command[-1] += f",{running.members['a'].peer_url}"
-            done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+            done = await asyncio.to_thread(forking.run, *command)
             assert done.returncode == 0, done.stderr
         assert await stored(running) == {member.peer_url for member in running.members.values()}
 
