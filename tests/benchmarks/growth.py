@@ -1,6 +1,7 @@
 """What becomes of the figures with more keys, and after kill -9 of all members.
 
-The stores are filled first. Then both systems start each of theirs in turn, take puts, and are killed.
+The stores are filled first. Then both systems start each of theirs in turn, take puts, and are killed. At last the
+stores of one size take turns at puts; the largest also with the smallest.
 """
 
 from __future__ import annotations
@@ -14,11 +15,23 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.benchmarks import loads
 from tests.benchmarks.dialects import Case
 from tests.benchmarks.filling import fill_singly
+from tests.benchmarks.loads import Figure, rates
 from tests.benchmarks.programs import Programs
-from tests.benchmarks.report import Plot, Report, Target, a_second, at_least, at_most, compare, megabytes, seconds
+from tests.benchmarks.report import (
+    Plot,
+    Report,
+    Target,
+    a_second,
+    at_least,
+    at_most,
+    compare,
+    megabytes,
+    paired,
+    seconds,
+)
+from tests.benchmarks.rounds import in_turn, on_leader
 from tests.benchmarks.scale import Scale
 from tests.benchmarks.systems import System, makers, running
 from tests.benchmarks.watching import all_accept, own_memory, settled
@@ -32,12 +45,12 @@ class Store:
 
     disk: list[float] = field(default_factory=list)
     plain: list[float] = field(default_factory=list)  # on the disk, if nothing were compressed
-    puts: list[float] = field(default_factory=list)
-    p99: list[float] = field(default_factory=list)
+    puts: list[float] = field(default_factory=list)  # by round; those of the smallest store are of the largest's rounds
     memory: list[float] = field(default_factory=list)
     again: list[float] = field(default_factory=list)  # seconds until all members accept writes
 
 
+LOADED_SECONDS = 5  # before each kill -9
 REST_SECONDS = 2.0  # without a new byte on the disk, before a load begins
 
 Found = dict[str, dict[int, Store]]  # by the system's name and the number of keys; the newest etcd comes last
@@ -47,7 +60,8 @@ async def measure(scale: Scale, programs: Programs) -> Report:
     """Beside the newest etcd; with most keys, beside an older one too: the target of the restart was set by that."""
     systems = makers(programs.etcds)
     older = [program.name for program in programs.etcds[:-1]]
-    found: Found = {n: {k: Store() for k in scale.keys if n not in older or k == scale.most_keys} for n in systems}
+    sizes = {**dict.fromkeys(systems, scale.keys[1:]), **dict.fromkeys(older, scale.keys[-1:]), "Oarlock": scale.keys}
+    found: Found = {name: {keys: Store() for keys in sizes[name]} for name in systems}
     async with contextlib.AsyncExitStack() as stack:
         clusters: dict[tuple[int, str], System] = {}
         for keys in scale.keys:
@@ -67,10 +81,27 @@ async def measure(scale: Scale, programs: Programs) -> Report:
         for number in range(scale.rounds):
             for (keys, name), system in clusters.items():
                 store = found[name][keys]
-                await once(system, store, Case("puts", 64, keys=keys), scale.seconds)
-                told = f"{store.puts[-1]:,.0f} puts/s, {store.again[-1]:.2f} s, {store.memory[-1] / 1e6:.0f} MB"
+                await once(system, store, Case("puts", 64, keys=keys), LOADED_SECONDS)
+                told = f"{store.again[-1]:.2f} s, {store.memory[-1] / 1e6:.0f} MB"
                 print(f"round {number + 1}  {name:12} {keys:9,} keys {told}", flush=True)
+        for keys in scale.keys[1:]:
+            some = [(keys, name) for name in systems if name not in older]
+            if keys == scale.most_keys:
+                some = [(scale.keys[0], "Oarlock"), *some]
+            for (size, name), puts in (await side_by_side({one: clusters[one] for one in some}, scale)).items():
+                found[name][size].puts = rates(puts)
     return report(found)
+
+
+async def side_by_side(stores: dict[tuple[int, str], System], scale: Scale) -> dict[tuple[int, str], list[Figure]]:
+    """By the number of keys and the system's name."""
+    for system in stores.values():
+        await restart(system)
+    compared = {one: on_leader(system, Case("puts", 64, keys=one[0])) for one, system in stores.items()}
+    found = await in_turn("puts by keys", compared, scale)
+    for system in stores.values():
+        kill_all(system)
+    return found
 
 
 def saved_by_compression(directory: Path) -> int:
@@ -83,20 +114,23 @@ def kill_all(system: System) -> None:
         system.kill(name)
 
 
-async def once(system: System, store: Store, case: Case, lasting: int) -> None:
-    """From kill -9 to kill -9."""
+async def restart(system: System) -> float:
+    """Seconds until all members accept writes. They are at rest when it returns."""
     await asyncio.to_thread(os.sync)  # or this system would wait while the kernel writes the pages of the one before
     began = time.monotonic()
     for name in system.names:
         system.start(name)
-    store.again.append(await all_accept(system) - began)
-    leader = await system.leader()
-    await settled(system.directory(leader), REST_SECONDS)  # snapshots that were due have a row of their own
+    taken = await all_accept(system) - began
+    await settled(system.directory(await system.leader()), REST_SECONDS)  # snapshots have a row of their own
     await asyncio.to_thread(os.sync)  # what the restart wrote is no cost of the puts
-    figure = await loads.http(system.url(leader), system.dialect.script(case), case, lasting)
-    store.puts.append(figure.per_second)
-    store.p99.append(figure.p99_ms)
-    store.memory.append(own_memory(system.pid(leader)))
+    return taken
+
+
+async def once(system: System, store: Store, case: Case, lasting: int) -> None:
+    """From kill -9 to kill -9."""
+    store.again.append(await restart(system))
+    await on_leader(system, case)(lasting)
+    store.memory.append(own_memory(system.pid(await system.leader())))
     kill_all(system)
 
 
@@ -108,13 +142,12 @@ def report(found: Found) -> Report:
     few, most = min(ours), max(ours)
     made = Report()
 
-    def beside(name: str, kind: str, told: Callable[[float], str], target: Target | None, keys: int = most) -> None:
-        other = statistics.median(getattr(theirs[keys], kind)) if theirs else None
-        made.rows.append(compare(name, statistics.median(getattr(ours[keys], kind)), other, told, target))
+    def beside(name: str, kind: str, told: Callable[[float], str], target: Target | None) -> None:
+        other = statistics.median(getattr(theirs[most], kind)) if theirs else None
+        made.rows.append(compare(name, statistics.median(getattr(ours[most], kind)), other, told, target))
 
-    puts = {keys: statistics.median(store.puts) for keys, store in ours.items()}
     name = f"puts with {most:,} keys (with {few:,} keys)"
-    made.rows.append(compare(name, puts[most], puts[few], a_second, at_least(1)))
+    made.rows.append(paired(name, ours[most].puts, ours[few].puts, a_second, at_least(1)))
     beside(f"bytes on disk, {most:,} keys of 256 bytes", "disk", megabytes, at_most(1.2))
     beside("the same without compression: these values compress better than real ones", "plain", megabytes, None)
     beside(f"memory of the leader, {most:,} keys", "memory", megabytes, at_most(1))
@@ -124,7 +157,8 @@ def report(found: Found) -> Report:
         target = None if number else at_most(0.2)  # it was set by the oldest
         made.rows.append(compare(told, statistics.median(again), other, seconds, target))
     for keys in sorted(ours)[1:]:
-        beside(f"puts, 64 connections, {keys:,} keys", "puts", a_second, None, keys)
+        name = f"puts, 64 connections, {keys:,} keys"
+        made.rows.append(paired(name, ours[keys].puts, theirs[keys].puts if theirs else (), a_second, None))
     kinds = {
         "puts": ("keys-puts", "Puts a second by the number of keys", 1, 0),
         "memory": ("keys-memory", "Memory of the leader by the number of keys, MB", 1e6, 0),
@@ -136,7 +170,7 @@ def report(found: Found) -> Report:
             f"{keys:,} keys": {
                 name: statistics.median(getattr(found[name][keys], kind)) / unit for name in ("Oarlock", newest) if name
             }
-            for keys in ours
+            for keys in sorted(ours)[1:]
         }
         made.plots.append(Plot(file, title, groups, digits))
     return made

@@ -9,10 +9,9 @@ import asyncio
 import pathlib
 import re
 import signal
-import statistics
 import subprocess
 import tempfile
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -30,10 +29,16 @@ class Figure:
     p99_ms: float
 
 
-def median(figures: Collection[Figure]) -> Figure:
-    """Of each of their fields."""
-    fields = zip(*((f.per_second, f.p50_ms, f.p99_ms) for f in figures), strict=True)
-    return Figure(*map(statistics.median, fields))
+Load = Callable[[int], Awaitable[Figure]]
+"""Runs for so many seconds."""
+
+
+def rates(figures: Iterable[Figure]) -> list[float]:
+    return [figure.per_second for figure in figures]
+
+
+def p99s(figures: Iterable[Figure]) -> list[float]:
+    return [figure.p99_ms for figure in figures]
 
 
 @contextmanager

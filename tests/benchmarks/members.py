@@ -2,50 +2,44 @@
 
 from __future__ import annotations
 
-from tests.benchmarks import loads
+import statistics
+
 from tests.benchmarks.dialects import Case
 from tests.benchmarks.filling import warm
-from tests.benchmarks.loads import Figure, median
+from tests.benchmarks.loads import rates
 from tests.benchmarks.programs import Programs
-from tests.benchmarks.report import Plot, Report, a_second, compare
+from tests.benchmarks.report import Plot, Report, a_second, paired
+from tests.benchmarks.rounds import in_turn, on_leader
 from tests.benchmarks.scale import Scale
 from tests.benchmarks.systems import makers, running
 
 CASES = (Case("puts, 64 connections", 64), Case("linearizable reads, 64 connections", 64, writes=False))
-SIZES = (3, 5)
+FEW, MANY = 3, 5
 
-Key = tuple[str, Case, int]  # the system's name, what it does, how many members
+Found = dict[tuple[Case, str], dict[int, list[float]]]  # by case and the system's name, then by the number of members
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
     """Beside the newest etcd."""
-    found: dict[Key, list[Figure]] = {}
-    for number in range(scale.rounds):
-        for members in SIZES:
-            for name, make in makers(programs.etcds[-1:]).items():
-                async with running(make, members) as system:
-                    url = await warm(system)
-                    for case in CASES:
-                        figure = await loads.http(url, system.dialect.script(case), case, scale.seconds)
-                        found.setdefault((name, case, members), []).append(figure)
-                        print(f"round {number + 1}  {name:12} {members} members, {case.name:36} {figure}", flush=True)
-    return report({key: median(figures).per_second for key, figures in found.items()})
+    found: Found = {}
+    for name, make in makers(programs.etcds[-1:]).items():
+        async with running(make, FEW) as few, running(make, MANY) as many:
+            for system in (few, many):
+                await warm(system)
+            for case in CASES:
+                compared = {FEW: on_leader(few, case), MANY: on_leader(many, case)}
+                figures = await in_turn(f"{name}, {case.name}, by members", compared, scale)
+                found[case, name] = {members: rates(some) for members, some in figures.items()}
+    return report(found)
 
 
-def report(found: dict[Key, float]) -> Report:
-    few, many = SIZES
-    names = list(dict.fromkeys(name for name, _, _ in found))
-    rows = [
-        compare(
-            f"{case.name}, {name} with {many} members (with {few})",
-            *(found[name, case, many], found[name, case, few], a_second, None),
+def report(found: Found) -> Report:
+    made, groups = Report(), dict[str, dict[str, float]]()
+    for (case, name), of in sorted(found.items(), key=lambda item: CASES.index(item[0][0])):
+        made.rows.append(
+            paired(f"{case.name}, {name} with {MANY} members (with {FEW})", of[MANY], of[FEW], a_second, None)
         )
-        for case in CASES
-        for name in names
-    ]
-    groups = {
-        f"{case.name.partition(',')[0]}, {members} members": {name: found[name, case, members] for name in names}
-        for case in CASES
-        for members in SIZES
-    }
-    return Report(rows, [Plot("members", "Puts and reads a second, 64 connections", groups)])
+        for members, some in of.items():
+            groups.setdefault(f"{case.name.partition(',')[0]}, {members} members", {})[name] = statistics.median(some)
+    made.plots.append(Plot("members", "Puts and reads a second, 64 connections", groups))
+    return made

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import functools
 import pathlib
 import tempfile
 
 import httpx
 from tests import tiers
 from tests.benchmarks import loads
-from tests.benchmarks.dialects import VALUE, Case, OarlockDialect
+from tests.benchmarks.dialects import VALUE, Case
 from tests.benchmarks.filling import warm
-from tests.benchmarks.loads import Figure, median
+from tests.benchmarks.loads import rates
 from tests.benchmarks.programs import Programs
-from tests.benchmarks.report import Report, a_second, compare
+from tests.benchmarks.report import Report, a_second, paired
+from tests.benchmarks.rounds import in_turn, on_leader
 from tests.benchmarks.scale import Scale
 from tests.benchmarks.systems import DATA, NAMES, Oarlock, running
 from tests.integration.members import cluster
@@ -33,23 +35,20 @@ end
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
-    sizes = (scale.keys[0], scale.keys[-2])
-    cases = [Case(f"commands of an own machine, 64 connections, {rows:,} rows", 64) for rows in sizes]
-    found: dict[Case, list[Figure]] = {case: [] for case in (PUTS, *cases)}
-    for _ in range(scale.rounds):
-        async with running(Oarlock) as system:
-            url = await warm(system)
-            found[PUTS].append(await loads.http(url, OarlockDialect().script(PUTS), PUTS, scale.seconds))
+    made = Report()
+    async with running(Oarlock) as store:
+        await warm(store)
         with tempfile.TemporaryDirectory(dir=DATA) as root:
             async with cluster(pathlib.Path(root), *NAMES[:3], options=OPTIONS, python=tiers.python_313()) as members:
                 url = members.members[await members.leader()].client_url
-                for case, rows in zip(cases, sizes, strict=True):
+                for rows in (scale.keys[0], scale.keys[-2]):
+                    case = Case(f"commands of an own machine, 64 connections, {rows:,} rows", 64)
                     await fill_table(url, rows)
-                    found[case].append(await loads.http(url, script(case), case, scale.seconds))
-    medians = {case: median(figures).per_second for case, figures in found.items()}
-    return Report(
-        [compare(f"{case.name} (the store's puts)", medians[case], medians[PUTS], a_second, None) for case in cases]
-    )
+                    commands = functools.partial(loads.http, url, script(case), case)
+                    found = await in_turn(case.name, {"commands": commands, "puts": on_leader(store, PUTS)}, scale)
+                    name = f"{case.name} ({PUTS.name})"
+                    made.rows.append(paired(name, rates(found["commands"]), rates(found["puts"]), a_second, None))
+    return made
 
 
 async def fill_table(url: str, rows: int) -> None:

@@ -6,7 +6,8 @@ measured: what is missing is a remark.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import statistics
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 
@@ -68,6 +69,22 @@ def compare(name: str, ours: float, theirs: float | None, told: Callable[[float]
         *(name, told(ours), told(theirs), f"{ratio:.2f}x"),
         *(str(target or ""), target is None or target.holds(ratio)),
     )
+
+
+def paired(
+    name: str, ours: Sequence[float], theirs: Sequence[float], told: Callable[[float], str], target: Target | None
+) -> Row:
+    """Of rounds in which both were measured: the median of their ratios, and where the middle half of these lies."""
+    if not theirs:
+        return compare(name, statistics.median(ours), None, told, target)
+    ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
+    ratio = statistics.median(ratios)
+    found = f"{ratio:.2f}x"
+    if len(ratios) > 1:
+        low, _, high = statistics.quantiles(ratios, method="inclusive")
+        found += f" ({low:.2f} to {high:.2f})"
+    medians = (told(statistics.median(figures)) for figures in (ours, theirs))
+    return Row(name, *medians, found, str(target or ""), target is None or target.holds(ratio))
 
 
 def table(reports: Iterable[Report]) -> str:

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Scale:
-    rounds: int  # in each of which the systems take turns; a figure is their median
+    turns: int  # rounds of loads that are compared (rounds.py)
     seconds: int  # of one load
+    rounds: int  # of restarts, and of killed leaders
     keys: tuple[int, ...]  # the sizes of a store; the first one is that of all other loads
     kills: int  # of leaders, in a round
 
@@ -17,5 +18,5 @@ class Scale:
         return self.keys[-1]
 
 
-FULL = Scale(rounds=3, seconds=5, keys=(1_000, 10_000, 100_000, 1_000_000), kills=8)
-QUICK = Scale(rounds=1, seconds=1, keys=(1_000, 2_000, 5_000), kills=1)
+FULL = Scale(turns=9, seconds=2, rounds=3, keys=(1_000, 10_000, 100_000, 1_000_000), kills=8)
+QUICK = Scale(turns=1, seconds=1, rounds=1, keys=(1_000, 2_000, 5_000), kills=1)

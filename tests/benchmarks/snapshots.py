@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-import statistics
 
 from tests.benchmarks import loads
 from tests.benchmarks.dialects import Case
 from tests.benchmarks.filling import fill
 from tests.benchmarks.programs import Programs
-from tests.benchmarks.report import Report, at_most, compare, milliseconds
+from tests.benchmarks.report import Report, at_most, milliseconds, paired
 from tests.benchmarks.scale import Scale
 from tests.benchmarks.systems import Oarlock, running
 from tests.benchmarks.watching import settled
+
+USUAL_SECONDS = 5  # about as long as a snapshot takes
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
@@ -25,16 +26,16 @@ async def measure(scale: Scale, programs: Programs) -> Report:
         await fill(system, scale.most_keys)
         leader = await system.leader()
         url, script = system.url(leader), system.dialect.script(case)
-        for number in range(2 * scale.rounds - 1):  # a p99 varies more than a rate
+        for number in range(2 * scale.rounds - 1):
             await asyncio.gather(*[take_snapshot(system, name) for name in system.names])  # so that none is due
             await settled(system.directory(leader), 5)  # the one before it is compressed, then its plain file freed
             await asyncio.to_thread(os.sync)  # neither load pays for the pages of the one before
-            usual.append((await loads.http(url, script, case, scale.seconds)).p99_ms)
+            usual.append((await loads.http(url, script, case, USUAL_SECONDS)).p99_ms)
             await asyncio.to_thread(os.sync)
             beside.append((await loads.http_during(url, script, case, lambda: take_snapshot(system, leader))).p99_ms)
             print(f"round {number + 1}  p99 {usual[-1]:.1f} ms, {beside[-1]:.1f} ms beside a snapshot", flush=True)
     name = f"p99 of puts while a snapshot of {scale.most_keys:,} keys is taken (without)"
-    return Report([compare(name, statistics.median(beside), statistics.median(usual), milliseconds, at_most(2))])
+    return Report([paired(name, beside, usual, milliseconds, at_most(2))])
 
 
 async def take_snapshot(system: Oarlock, name: str) -> None:

@@ -8,8 +8,8 @@ from xml.etree import ElementTree
 import pytest
 from tests.benchmarks import function_calls, growth, page, puts
 from tests.benchmarks.dialects import EtcdDialect, OarlockDialect, key
-from tests.benchmarks.loads import Figure, LoadFailed, median, of_wrk
-from tests.benchmarks.report import Plot, Report, a_second, at_least, at_most, compare, table
+from tests.benchmarks.loads import Figure, LoadFailed, of_wrk
+from tests.benchmarks.report import Plot, Report, a_second, at_least, at_most, compare, paired, table
 from tests.benchmarks.scale import QUICK
 from tests.benchmarks.svg import svg
 
@@ -28,8 +28,10 @@ def test_the_figures_of_wrk() -> None:
         of_wrk("unable to connect")
 
 
-def test_a_figure_is_the_median_of_its_rounds() -> None:
-    assert median([Figure(1, 9, 5), Figure(3, 7, 5), Figure(2, 8, 6)]) == Figure(2, 8, 5)
+def test_only_figures_of_one_round_are_divided() -> None:
+    """The machine slows down between the two loads of the second round: the medians would say 4x."""
+    row = paired("puts", [200, 200, 100], [100, 50, 50], a_second, at_least(2.5))
+    assert (row.ours, row.theirs, row.found, row.holds) == ("200/s", "50/s", "2.00x (2.00 to 3.00)", False)
 
 
 def test_a_missed_target_is_told() -> None:
@@ -47,7 +49,7 @@ def test_nothing_is_compared_with_what_is_not_there() -> None:
 
 
 def test_puts_stand_beside_the_faster_etcd() -> None:
-    figures = {"Oarlock": Figure(300, 1, 1), "etcd 3.4": Figure(100, 1, 1), "etcd 3.6": Figure(200, 1, 1)}
+    figures = {"Oarlock": [Figure(300, 1, 1)], "etcd 3.4": [Figure(100, 1, 1)], "etcd 3.6": [Figure(200, 1, 1)]}
     made = puts.report(dict.fromkeys(puts.GATEWAY, figures))
     assert made.rows[0].name.endswith("(etcd 3.6)")
     assert made.rows[0].found == "1.50x"
@@ -55,7 +57,7 @@ def test_puts_stand_beside_the_faster_etcd() -> None:
 
 
 def test_without_etcd_growth_tells_ours_alone() -> None:
-    store = growth.Store([1e6], [1e6], [100], [1], [1e6], [0.5])
+    store = growth.Store([1e6], [1e6], [100], [1e6], [0.5])
     made = growth.report({"Oarlock": {1_000: store, 2_000: store}})
     assert [row.theirs for row in made.rows] == ["100/s", "", "", "", "", ""]  # the first one: with fewer keys
 
