@@ -111,6 +111,7 @@ class TestMember:
         self.port = listener.getsockname()[1]
         self.transport = Transport(
             local=self.identity,
+            local_id=lambda: self.id,
             tokens=self.tokens,
             judge=self.judge,
             is_removed=lambda node_id: node_id in self.tombstones,

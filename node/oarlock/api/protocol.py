@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, cast
 
 import httptools
 from uvicorn._types import ASGI3Application
@@ -55,7 +55,6 @@ UNTIL_CLOSED = "oarlock.until_closed"
 """An application puts this into the scope of a request that it answers until the client closes its sending side."""
 
 
-@runtime_checkable
 class DirectApp(Protocol):
     """An application that serves some requests by a callback, without a task for each."""
 
@@ -104,7 +103,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.idle_since: float | None = None  # nothing is under way since then
         self.head_bytes = 0
         self.active: RequestResponseCycle | None = None
-        self.direct: DirectApp | None = config.app if isinstance(config.app, DirectApp) else None
+        self.direct: DirectApp | None = cast(DirectApp, config.app) if hasattr(config.app, "direct") else None
         self.on_drained: Callable[[], None] | None = None  # of a stream that others write to
         self.gathering: RequestResponseCycle | None = None  # for `direct`: its body is not whole yet
         self.answering: Answering | None = None  # of the last request that was served directly

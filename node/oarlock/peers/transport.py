@@ -66,8 +66,9 @@ class Transport:
 
     `asgi` is the app for /raft/*. `further`: URLs where members of the configuration may be that answer nowhere else.
     Callbacks:
-    * `local()`: our identity now. `judge(hello)`: the runtime's verdict on an opener whose identity fits (tombstones:
-      REMOVED; an Idle member persists `hello.cluster_id` before it answers OK to a stream, rule 16).
+    * `local()`: our identity now. `local_id()`: its node id alone, which is asked for each message.
+    * `judge(hello)`: the runtime's verdict on an opener whose identity fits (tombstones: REMOVED; an Idle member
+      persists `hello.cluster_id` before it answers OK to a stream, rule 16).
     * `is_removed(id)`: is the id tombstoned? Asked about openers that look for another member at our address.
     * `on_message(message)`: from a member that the stream's hello named, addressed to us.
     * `on_connected(id)`/`on_disconnected(id)`: both our streams to it are open / one of them has gone.
@@ -84,6 +85,7 @@ class Transport:
         self,
         *,
         local: Callable[[], LocalIdentity],
+        local_id: Callable[[], NodeId],
         tokens: Tokens,
         on_message: Callable[[PeerMessage], None],
         judge: Callable[[Hello], Awaitable[Verdict]],
@@ -109,6 +111,7 @@ class Transport:
         self.client = client if client is not None else PeerClient(tokens)
         self.asgi = PeerApp(self, tokens)
         self.local_identity = local
+        self._local_id = local_id
         self.is_removed = is_removed
         self.snapshot_path = snapshot_file
         self.snapshot_progress = on_snapshot_progress
@@ -155,7 +158,7 @@ class Transport:
 
         A member that is no longer named loses its streams: it will open them again, and be told that it was removed if
         it was."""
-        own = self.local_identity().node_id
+        own = self._local_id()
         wanted = {member.id: member for member in members if member.id != own}
         for node_id, member in wanted.items():
             peer = self._peers.get(node_id)
@@ -274,7 +277,7 @@ class Transport:
         return known.places.all(self._further if known.configured else ())
 
     def deliver(self, message: PeerMessage) -> None:
-        if message.to != self.local_identity().node_id:
+        if message.to != self._local_id():
             self.counters.rejected["misaddressed"] += 1
             return
         self._on_message(message)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -62,6 +63,11 @@ HANDLERS: dict[type, Callable[[State, Any], None]] = {
     SnapshotRefusal: snapshots.on_refusal,
     ReadIndex: reads.on_read_index,
     ReadIndexReply: reads.on_read_index_reply,
+}
+
+_NUMBERS: dict[type, Callable[[RaftMessage], tuple[int, ...]]] = {  # "term" twice, or one field would give no tuple
+    kind: attrgetter("term", *(field.name for field in msgspec.structs.fields(kind) if field.type is int))
+    for kind in HANDLERS
 }
 
 
@@ -374,6 +380,6 @@ def _check_numbers(state: State, message: RaftMessage) -> None:
     if message.sender in (NOBODY, state.id):
         raise RemoteError("impossible sender")
     least = -1 if message.__class__ is ReadIndexReply else 0
-    for value in msgspec.structs.astuple(message):
-        if type(value) is int and not least <= value <= MAX_NUMBER:
-            raise RemoteError("impossible number")
+    numbers = _NUMBERS[message.__class__](message)
+    if min(numbers) < least or max(numbers) > MAX_NUMBER:
+        raise RemoteError("impossible number")

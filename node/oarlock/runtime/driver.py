@@ -21,7 +21,7 @@ from oarlock.peers.messages import Forward, ForwardReply, PeerMessage, TakeState
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
-from oarlock.raft.messages import AppendReply, HeartbeatReply
+from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
@@ -54,6 +54,9 @@ NOT_DETERMINISTIC = (
 
 
 _ANSWERS = frozenset({AppendReply, HeartbeatReply})
+_AWAITED = _ANSWERS | {Append, Heartbeat}
+"""Clients wait for these messages, and each is a whole batch already. So their turn is taken at once, unless queued
+writes could still be joined by others."""
 
 
 class Driver:
@@ -185,8 +188,12 @@ class Driver:
         except Exception as e:
             self._failed(e)
             return
-        if not self._turn_due and (message.__class__ not in _ANSWERS or self.replica.has_work()):
-            self.wake()  # most acknowledgements commit nothing: the one before did, or the next will
+        if self._turn_due or (message.__class__ in _ANSWERS and not self.replica.has_work()):
+            return  # most acknowledgements commit nothing: the one before did, or the next will
+        if message.__class__ in _AWAITED and not self.replica.writes.queue:
+            self._turn()
+        else:
+            self.wake()
 
     def connected(self, peer: NodeId) -> None:
         self.replica.connected(peer, self.now())
@@ -294,16 +301,16 @@ class Driver:
         turn = replica.turn(now, self.host.wall_ms)
         ready = turn.ready
         send = self._transport.send
-        if ready.token is not None:  # first of all, since the log's thread takes a while to wake
-            if ready.install is not None:
-                self._applier.add_swap(ready.install)
-            frame = Frame(ready.hard_state, ready.entries, ready.install)
-            self._wal.submit(Submission(frame, ready.token, ready.messages_after_persist))
-        for message in turn.messages:
+        for message in turn.messages:  # first: a follower's log is further away than this one
             if not send(message):
                 replica.not_sent(message)
             if message.__class__ is Forward:
                 self.metrics.commands_forwarded = replica.writes.commands_forwarded
+        if ready.token is not None:
+            if ready.install is not None:
+                self._applier.add_swap(ready.install)
+            frame = Frame(ready.hard_state, ready.entries, ready.install)
+            self._wal.submit(Submission(frame, ready.token, ready.messages_after_persist))
         if ready.committed:
             self._observe_commits(ready.committed, now)
             self._applier.add(ready.committed)

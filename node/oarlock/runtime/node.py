@@ -62,6 +62,7 @@ class Node(Shared):
         super().__init__(settings, machine, directory, on_fatal, host)
         self.transport = Transport(
             local=self._identity,
+            local_id=lambda: self.directory.identity.node_id,
             tokens=self.tokens,
             on_message=self._received,
             judge=lambda hello: joining.judge(self, hello),
