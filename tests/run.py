@@ -60,7 +60,7 @@ class Result:
 
     @property
     def planned_minutes(self) -> float:
-        return self.tier.minutes if self.whole else self.tier.quick
+        return self.tier.planned_minutes(whole=self.whole)
 
 
 def refusal(tier: Tier) -> str:
@@ -77,7 +77,7 @@ def refusal(tier: Tier) -> str:
 
 def plan(tiers: Collection[Tier], refusals: dict[str, str], *, whole: bool) -> None:
     """What will run, for how long, and what will not."""
-    minutes = {tier.name: tier.minutes if whole else tier.quick for tier in tiers if not refusals[tier.name]}
+    minutes = {tier.name: tier.planned_minutes(whole=whole) for tier in tiers if not refusals[tier.name]}
     computing = sum(minutes.get(tier.name, 0) for tier in tiers if tier.computes)
     others = sum(minutes.values()) - computing
     total = max(others, computing + others / 2)  # the others leave half of the processor time

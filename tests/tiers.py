@@ -59,6 +59,9 @@ class Tier:
     whole_prepares: tuple[Callable[[], None], ...] = ()  # besides, where its slow tests run, too
     limit_minutes: float = 25  # one that takes longer hangs, and is ended
 
+    def planned_minutes(self, *, whole: bool) -> float:
+        return self.minutes if whole else self.quick
+
 
 # -- preparations ------------------------------------------------------------------------------------------------------
 
@@ -217,6 +220,7 @@ def pytest_313(report: pathlib.Path) -> list[str]:
 
 
 BOTH = ("-n", CORES, "--dist", "worksteal")  # tests of one process each, on all cores
+WAITING = ("-n", str(int(CORES) * 3 // 2), "--dist", "worksteal")  # tests that wait for half of their time
 NOT_SLOW = ("-m", "not slow")
 COMPILED = "up to 25 min more, to compile a Kubernetes"
 ISOLATED = (machine.root, machine.isolation)
@@ -233,8 +237,8 @@ TIERS = (
     ),
     Tier(
         *("integration", 7, ("tests/integration",)),
-        quick=2.5,
-        options=BOTH,
+        quick=2,
+        options=WAITING,
         quick_options=NOT_SLOW,
         whole_prepares=(s3_server,),
     ),

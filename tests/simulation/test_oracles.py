@@ -50,9 +50,16 @@ def found_by(oracle: str) -> pytest.RaisesExc[Violated]:
 
 
 def acknowledged(one: Story, kind: str = "put") -> Operation:
-    """One that changed something, or saw something."""
-    done = [op for op in one.clients.done if op.kind == kind and op.outcome == "acknowledged" and not op.idempotency]
-    return [op for op in done if not op.pinned and (op.changes or op.item or op.items or op.count)][-1]
+    """One that changed something, or saw something. The story goes on until there is one."""
+
+    def fitting() -> list[Operation]:
+        done = [
+            op for op in one.clients.done if op.kind == kind and op.outcome == "acknowledged" and not op.idempotency
+        ]
+        return [op for op in done if not op.pinned and (op.changes or op.item or op.items or op.count)]
+
+    assert fitting() or one.world.run(60_000, until=lambda: bool(fitting()))
+    return fitting()[-1]
 
 
 def test_a_commit_without_a_majority(quiet: Story) -> None:
@@ -203,7 +210,6 @@ def test_a_revision_that_is_there_and_refused_as_compacted(quiet: Story) -> None
 @pytest.mark.parametrize("stale", [False, True])
 def test_a_list_that_was_never_so(quiet: Story, kind: str, stale: bool) -> None:
     """As it would be if its parts came from different revisions."""
-    assert quiet.world.run(60_000, until=lambda: any(op.kind == kind and op.revision for op in quiet.clients.done))
     op = acknowledged(quiet, kind)
     quiet.clients._judge_now(op)
     quiet.oracles.ledger.history[op.key + b"1x"] = [(1, KeyValue(op.key, b"x", 1, 1, 1))]
