@@ -230,6 +230,7 @@ def test_network_cuts_and_heals(verdict: str, error: type[OSError]) -> None:
             return done.stderr
 
         assert dialled() == ""
+        listening.accept()[0].close()  # or its late acknowledgement would be lost in the cut
         assert network.lost_packets() == {}
         network.hosts["middle"] = type(host)("10.77.0.1", host.holder)
         network.cut({("middle", "a")}, verdict=verdict)
