@@ -18,5 +18,5 @@ class Scale:
         return self.keys[-1]
 
 
-FULL = Scale(turns=9, seconds=2, rounds=3, keys=(1_000, 10_000, 100_000, 1_000_000), kills=8)
+FULL = Scale(turns=9, seconds=3, rounds=3, keys=(1_000, 10_000, 100_000, 1_000_000), kills=8)
 QUICK = Scale(turns=1, seconds=1, rounds=1, keys=(1_000, 2_000, 5_000), kills=1)
