@@ -113,6 +113,8 @@ class Admin:
             if self.world.astray.keys() - self.given_up:
                 self.world.reach("admin: a person told who went astray")
             self.given_up |= self.world.astray.keys()
+            if self.wanted <= {one.rpartition("-")[0] for one in self.world.astray}:  # nobody would have the state
+                self.wanted |= self.names_in(self.configuration() or Configuration())
 
     def _is_lost(self, node: Node) -> bool:
         """It says so itself; or it was removed before it had heard of any configuration, and so nobody tells it."""
