@@ -7,10 +7,11 @@ import base64
 import gc
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 import pytest_asyncio
-from tests.member import RunningMember, running_member
+from tests.member import RunningMember, running_member, until
 
 from oarlock.api.problems import ApiError
 from oarlock.runtime.errors import Refused
@@ -255,6 +256,16 @@ async def test_stale_read_asks_nobody(member: RunningMember) -> None:
     assert member.node.metrics.reads == before
     assert (await member.client.get("/v1/kv/stale?consistency=linearizable")).content == b"x"
     assert member.node.metrics.reads == before + 1
+
+
+async def test_a_stale_read_has_what_is_committed_applied_first(member: RunningMember) -> None:
+    """Rule 27."""
+    applier = member.node.driver._applier
+    with patch.object(applier, "run"):  # as a follower puts it off
+        put = asyncio.create_task(member.client.put("/v1/kv/late", content=b"x"))
+        await until(member.node, lambda: not applier.idle)
+    assert (await member.client.get("/v1/kv/late?consistency=stale")).content == b"x"
+    await put
 
 
 async def test_redirect_on_the_leader_itself_answers(member: RunningMember) -> None:

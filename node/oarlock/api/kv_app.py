@@ -235,18 +235,11 @@ class KvApp(StoreApp):
         parameters = parse_query(scope["query_string"], GET_PARAMETERS)
         key = key_of(scope["raw_path"], PREFIX, parameters, self.limits)
         headers.caller.reads(key)
-        revision = None
-        stale = False
-        if parameters:
-            revision = number(parameters, "revision", 1, MAX_REVISION)
-            stale = stale_allowed(parameters)
-            self._redirect(scope, parameters)
-        if not stale:
-            await self.deadlines.wait(self.node.read())
-        if parameters:
-            await self.reached(number(parameters, "min_revision", 1, MAX_REVISION))
-            if not await self._newer(key, parameters, scope, receive):
-                return 304, NO_STORE_LINE, b"", self.node.revision
+        revision = number(parameters, "revision", 1, MAX_REVISION)
+        self._redirect(scope, parameters)
+        await self.fresh(parameters)
+        if not await self._newer(key, parameters, scope, receive):
+            return 304, NO_STORE_LINE, b"", self.node.revision
         return self._found_now(key, revision, headers)
 
     def _found_now(self, key: bytes, revision: int | None, headers: RequestHeaders) -> Answer:

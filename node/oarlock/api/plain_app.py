@@ -210,7 +210,9 @@ class PlainApp:
     async def fresh(self, parameters: Mapping[str, bytes]) -> None:
         """Waits until this member may answer a read: it has all that was committed, unless a stale answer will do, and
         `min_revision`. Raises 400 and 504."""
-        if not stale_allowed(parameters):
+        if stale_allowed(parameters):
+            self.node.apply_now()
+        else:
             await self.deadlines.wait(self.node.read())
         await self.reached(number(parameters, "min_revision", 1, MAX_REVISION))
 

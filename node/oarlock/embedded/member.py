@@ -259,7 +259,9 @@ class Member(Generic[M]):
             deadline = await self._in_cluster()
             try:
                 async with asyncio.timeout_at(deadline):
-                    if not stale:
+                    if stale:
+                        self._working().apply_now()
+                    else:
                         await self._working().read()
                 return self._working().environment
             except Refused as refused:

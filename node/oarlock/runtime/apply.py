@@ -22,7 +22,7 @@ from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.divergence import job_length
 
 SLICE_SECONDS = 0.01
-PATIENCE_SECONDS = 0.02  # of a member whose clients do not wait for what it applies
+PATIENCE_SECONDS = 0.1  # of a member whose clients neither read nor wait for what it applies
 WATCHED_SECONDS = 0.002  # of one that has watchers
 JOB_BYTES = 256 << 10
 """A transaction takes no further entry once it has so many. LMDB copies each page that a transaction changes: with

@@ -115,7 +115,7 @@ class Shared:
         self.working().read(waiter)
 
     def apply_now(self) -> None:
-        """Somebody waits for what is committed and not applied yet."""
+        """Somebody reads, or waits for what is committed and not applied yet."""
         if self.driver is not None:
             self.driver.apply_now()
 
