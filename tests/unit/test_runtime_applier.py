@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 import pytest
@@ -40,12 +41,12 @@ class Loop:
         self.soon: list[Handle] = []
         self.waiting: list[Handle] = []
 
-    def call_soon(self, function: Callable[[], None]) -> Handle:
-        self.soon.append(Handle(function))
+    def call_soon(self, function: Callable[..., None], *arguments: object) -> Handle:
+        self.soon.append(Handle(partial(function, *arguments)))
         return self.soon[-1]
 
-    def call_later(self, _: float, function: Callable[[], None]) -> Handle:
-        self.waiting.append(Handle(function))
+    def call_later(self, _: float, function: Callable[..., None], *arguments: object) -> Handle:
+        self.waiting.append(Handle(partial(function, *arguments)))
         return self.waiting[-1]
 
     def create_task(self, work: Any) -> asyncio.Task[None]:
@@ -73,6 +74,7 @@ class Job:
 
     def run(self, budget: float, clock: Callable[[], float]) -> bool:
         self.environment.ran += 1
+        self.environment.budgets.append(budget)
         if self.environment.full:
             raise OutOfSpace("full")
         if self.known == 0:
@@ -99,6 +101,7 @@ class Fake:
         self.slices = 1
         self.full = self.closed = False
         self.ran = 0
+        self.budgets: list[float] = []
 
     def begin(self, entries: Sequence[Entry]) -> Job:
         assert not self.closed
@@ -321,6 +324,20 @@ def test_a_follower_applies_in_larger_batches_until_somebody_waits() -> None:
     bench.applier.run()
     assert bench.applied == [1, 2, 3]
     assert bench.loop.later() == 0, "brought forward, not done twice"
+
+
+def test_what_was_put_off_is_applied_in_shorter_slices() -> None:
+    """Between them the follower acknowledges."""
+    bench = Bench()
+    bench.environment.slices = 2
+    bench.applier.add([entry(1)])
+    bench.applier.run_later(watched=False)
+    bench.loop.later()
+    bench.loop.turn()
+    bench.applier.add([entry(2)])
+    bench.applier.run()
+    first, second, awaited = bench.environment.budgets
+    assert first == second < awaited
 
 
 def test_waiting_for_space_is_not_brought_forward() -> None:

@@ -24,6 +24,7 @@ from oarlock.runtime.divergence import job_length
 SLICE_SECONDS = 0.01
 PATIENCE_SECONDS = 0.1  # of a member whose clients neither read nor wait for what it applies
 WATCHED_SECONDS = 0.002  # of one that has watchers
+PATIENT_SLICE_SECONDS = 0.002  # followers begin together, and a commit waits for the first to end its slice
 JOB_BYTES = 256 << 10
 """A transaction takes no further entry once it has so many. LMDB copies each page that a transaction changes: with
 scattered keys, a whole backlog would grow the file by twice the tree of keys, for good."""
@@ -98,15 +99,16 @@ class Applier:
         """The same, in a moment, with what is added until then: nobody here waits for it (rule 27)."""
         if self._next is None:
             self._patient = True
-            self._next = self._loop.call_later(WATCHED_SECONDS if watched else PATIENCE_SECONDS, self._run)
+            delay = WATCHED_SECONDS if watched else PATIENCE_SECONDS
+            self._next = self._loop.call_later(delay, self._run, PATIENT_SLICE_SECONDS)
 
-    def _run(self) -> None:
+    def _run(self, seconds: float = SLICE_SECONDS) -> None:
         self._next = None
         self._patient = False
         if self._closed or self._waits:
             return
         try:
-            self._slice()
+            self._slice(seconds)
         except OutOfSpace as e:
             self.out_of_space = str(e)
             self._job = None
@@ -118,7 +120,7 @@ class Applier:
             self._on_failure(e)
             return
         if not self._closed and not self._waits:
-            self._next = self._loop.call_soon(self._run)
+            self._next = self._loop.call_soon(self._run, seconds)
 
     @property
     def _waits(self) -> bool:
@@ -158,7 +160,7 @@ class Applier:
             self._job.abort()
             self._job = None
 
-    def _slice(self) -> None:
+    def _slice(self, seconds: float) -> None:
         if self._job is None:
             head = self._queue.popleft()
             if isinstance(head, Swap):
@@ -170,7 +172,7 @@ class Applier:
             self._entries = head
             self._began = self._work_clock()
             self._job = self.environment.begin(head)
-        if self._job.run(SLICE_SECONDS, self._work_clock):
+        if self._job.run(seconds, self._work_clock):
             results = self._job.commit()
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
