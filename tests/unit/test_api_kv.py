@@ -113,7 +113,7 @@ async def test_if_none_match_of_a_get_answers_304(member: RunningMember) -> None
     for header in (etag, f"W/{etag}", f'"1", {etag}', "*"):
         answer = await member.client.get("/v1/kv/cached", headers={"if-none-match": header})
         assert (answer.status_code, answer.content, answer.headers["etag"]) == (304, b"", etag)
-    assert (await member.client.get("/v1/kv/cached", headers={"if-none-match": '"1"'})).status_code == 200
+    assert (await member.client.get("/v1/kv/cached", headers={"if-none-match": '"999999"'})).status_code == 200
 
 
 async def test_compare_and_set(member: RunningMember) -> None:
