@@ -7,7 +7,7 @@ is real: it has its own id, arguments, environment and output, and any signal re
          <------ process id, then exit status ------
 
 Rules of this module:
-* Starts take turns among three servers. So the members of a cluster differ in the order of their sets, as always.
+* Starts take turns among three servers. So members that start together differ in the order of their sets.
 * A server ends when its test process does.
 * Tests of the start itself, and all that need another Python or a wrapper, run a new interpreter instead.
 """

@@ -1,6 +1,7 @@
 """How Oarlock and etcd are told the same: scripts for wrk, and single requests. Pure.
 
-A load goes over its keys in steps of a prime, so that neighbours in time are none in the store.
+A load goes over its keys in steps of a prime, so that neighbours in time are none in the store. Each load begins
+at another key, or short ones would all write the same few.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from dataclasses import dataclass
 
 VALUE = "x" * 256
 STEP = 7919
+FIRST = "os.time() * 104729"  # in Lua
 MOST_KEYS = 1_000_000  # of six digits
 
 
@@ -39,7 +41,7 @@ class OarlockDialect:
         method, body = ("PUT", f'"{VALUE}"') if case.writes else ("GET", "nil")
         header = f'wrk.headers["authorization"] = "{authorization}"' if authorization else ""
         return f"""
-local n = 0
+local n = {FIRST} % {case.keys}
 {header}
 request = function()
   n = (n + {STEP}) % {case.keys}
@@ -62,7 +64,7 @@ class EtcdDialect:
         groups = ",".join(f'[{n}]="{_encoded(f"{n:03}")}"' for n in range(1000))
         path, rest = ("/v3/kv/put", f',"value":"{_encoded(VALUE)}"') if case.writes else ("/v3/kv/range", "")
         return f"""
-local groups, n = {{{groups}}}, 0
+local groups, n = {{{groups}}}, {FIRST} % {case.keys}
 request = function()
   n = (n + {STEP}) % {case.keys}
   local low = n % 1000

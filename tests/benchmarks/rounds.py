@@ -8,6 +8,7 @@ what it put off.
 from __future__ import annotations
 
 import asyncio
+import os
 import pathlib
 from collections.abc import Hashable, Mapping
 from typing import TypeVar
@@ -48,12 +49,14 @@ async def in_turn(title: str, compared: Mapping[K, Load], scale: Scale) -> dict[
 
 async def at_rest() -> None:
     """Until processors and disk have nothing to do."""
+    await asyncio.to_thread(os.sync)  # or one system would wait while the kernel writes the pages of another
     for _ in range(round(LONGEST_SECONDS / LOOK_SECONDS)):
         before = _ticks()
         await asyncio.sleep(LOOK_SECONDS)
         user, nice, system, idle, *others = (now - then for now, then in zip(_ticks(), before, strict=True))
         if idle >= IDLE_SHARE * sum((user, nice, system, idle, *others)):
             return
+    print(f"the machine is still busy after {LONGEST_SECONDS} s: the next figure is too low", flush=True)
 
 
 def _ticks() -> list[int]:
