@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 import httpx
 import pytest
@@ -230,6 +231,19 @@ class Heard:
 
     def end(self, *, whole: bool = True) -> None:
         self.ended = True
+
+
+@module_loop
+async def test_a_revocation_that_was_put_off_is_applied_before_a_watch_begins(
+    member: RunningMember, tokens: dict[str, dict[str, str]]
+) -> None:
+    late = bearer(await issued(member, "late", read=["a/"]))
+    applier = member.node.driver._applier
+    with patch.object(applier, "run"):  # as a follower puts it off
+        revoking = asyncio.create_task(member.client.delete("/v1/tokens/late", headers=tokens["root"]))
+        await until(member.node, lambda: not applier.idle)
+    assert (await member.client.get("/v1/watch?prefix=a/&from=1", headers=late)).status_code == 401
+    await revoking
 
 
 @module_loop

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any
 
 import pytest
@@ -41,12 +40,12 @@ class Loop:
         self.soon: list[Handle] = []
         self.waiting: list[Handle] = []
 
-    def call_soon(self, function: Callable[..., None], *arguments: object) -> Handle:
-        self.soon.append(Handle(partial(function, *arguments)))
+    def call_soon(self, function: Callable[[], None]) -> Handle:
+        self.soon.append(Handle(function))
         return self.soon[-1]
 
-    def call_later(self, _: float, function: Callable[..., None], *arguments: object) -> Handle:
-        self.waiting.append(Handle(partial(function, *arguments)))
+    def call_later(self, _: float, function: Callable[[], None]) -> Handle:
+        self.waiting.append(Handle(function))
         return self.waiting[-1]
 
     def create_task(self, work: Any) -> asyncio.Task[None]:
@@ -326,16 +325,16 @@ def test_a_follower_applies_in_larger_batches_until_somebody_waits() -> None:
     assert bench.loop.later() == 0, "brought forward, not done twice"
 
 
-def test_what_was_put_off_is_applied_in_shorter_slices() -> None:
+def test_what_was_put_off_is_applied_in_shorter_slices_until_somebody_waits() -> None:
     """Between them the follower acknowledges."""
     bench = Bench()
-    bench.environment.slices = 2
+    bench.environment.slices = 3
     bench.applier.add([entry(1)])
     bench.applier.run_later(watched=False)
     bench.loop.later()
     bench.loop.turn()
-    bench.applier.add([entry(2)])
     bench.applier.run()
+    bench.loop.turn()
     first, second, awaited = bench.environment.budgets
     assert first == second < awaited
 

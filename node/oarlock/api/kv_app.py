@@ -236,6 +236,7 @@ class KvApp(StoreApp):
         key = key_of(scope["raw_path"], PREFIX, parameters, self.limits)
         headers.caller.reads(key)
         revision = number(parameters, "revision", 1, MAX_REVISION)
+        stale_allowed(parameters)  # a mistake is refused here, not redirected
         self._redirect(scope, parameters)
         await self.fresh(parameters)
         if not await self._newer(key, parameters, scope, receive):

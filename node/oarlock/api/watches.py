@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from oarlock.api.asgi import NO_STORE, Receive, Scope, Send
-from oarlock.api.callers import RequestHeaders
+from oarlock.api.callers import RequestHeaders, check_still
 from oarlock.api.events import Form
 from oarlock.api.kv_list import NDJSON
 from oarlock.api.parsing import MAX_REVISION, checked_key, decode_base64, flag, number, parse_query
@@ -41,6 +41,8 @@ class Watches:
             raise bad_request("the query parameter 'events' takes put or delete; without it, both come")
         begin = resumed(headers) or number(parameters, "from", 1, MAX_REVISION)
         form = Form(lines=NDJSON in headers.get(b"accept", b""), before=flag(parameters, "prev"))
+        self._app.node.apply_now()  # it may be the revocation of this token
+        check_still(self._app.node, headers.caller)
         self._app.coordinates()
         watcher = Watcher(
             *(what,),

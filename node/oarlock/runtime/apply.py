@@ -67,6 +67,7 @@ class Applier:
         self._durable_markers = 0  # of the swaps in the queue, from its front
         self._next: asyncio.Handle | None = None  # the run that the loop will make
         self._patient = False  # it is one that `run` may bring forward
+        self._slice_seconds = SLICE_SECONDS
         self._closed = False
         self.out_of_space = ""  # why a committed entry waits for room: this member is not ready meanwhile
         self.no_space_to_maintain = False  # what frees pages in the environment needs a few first
@@ -89,6 +90,7 @@ class Applier:
 
     def run(self) -> None:
         """Works for one slice, and asks the loop for another if there is more. Does nothing while one is due."""
+        self._slice_seconds = SLICE_SECONDS
         if self._next is not None and self._patient:
             self._next.cancel()
             self._next = None
@@ -99,16 +101,16 @@ class Applier:
         """The same, in a moment, with what is added until then: nobody here waits for it (rule 27)."""
         if self._next is None:
             self._patient = True
-            delay = WATCHED_SECONDS if watched else PATIENCE_SECONDS
-            self._next = self._loop.call_later(delay, self._run, PATIENT_SLICE_SECONDS)
+            self._slice_seconds = PATIENT_SLICE_SECONDS
+            self._next = self._loop.call_later(WATCHED_SECONDS if watched else PATIENCE_SECONDS, self._run)
 
-    def _run(self, seconds: float = SLICE_SECONDS) -> None:
+    def _run(self) -> None:
         self._next = None
         self._patient = False
         if self._closed or self._waits:
             return
         try:
-            self._slice(seconds)
+            self._slice()
         except OutOfSpace as e:
             self.out_of_space = str(e)
             self._job = None
@@ -120,7 +122,7 @@ class Applier:
             self._on_failure(e)
             return
         if not self._closed and not self._waits:
-            self._next = self._loop.call_soon(self._run, seconds)
+            self._next = self._loop.call_soon(self._run)
 
     @property
     def _waits(self) -> bool:
@@ -160,7 +162,7 @@ class Applier:
             self._job.abort()
             self._job = None
 
-    def _slice(self, seconds: float) -> None:
+    def _slice(self) -> None:
         if self._job is None:
             head = self._queue.popleft()
             if isinstance(head, Swap):
@@ -172,7 +174,7 @@ class Applier:
             self._entries = head
             self._began = self._work_clock()
             self._job = self.environment.begin(head)
-        if self._job.run(seconds, self._work_clock):
+        if self._job.run(self._slice_seconds, self._work_clock):
             results = self._job.commit()
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
