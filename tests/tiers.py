@@ -236,7 +236,7 @@ TIERS = (
         quick_options=("--stories", "20"),
     ),
     Tier(
-        *("integration", 7, ("tests/integration",)),
+        *("integration", 6, ("tests/integration",)),
         quick=2,
         options=WAITING,
         quick_options=NOT_SLOW,
@@ -250,7 +250,7 @@ TIERS = (
         quick_options=NOT_SLOW,
     ),
     Tier(
-        *("unit-3.13", 1, ("tests/unit", "tests/golden")),
+        *("unit-3.13", 1.5, ("tests/unit", "tests/golden")),
         command=pytest_313,
         permits=(python313_obtainable,),
         prepares=(python313,),
@@ -275,7 +275,7 @@ TIERS = (
     ),
     Tier("chaos", 3, ("tests/chaos",), command=chaos, packages=CHAOS, permits=ISOLATED),
     Tier(
-        *("e2e", 6, ("tests/e2e",)),
+        *("e2e", 7, ("tests/e2e",)),
         options=("-s",),
         packages=E2E,
         permits=(*ISOLATED, machine.go, machine.cgroups),

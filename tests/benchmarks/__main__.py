@@ -31,7 +31,7 @@ from tests.benchmarks.report import Report, table
 from tests.benchmarks.scale import FULL, QUICK, Scale
 from tests.benchmarks.systems import DATA, compile_sources
 
-LIMIT_MINUTES = 52
+LIMIT_MINUTES = 55
 PAGE = tiers.ROOT / "docs/performance.md"
 
 
@@ -42,13 +42,13 @@ class Part:
 
 
 PARTS = {  # the longest one last: if a machine is too slow for it, the others are done
-    "puts": Part(puts.measure, 5),
+    "puts": Part(puts.measure, 8),
     "machine": Part(own_machine.measure, 2),
     "calls": Part(function_calls.measure, 0.5),
-    "members": Part(members.measure, 5),
-    "failover": Part(failover.measure, 5),
-    "snapshots": Part(snapshots.measure, 3),
-    "growth": Part(growth.measure, 22),
+    "members": Part(members.measure, 4),
+    "failover": Part(failover.measure, 2),
+    "snapshots": Part(snapshots.measure, 4),
+    "growth": Part(growth.measure, 27),
 }
 
 

@@ -9,7 +9,7 @@ from tests.benchmarks.calls import calls_per_put
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(180)]
 
-CALLS = {1: 450, 64: 112}
+CALLS = {1: 443, 64: 112}
 """By connections. Write a better figure down here; one that is more than a tenth worse fails."""
 
 
