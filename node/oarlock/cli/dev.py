@@ -304,8 +304,9 @@ class _Cluster:
         for line in examples.of_store(*urls) if self._runs is None else examples.of_machine(*urls, self._runs):
             typer.echo(f"  {line}")
         typer.echo(f"  curl {first.client_url}/v1/cluster          # or {first.client_url}/docs in a browser")
+        program = "oarlock" if shutil.which("oarlock") else Path(sys.executable).with_name("oarlock")
         typer.echo(
-            f"  oarlock auth enable --token-file {self._token_file} --peer {first.peer_url}   # tokens for clients"
+            f"  {program} auth enable --token-file {self._token_file} --peer {first.peer_url}   # tokens for clients"
         )
         typer.echo("  kill -9 PID                                  # of the leader: watch the election here,")
         if first is not last:
