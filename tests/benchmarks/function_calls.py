@@ -24,6 +24,6 @@ def report(found: dict[int, float]) -> Report:
     """By connections."""
     made = Report()
     for number, calls in found.items():
-        name, most = f"{NAME}, {number} connections", MOST[number]
+        name, most = f"{NAME}, {number} connection{'s' * (number > 1)}", MOST[number]
         made.rows.append(Row(name, f"{calls:.0f}", "", f"{calls:.0f}", f"≤ {most}", calls <= most))
     return made

@@ -54,7 +54,7 @@ def sync_milliseconds() -> tuple[float, float]:
 def text(about: str, scale: Scale, reports: Mapping[str, Report], missing: Iterable[str], folder: str) -> str:
     """`folder`: of the plots, as the page names it. Pure."""
     how = f"Loads take turns in {scale.turns} rounds of {scale.seconds} s. Figures are medians."
-    how += " Brackets hold the middle half of the rounds' ratios."
+    how += " A ratio with brackets is the median of the rounds' ratios, and the brackets hold their middle half."
     remarks = [*(f"Not there: {what}." for what in missing), *(r for one in reports.values() for r in one.remarks)]
     plots = [f"![{plot.title}]({folder}/{plot.file}.svg)" for one in reports.values() for plot in one.plots]
     parts = [f"{about}\n{how}", table(reports.values()), "\n".join(f"* {remark}" for remark in remarks), *plots]
