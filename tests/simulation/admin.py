@@ -122,7 +122,10 @@ class Admin:
             return True
         configuration, driver = self.configuration(), node.driver
         gone = configuration is not None and node.node_id in configuration.tombstones
-        return gone and driver is not None and driver.participant(node.node_id) is None
+        if not gone or driver is None or driver.participant(node.node_id) is not None:
+            return False
+        hasty = self.configuration(committed=True) is None  # it must refuse then, if its vote may be needed
+        return hasty or node.node_id.rpartition("-")[0] not in self.names_in(driver.core.committed_placed.configuration)
 
     def _nobody_tells(self, process: Process) -> bool:
         """It was removed while it was cut off, and where it looks for those whom it knew is no member: they are removed

@@ -30,9 +30,9 @@ async def reset(
 ) -> tuple[NodeId, str]:
     """(new node id, quarantine). Sets this member's data aside, and starts as another incarnation, Idle.
 
-    Refused for another id, and for one in the latest configuration this member knows, unless it is out of order,
-    another cluster's or removed; for a frozen one until somebody says as which cluster its own was recovered. The same
-    request gets the same answer.
+    Refused for another id, and for one that is in the latest configuration this member knows or votes in the committed
+    one, unless it is out of order, another cluster's or removed; for a frozen one until somebody says as which cluster
+    its own was recovered. The same request gets the same answer.
     """
     async with node.life:
         for done in node.directory.identity.reset_requests:
@@ -73,6 +73,13 @@ def _why_unneeded(node: Shared, recovered_as: str | None) -> tuple[Why, str]:
         why = (
             "this member is in the latest configuration it knows: remove it from the cluster first. If the cluster has"
             " removed it, and nobody whom it knows is left to tell it, delete its data instead"
+        )
+        raise Refused("still_a_member", why, status=409, retryable=False)
+    committed = node.driver.core.committed_placed.configuration
+    if any(voter.id == node.node_id for voter in (*committed.voters, *committed.outgoing)):
+        why = (
+            "this member's removal is not known to be committed, so its cluster may need its vote: try again shortly."
+            " If the cluster has removed it, and nobody whom it knows is left to tell it, delete its data instead"
         )
         raise Refused("still_a_member", why, status=409, retryable=False)
     return Why.NOT_A_MEMBER, "the latest configuration that this member knew does not have it"

@@ -1,0 +1,23 @@
+"""A reset at a moment that real members pass too quickly."""
+
+from __future__ import annotations
+
+import pytest
+from tests.simulation.story import opened
+
+from oarlock.runtime.errors import Refused
+from oarlock.runtime.resetting import _why_unneeded
+
+
+def test_a_voter_refuses_a_reset_until_its_removal_is_committed() -> None:
+    """The others may have the joint configuration only, in which they cannot elect without it."""
+    with opened(3) as story:
+        story.faults.known, story.admin.restless = [], 0.0
+        assert story.world.run(60_000, until=story.whole)
+        leader = story.admin.leader()
+        node = leader.node
+        story.admin.wanted.remove(leader.name)
+        assert story.world.run(60_000, until=lambda: node.driver.participant(node.node_id) is None)
+        with pytest.raises(Refused, match="not known to be committed"):
+            _why_unneeded(node, None)
+        assert story.world.run(60_000, until=story.whole)
