@@ -18,6 +18,7 @@ def test_a_voter_refuses_a_reset_until_its_removal_is_committed() -> None:
         node = leader.node
         story.admin.wanted.remove(leader.name)
         assert story.world.run(60_000, until=lambda: node.driver.participant(node.node_id) is None)
-        with pytest.raises(Refused, match="not known to be committed"):
+        with pytest.raises(Refused, match="not known to be committed") as caught:
             _why_unneeded(node, None)
+        assert caught.value.retryable
         assert story.world.run(60_000, until=story.whole)

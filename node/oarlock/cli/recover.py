@@ -179,7 +179,8 @@ def _recover(admin: Admin, lost: str, gone: Collection[str], *, start_over: bool
     _show(everybody, judgement, gone)
     cancelling = "`--cancel` wakes the frozen members"
     if not judgement.may_go_on:
-        raise CommandError(f"{_obstacle(everybody, judgement)}. {cancelling}", reason="not_fenced")
+        why = f"{_obstacle(everybody, judgement)}. {cancelling}"
+        raise CommandError(why, reason="not_fenced", problem={"retryable": bool(judgement.contested)})
     assert judgement.survivor is not None, "it may go on"
     question = f"Recover the cluster from {judgement.survivor.node_id}? This cannot be undone"
     if ask and not typer.confirm(question, err=True):

@@ -144,5 +144,6 @@ def _receive(response: httpx.Response, out: BinaryIO) -> int:
         raise CommandError(why, reason="no_answer") from None
     wanted = response.headers.get("repr-digest", "").removeprefix("sha-256=:").removesuffix(":")
     if base64.b64encode(digest.digest()).decode() != wanted:
-        raise CommandError("the snapshot does not match its digest: it was damaged on the way, try again")
+        why = "the snapshot does not match its digest: it was damaged on the way, try again"
+        raise CommandError(why, problem={"retryable": True})
     return size

@@ -329,7 +329,8 @@ class Member(Generic[M]):
             await asyncio.to_thread(administer, urls, self._token, call)
         except CommandError as error:
             outcome: Outcome = "unknown" if error.code == UNKNOWN else "not_applied"
-            raise Error(str(error), code=error.reason, outcome=outcome, status=503) from None
+            retryable = error.problem.get("retryable") is True or error.reason in ("no_leader", "unreachable")
+            raise Error(str(error), code=error.reason, outcome=outcome, retryable=retryable, status=503) from None
 
 
 class Once(Generic[M]):

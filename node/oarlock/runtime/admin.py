@@ -192,7 +192,8 @@ async def _dial(node: Shared, newcomer: Member) -> None:
         await node.transport.dial(newcomer)
     except OpeningRefused as e:
         why = f"{newcomer.id} at {newcomer.peer_url} refused: {e}"
-        raise Refused("member_refused", why, status=409, retryable=False) from None
+        # With 503 the newcomer is starting or busy, and its message asks for a retry.
+        raise Refused("member_refused", why, status=409, retryable=e.status == 503) from None
     except PeerUnreachable as e:
         why = f"{newcomer.id} at {newcomer.peer_url} does not answer: {e}"
         raise Refused("member_unreachable", why, status=409) from None

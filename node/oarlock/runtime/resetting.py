@@ -81,7 +81,7 @@ def _why_unneeded(node: Shared, recovered_as: str | None) -> tuple[Why, str]:
             "this member's removal is not known to be committed, so its cluster may need its vote: try again shortly."
             " If the cluster has removed it, and nobody whom it knows is left to tell it, delete its data instead"
         )
-        raise Refused("still_a_member", why, status=409, retryable=False)
+        raise Refused("still_a_member", why, status=409, retry_after_seconds=1.0)
     return Why.NOT_A_MEMBER, "the latest configuration that this member knew does not have it"
 
 
