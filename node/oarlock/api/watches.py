@@ -41,8 +41,8 @@ class Watches:
             raise bad_request("the query parameter 'events' takes put or delete; without it, both come")
         begin = resumed(headers) or number(parameters, "from", 1, MAX_REVISION)
         form = Form(lines=NDJSON in headers.get(b"accept", b""), before=flag(parameters, "prev"))
-        self._app.node.apply_now()  # it may be the revocation of this token
-        check_still(self._app.node, headers.caller)
+        self._app.node.apply_now()  # a watch without `from` must not report changes that were committed before it
+        check_still(self._app.node, headers.caller)  # a cached token may have expired
         self._app.coordinates()
         watcher = Watcher(
             *(what,),

@@ -7,10 +7,13 @@ leader stamps its wall time into a batch as data (rule 28).
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import IntEnum
 
 import msgspec
 from msgspec import Struct
+
+from oarlock.raft.types import Entry, EntryKind
 
 ANYBODY, MEMBER = 0, -1
 """Who a command comes from, where it is no token: an unknown client, or a member itself."""
@@ -77,6 +80,7 @@ class Result(Struct, frozen=True, array_like=True, gc=False):
 
 _encoder = msgspec.msgpack.Encoder()
 _batch_decoder = msgspec.msgpack.Decoder(Batch)
+_MSGPACK_TRUE = 0xC3
 
 
 def encode_batch(batch: Batch) -> bytes:
@@ -90,3 +94,21 @@ def encode_batch(batch: Batch) -> bytes:
 def decode_batch(data: bytes) -> Batch:
     """Raises msgspec.DecodeError (its subclass ValidationError: a wrong shape), UnicodeDecodeError, RecursionError."""
     return _batch_decoder.decode(data)
+
+
+def changes_access(entries: Sequence[Entry]) -> bool:
+    """Returns True if a command in these entries issues or revokes a token, or turns permissions on or off.
+
+    Followers call this for every commit, so it makes no call per command, and skips batches without the byte for true.
+    """
+    for entry in entries:
+        if entry.kind != EntryKind.COMMANDS or _MSGPACK_TRUE not in entry.data:
+            continue
+        try:
+            batch = _batch_decoder.decode(entry.data)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            continue  # The error is reported when the entry is applied.
+        for command in batch.commands:
+            if command.of_access:
+                return True
+    return False

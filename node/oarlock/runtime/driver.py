@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from oarlock.logs import log
-from oarlock.machine.command import MEMBER, Command, Result
+from oarlock.machine.command import MEMBER, Command, Result, changes_access
 from oarlock.machine.environment import Environment
 from oarlock.machine.protocol import Machine
 from oarlock.peers.messages import Forward, ForwardReply, PeerMessage, TakeState
@@ -312,12 +312,15 @@ class Driver:
             frame = Frame(ready.hard_state, ready.entries, ready.install)
             self._wal.submit(Submission(frame, ready.token, ready.messages_after_persist))
         if ready.committed:
-            self._observe_commits(ready.committed, now)
             self._applier.add(ready.committed)
         if ready.committed or not self._applier.idle:
             # A follower's apply keeps nobody waiting but its own readers. At once, it would hold up the log's thread,
             # and with it the leader's next commit; and a put costs less, the more of them share a transaction.
             if replica.core.role is Role.LEADER or replica.awaits_applying:
+                if ready.committed:
+                    self._observe_commits(ready.committed, now)
+                self._applier.run()
+            elif changes_access(ready.committed):  # every request is checked against the applied permissions
                 self._applier.run()
             else:
                 self._applier.run_later(watched=bool(self._events.applied))
