@@ -13,7 +13,7 @@ import sys
 import pytest
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-RELEASED = ("bc21fff", "4ac693a", "9ec53cf")
+RELEASED = ("bc21fff", "4ac693a", "9ec53cf", "c3a9aec")
 NEWEST = RELEASED[-1]
 
 
