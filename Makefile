@@ -3,9 +3,12 @@ PYTHON ?= python3
 BIN := .venv/bin
 TIERS ?=
 MUST ?=
+ifdef ROTATION
+export OARLOCK_ROTATION := $(ROTATION)
+endif
 SHELL := /bin/bash
 
-.PHONY: help venv lock format check test test-long sim mutants demo kube kube-plan kube-clean bench image clean
+.PHONY: help venv lock format check test rotation test-long sim mutants demo kube kube-plan kube-clean bench image clean
 .DEFAULT_GOAL := help
 
 help: ## these lines
@@ -46,6 +49,9 @@ check: .venv/ready ## lint, format, types, walls, rendered manifests, lock files
 
 test: .venv/ready ## the quick tests (under 10 min); TIERS=all: every one, TIERS="unit property": some
 	@$(BIN)/python -m tests.run $(TIERS) $(if $(MUST),--must "$(MUST)")
+
+rotation: ## print the seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
+	@$(PYTHON) -m tests.rotation
 
 test-long: .venv/ready ## PART=e2e, chaos, alerts or mutants, or PART=soak HOURS=N: the longest tests; writes docs/evidence.md
 	@$(BIN)/python -m tests.long $(PART) $(HOURS)

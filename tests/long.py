@@ -24,39 +24,16 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from tests import tiers
+from tests import rotation, tiers
 from tests.tools import evidence
 
 Result = dict[str, Any]  # `passed`, `seconds`, `counts`; perhaps `tests` that passed, and `pauses` of clients
 Scenarios = Mapping[str, Callable[[], Result]]
 
-SLOW_DNS = {"OARLOCK_DNS_SECONDS": "30"}  # as real clusters have it: a name that was not there stays away for 30 s
 E2E = {  # a file, or some of its tests, on a Kubernetes of its own
     "first road": ("tests/e2e/test_first_road.py",),
     "kubectl raft": ("tests/e2e/test_kubectl_raft.py",),
-    "operations": ("tests/e2e/scenarios/operations.py",),
-    "founding": ("tests/e2e/scenarios/founding.py",),
-    "scaling": ("tests/e2e/scenarios/scaling.py", "-k", "plain or leftover"),
-    "scaling, operator killed": ("tests/e2e/scenarios/scaling.py", "-k", "killed"),
-    "rolling": ("tests/e2e/scenarios/rolling.py", "-k", "plain"),
-    "rolling, operator killed": ("tests/e2e/scenarios/rolling.py", "-k", "killed"),
-    "volumes": ("tests/e2e/scenarios/volumes.py", "-k", "not killed"),
-    "volumes, operator killed": ("tests/e2e/scenarios/volumes.py", "-k", "killed"),
-    "disks on purpose": ("tests/e2e/scenarios/storage.py",),
-    "nodes": ("tests/e2e/scenarios/nodes.py", "-k", "not killed"),
-    "nodes, operator killed": ("tests/e2e/scenarios/nodes.py", "-k", "killed"),
-    "recovery": ("tests/e2e/scenarios/recovery.py",),
-    "rebirth": ("tests/e2e/scenarios/rebirth.py",),
-    "operators": ("tests/e2e/scenarios/operators_at_work.py",),
-    "helm": ("tests/e2e/scenarios/helm.py",),
-    "clouds": ("tests/e2e/scenarios/clouds.py",),
-    "machines": ("tests/e2e/scenarios/machines.py",),
-    "encryption": ("tests/e2e/scenarios/encryption.py",),
-    "access": ("tests/e2e/scenarios/access.py",),
-    "pods": ("tests/e2e/scenarios/pods.py",),
-    "backups": ("tests/e2e/scenarios/backups.py",),
-    "downgrades": ("tests/e2e/scenarios/downgrades.py",),
-    "upgrades": ("tests/e2e/scenarios/upgrades.py",),
+    **rotation.SCENARIOS,
 }
 CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snapshots", "membership")
 PARTS = ("e2e", "chaos", "alerts", "mutants", "soak")
@@ -64,7 +41,7 @@ PARTS = ("e2e", "chaos", "alerts", "mutants", "soak")
 
 def scenarios(part: str, hours: float) -> Scenarios:
     if part == "e2e":
-        tested = {name: partial(pytest, part, name, *chosen, **SLOW_DNS) for name, chosen in E2E.items()}
+        tested = {name: partial(pytest, part, name, *chosen, **rotation.SLOW_DNS) for name, chosen in E2E.items()}
         return {**tested, "rights": rights}  # over all the others
     if part == "chaos":
         return {name: partial(pytest, part, name, f"tests/chaos/test_{name}.py") for name in CHAOS}

@@ -20,6 +20,8 @@ KUBERNETES = Path(__file__).parent / "kube/server"  # its go.mod says which Go i
 STARTED = {  # what Debian's packages start, there and at each boot; which of them depends on Debian's version
     "containerd": "containerd.service",
     "etcd-server": "etcd.service",
+    "haproxy": "haproxy.service",
+    "nginx": "nginx.service",
     "prometheus": "prometheus.service",
     "xfsprogs": "xfs_scrub_all.timer",
 }

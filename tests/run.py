@@ -32,6 +32,7 @@ from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
+from tests import rotation
 from tests.machine import CannotRun, obtainable
 from tests.tiers import EXTRAS, LOGS, PYTHON, ROOT, TIERS, NotPrepared, Tier, install, prepare_tier
 
@@ -282,6 +283,9 @@ def main() -> int:
     if forgotten := set(must) - {t.name for t in chosen}:
         parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")
     refusals = {tier.name: refusal(tier) for tier in chosen}
+    if whole:
+        os.environ["OARLOCK_ROTATION"] = str(rotation.number())  # a commit during the run must not change the choice
+        print(rotation.describe(rotation.number()))
     plan(chosen, refusals, whole=whole)
     try:
         results = run_all(chosen, refusals, whole=whole)

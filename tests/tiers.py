@@ -19,7 +19,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tests import machine
+from tests import machine, rotation
 from tests.machine import CannotRun
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
@@ -34,6 +34,7 @@ KUBERNETES = (
 )
 IMAGES = ("debootstrap", "buildah")
 E2E = (*KUBERNETES, *IMAGES, "prometheus")
+PROXIES = ("nginx", "haproxy")
 CHAOS = ("iproute2", "nftables", "e2fsprogs", "xfsprogs", "util-linux", "strace", "gcc", "libc6-dev")
 
 
@@ -113,6 +114,11 @@ def conformance() -> None:
 def s3_server() -> None:
     if shutil.which("go"):  # without it the test that needs one is skipped
         prepare(PYTHON, "tests/s3/server.py")
+
+
+def proxies() -> None:
+    with contextlib.suppress(CannotRun):  # the tests that need them report that they were skipped
+        install(PROXIES)
 
 
 def kubernetes() -> None:
@@ -197,17 +203,18 @@ def python_313() -> list[str]:
 # -- the tiers ---------------------------------------------------------------------------------------------------------
 
 
-def commits() -> str:
-    """How many there are: what takes turns goes by this number. 0 where nobody can count them."""
-    if not shutil.which("git"):
-        return "0"
-    counted = subprocess.run(["git", "rev-list", "--count", "HEAD"], cwd=ROOT, capture_output=True, text=True)
-    return counted.stdout.strip() or "0"
-
-
 def chaos(report: pathlib.Path) -> list[str]:
     """With one long scenario: another one with each commit."""
-    return [PYTHON, "-m", "pytest", "-q", "-s", "--turn", commits(), f"--junitxml={report}", "tests/chaos"]
+    turn = str(rotation.number())
+    return [PYTHON, "-m", "pytest", "-q", "-s", "--turn", turn, f"--junitxml={report}", "tests/chaos"]
+
+
+def long_scenario(report: pathlib.Path) -> list[str]:
+    """Runs this rotation's Kubernetes scenario as `make test-long` would, without overwriting the e2e tier's logs."""
+    variables = {**rotation.SLOW_DNS, "OARLOCK_DUMP": LOGS / "e2e-long", "OARLOCK_AUDIT": LOGS / "e2e-long.audit"}
+    environment = ["env", *(f"{name}={value}" for name, value in variables.items())]
+    chosen = rotation.SCENARIOS[rotation.scenario(rotation.number())]
+    return [*environment, PYTHON, "-m", "pytest", "-q", "-s", f"--junitxml={report}", *chosen]
 
 
 def check(report: pathlib.Path) -> list[str]:
@@ -227,20 +234,20 @@ ISOLATED = (machine.root, machine.isolation)
 TIERS = (
     Tier("check", 1, ("tests/tools/check.py",), quick=0.5, computes=True, command=check),
     Tier("unit", 1, ("tests/unit", "tests/golden"), quick=1, options=BOTH),
-    Tier("property", 2, ("tests/property",), quick=1, computes=True, options=BOTH, quick_options=NOT_SLOW),
+    Tier("property", 3, ("tests/property",), quick=1.5, computes=True, options=BOTH, quick_options=NOT_SLOW),
     Tier(
-        *("simulation", 5, ("tests/simulation",)),
+        *("simulation", 4, ("tests/simulation",)),
         quick=1.5,
         computes=True,
         options=("-s",),
-        quick_options=("--stories", "20"),
+        quick_options=("--quick",),
     ),
     Tier(
         *("integration", 6, ("tests/integration",)),
         quick=2,
         options=WAITING,
         quick_options=NOT_SLOW,
-        whole_prepares=(s3_server,),
+        whole_prepares=(proxies, s3_server),
     ),
     Tier(
         *("planner", 2.5, ("tests/operator",)),
@@ -280,6 +287,14 @@ TIERS = (
         packages=E2E,
         permits=(*ISOLATED, machine.go, machine.cgroups),
         prepares=(kubernetes, images),
+        first_time=COMPILED,
+    ),
+    Tier(
+        *("e2e-long", 5, ("tests/e2e/scenarios",)),
+        command=long_scenario,
+        packages=E2E,
+        permits=(*ISOLATED, machine.go, machine.cgroups),
+        prepares=(kubernetes, images, next_images),
         first_time=COMPILED,
     ),
 )

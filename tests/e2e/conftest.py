@@ -15,7 +15,7 @@ from tests.e2e.cluster import IMAGES, NEXT, ROOT, Kubernetes, next_images, prepa
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster, manifest
 
-KEPT = ROOT / "build/test-logs/e2e"
+KEPT = pathlib.Path(os.environ.get("OARLOCK_DUMP") or ROOT / "build/test-logs/e2e")
 AUDIT = pathlib.Path(os.environ.get("OARLOCK_AUDIT") or ROOT / "build/audit.log")
 
 

@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from tests import tiers
+from tests import rotation
 from tests.mutants.planted import ROOT, SOURCES, Bug
 from tests.tools import evidence
 
@@ -33,11 +33,11 @@ def _distance(bug: Bug, changed: Sequence[str]) -> tuple[int, ...]:
 
 
 def history() -> tuple[list[str], int]:
-    """The changed files and the number of commits, as `chosen` takes them; nothing, and 0, where git cannot say."""
+    """The changed files and the rotation number, as `chosen` takes them. Without git, no file counts as changed."""
     changed = _git("diff", "--name-only", "HEAD", "--", *SOURCES)
     if last := evidence.commit_of("mutants"):
         changed += _git("log", "--format=", "--name-only", f"{last}..HEAD", "--", *SOURCES)
-    return list(dict.fromkeys(changed)), int(tiers.commits())
+    return list(dict.fromkeys(changed)), rotation.number()
 
 
 def _git(*arguments: str) -> list[str]:

@@ -1,20 +1,18 @@
-"""`--stories` tells fewer of them: plain `make test` has no time for all. What only all of them together show is then
-left out."""
+"""Plain `make test` passes `--quick`, which runs a few fixed seeds and leaves out the tests marked `whole_tier`."""
 
 import pytest
-from tests.simulation.runs import STORIES
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--stories", type=int, default=STORIES, help=f"how many are told (of {STORIES})")
+    parser.addoption("--quick", action="store_true", help="run a few fixed seeds, without rotating seeds or floors")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "together: holds of all stories together")
+    config.addinivalue_line("markers", "whole_tier: left out by --quick")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if config.getoption("--stories") < STORIES:
-        others = [item for item in items if item.get_closest_marker("together")]
+    if config.getoption("--quick"):
+        others = [item for item in items if item.get_closest_marker("whole_tier")]
         config.hook.pytest_deselected(items=others)
         items[:] = [item for item in items if item not in others]

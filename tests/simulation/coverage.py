@@ -83,12 +83,14 @@ POINTS = (
     *("admin: a snapshot was taken", "machine: no room to apply"),
     *("machine: the history was compacted", "end: a short history was searched", "end: judged"),
 )
-FLOORS = {  # of the 300 stories of `make test`, a fraction of what they do
-    "raft: became leader": 1000,
-    "crashes": 1500,
-    "log: snapshot_installed": 150,
-    "raft: a configuration was committed": 1000,
-    "acknowledged writes": 40_000,
+FIXED_SEEDS = range(100)  # coverage is measured on these seeds
+RESERVE_SEEDS = range(100, 300)  # these run only while a point has not been reached
+FLOORS = {  # lower bounds for the sums over FIXED_SEEDS
+    "raft: became leader": 350,
+    "crashes": 500,
+    "log: snapshot_installed": 50,
+    "raft: a configuration was committed": 350,
+    "acknowledged writes": 14_000,
 }
 CRASHES = ("fault: kill -9", "fault: power loss", "fault: the leader killed", "log: fatal")
 

@@ -22,7 +22,6 @@ from typing import NamedTuple
 
 from tests.simulation.story import MEMORY, Story, tell
 
-STORIES = 300  # that `make test TIERS=all` tells
 SHORTEST = 500  # events
 _ORACLE = re.compile(r"Violated: \[([a-z ]+)\]")
 

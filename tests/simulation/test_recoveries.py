@@ -14,6 +14,7 @@ EVENTS = 15_000
 
 @pytest.mark.parametrize("first", range(0, 16, 4))
 def test_two_clusters_never_both_accept_writes(first: int) -> None:
+    """Keep seed 15 in this range: it failed once, when an interrupted recovery left a learner frozen."""
     reached: Counter[str] = Counter()
     for seed in range(first, first + 4):
         reached += tell(seed, EVENTS, kind=Recoveries).world.reached

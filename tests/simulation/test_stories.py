@@ -13,22 +13,36 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from tests import rotation
 from tests.simulation import __main__, soak
-from tests.simulation.coverage import CRASHES, FLOORS, POINTS
+from tests.simulation.coverage import CRASHES, FIXED_SEEDS, FLOORS, POINTS, RESERVE_SEEDS
 from tests.simulation.runs import Shrunk, Told, run, run_all, shrink
 from tests.simulation.soak import KEPT
 
 ROOT = Path(__file__).resolve().parents[2]
 EVENTS = 20_000
+QUICK_SEEDS = FIXED_SEEDS[:20]
 
 
 @pytest.fixture(scope="module")
 def stories(request: pytest.FixtureRequest) -> list[Told]:
-    return list(run_all(range(request.config.getoption("--stories")), EVENTS))
+    """The runs of the fixed seeds. Coverage is measured on these alone, so that it does not depend on the rotation."""
+    return list(run_all(QUICK_SEEDS if request.config.getoption("--quick") else FIXED_SEEDS, EVENTS))
 
 
 @pytest.mark.timeout(1200)
 def test_no_oracle_stops_a_story(stories: list[Told]) -> None:
+    check_no_failure(stories)
+
+
+@pytest.mark.whole_tier
+@pytest.mark.timeout(1200)
+def test_no_oracle_stops_a_rotating_seed() -> None:
+    """If a seed fails, fix the cause and add the seed to kept.json, because the next commit runs other seeds."""
+    check_no_failure(list(run_all(rotation.seeds(rotation.number()), EVENTS)))
+
+
+def check_no_failure(stories: list[Told]) -> None:
     failed = [told for told in stories if told.failure]
     for told in failed[:3]:
         shrunk = shrink(told, EVENTS)
@@ -37,15 +51,23 @@ def test_no_oracle_stops_a_story(stories: list[Told]) -> None:
     assert all(told.events >= EVENTS for told in stories)
 
 
-@pytest.mark.together
+@pytest.mark.whole_tier
+@pytest.mark.timeout(1200)
 def test_every_point_is_reached(stories: list[Told]) -> None:
-    """What no story goes through, none tests."""
-    reached: Counter[str] = sum((told.reached for told in stories), Counter())
+    """Any change to the member changes what a seed does, so a rare point may need some of the reserve seeds."""
     assert len(POINTS) >= 45
-    assert not [point for point in POINTS if not reached[point]]
+    missing = set(POINTS).difference(*(+told.reached for told in stories))
+    for first in RESERVE_SEEDS[::20]:
+        if not missing:
+            break
+        print(f"running 20 more seeds from {first} to reach {sorted(missing)}")
+        further = list(run_all(range(first, first + 20), EVENTS))
+        check_no_failure(further)
+        missing.difference_update(*(+told.reached for told in further))
+    assert not missing
 
 
-@pytest.mark.together
+@pytest.mark.whole_tier
 def test_much_happens(stories: list[Told]) -> None:
     done: Counter[str] = sum((told.reached for told in stories), Counter())
     done["crashes"] = sum(done[point] for point in CRASHES)
@@ -56,7 +78,7 @@ def test_much_happens(stories: list[Told]) -> None:
 
 
 def test_what_failed_once_fails_no_more() -> None:
-    """What `make test-long PART=soak` has kept."""
+    """kept.json lists every seed that has failed, in a soak or in this tier."""
     for one in json.loads(KEPT.read_text()):
         told = run(one["seed"], one["events"], one["without"])
         assert not told.failure, one

@@ -1,0 +1,76 @@
+"""The choice of the tests that rotate with the number of commits, and the packages that a tier installs."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+from tests import long, machine, rotation, tiers
+from tests.simulation.coverage import FIXED_SEEDS
+from tests.simulation.soak import KEPT
+
+TIERS = {tier.name: tier for tier in tiers.TIERS}
+
+
+def test_the_rotation_number_counts_commits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("OARLOCK_ROTATION", raising=False)
+    monkeypatch.setattr(rotation, "ROOT", tmp_path)
+    git = ["git", "-C", tmp_path, "-c", "user.name=test", "-c", "user.email=test@example.org"]
+    subprocess.run([*git, "init", "-q"], check=True)
+    for commits in range(3):
+        assert rotation.number() == commits
+        subprocess.run([*git, "commit", "-q", "--allow-empty", "--no-gpg-sign", "-m", "test"], check=True)
+
+
+def test_a_variable_sets_the_rotation_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OARLOCK_ROTATION", "0")
+    assert rotation.number() == 0
+    monkeypatch.setenv("OARLOCK_ROTATION", "next")
+    with pytest.raises(SystemExit, match="whole number"):
+        rotation.number()
+
+
+def test_each_rotation_has_100_new_seeds() -> None:
+    seeds = [seed for number in range(50) for seed in rotation.seeds(number)]
+    assert len(set(seeds) - set(FIXED_SEEDS)) == len(seeds) == 50 * 100
+
+
+def test_seeds_that_failed_outside_a_soak_are_kept() -> None:
+    assert {248, 278} <= {one["seed"] for one in json.loads(KEPT.read_text())}
+
+
+def test_consecutive_commits_run_every_scenario_file() -> None:
+    names = [rotation.scenario(number) for number in range(900, 900 + len(rotation.SCENARIOS))]
+    files = {rotation.ROOT / rotation.SCENARIOS[name][0] for name in names}
+    assert len(set(names)) == len(names)
+    assert files == set((rotation.ROOT / "tests/e2e/scenarios").glob("[!_]*.py"))
+
+
+@pytest.mark.parametrize("number", range(len(rotation.SCENARIOS)))
+def test_the_tier_runs_a_scenario_as_the_long_tests_do(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OARLOCK_ROTATION", str(number))
+    tier, arguments = TIERS["e2e-long"], long.E2E[rotation.scenario(number)]
+    assert tier.command is not None
+    command = tier.command(Path("report.xml"))
+    assert tuple(command[-len(arguments) :]) == arguments
+    assert "OARLOCK_DNS_SECONDS=30" in command
+    assert tier.prepares == (*TIERS["e2e"].prepares, tiers.next_images)
+
+
+def test_ci_requires_every_tier() -> None:
+    required = (rotation.ROOT / ".ci/run").read_text().partition('MUST="')[2].partition('"')[0]
+    assert set(required.split()) == set(TIERS)
+
+
+def test_only_the_whole_integration_tier_installs_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
+    installed: list[str] = []
+    monkeypatch.setattr(tiers, "install", installed.extend)
+    monkeypatch.setattr(tiers, "prepare", lambda *_: "")
+    for tier in tiers.TIERS:
+        if tier.quick:
+            tiers.prepare_tier(tier, whole=False)
+    assert installed == []
+    tiers.prepare_tier(TIERS["integration"])
+    assert {"nginx", "haproxy"} <= set(installed) & set(machine.STARTED), "their services are stopped again"
