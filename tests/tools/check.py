@@ -21,6 +21,7 @@ CHECKS: dict[str, list[object]] = {
     "lint": [BIN / "ruff", "check", "."],
     "format": [BIN / "ruff", "format", "--check", "--quiet", "."],
     "types": [BIN / "mypy", "--no-error-summary"],
+    "types on macOS": [BIN / "mypy", "--no-error-summary", "--platform=darwin", "--cache-dir=.mypy_cache/darwin"],
     "types for users": [BIN / "mypy", "--no-error-summary", "examples", "tests/typing"],
     "walls": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tests/tools/render.py", "--check"],

@@ -6,7 +6,6 @@ import resource
 
 import pytest
 
-from oarlock.cli import open_files
 from oarlock.cli.open_files import LEAST_FILES, OWN_FILES, USUAL_FILES, raise_limit, share
 
 
@@ -47,8 +46,8 @@ def test_the_limit_is_raised_as_far_as_is_of_use(
     may_have: int,
 ) -> None:
     calls = []
-    monkeypatch.setattr(open_files.resource, "getrlimit", lambda _: limits)
-    monkeypatch.setattr(open_files.resource, "setrlimit", lambda _, new: calls.append(new))
+    monkeypatch.setattr(resource, "getrlimit", lambda _: limits)
+    monkeypatch.setattr(resource, "setrlimit", lambda _, new: calls.append(new))
     assert raise_limit(wanted) == may_have
     assert calls == ([asked] if asked else [])
 
@@ -57,6 +56,6 @@ def test_a_limit_that_may_not_be_raised_is_lived_with(monkeypatch: pytest.Monkey
     def forbidden(_: int, new: tuple[int, int]) -> None:
         raise PermissionError("not here")
 
-    monkeypatch.setattr(open_files.resource, "getrlimit", lambda _: (1024, resource.RLIM_INFINITY))
-    monkeypatch.setattr(open_files.resource, "setrlimit", forbidden)
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (1024, resource.RLIM_INFINITY))
+    monkeypatch.setattr(resource, "setrlimit", forbidden)
     assert raise_limit(4096) == 1024

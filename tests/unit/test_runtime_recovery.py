@@ -186,7 +186,7 @@ def test_a_start_that_fails_late_closes_what_it_opened(home: Home, monkeypatch: 
         with pytest.raises(NoRoom) as raised:
             home.restart()
         kept.append(raised)
-        assert [link for link in os.listdir("/proc/self/fd") if "state-" in _target(link)] == []
+        assert [link for link in os.listdir("/dev/fd") if "state-" in _target(link)] == []
     assert home.directory is not None
     recovered = recover(home.directory, CounterMachine(), SEGMENT)
     assert recovered.snapshot == meta
@@ -195,7 +195,7 @@ def test_a_start_that_fails_late_closes_what_it_opened(home: Home, monkeypatch: 
 
 def _target(descriptor: str) -> str:
     try:
-        return os.readlink(f"/proc/self/fd/{descriptor}")
+        return os.readlink(f"/dev/fd/{descriptor}")
     except OSError:
         return ""
 
@@ -348,7 +348,7 @@ def test_a_full_disk_leaves_no_half_copy(tmp_path: Path, monkeypatch: pytest.Mon
         raise OSError(errno.ENOSPC, "full")
 
     with monkeypatch.context() as patch:
-        patch.setattr(os, "copy_file_range", full)
+        patch.setattr(os, "copy_file_range", full, raising=False)
         with pytest.raises(OutOfSpace):
             copy_state(source, tmp_path / "state-2.mdb")
     assert [p.name for p in tmp_path.iterdir()] == ["source"]
@@ -368,17 +368,17 @@ def test_a_copy_where_the_kernel_cannot(
     content = os.urandom(3_000_001)
     source = tmp_path / "source"
     source.write_bytes(content)
-    in_kernel, calls = os.copy_file_range, []
+    calls = []
 
     def refuses(src: int, dst: int, count: int) -> int:
         calls.append(count)
         if before and len(calls) == 1:
-            return in_kernel(src, dst, before)
+            return os.write(dst, os.read(src, before))
         if code is None:
             return 0
         raise OSError(code, "not here")
 
-    monkeypatch.setattr(os, "copy_file_range", refuses)
+    monkeypatch.setattr(os, "copy_file_range", refuses, raising=False)
     copy_state(source, tmp_path / "state-2.mdb")
     assert len(calls) == (2 if before else 1)
     assert (tmp_path / "state-2.mdb").read_bytes() == content
@@ -393,7 +393,7 @@ def test_a_copy_that_fails_is_not_tried_otherwise(tmp_path: Path, monkeypatch: p
     def broken(*_: object) -> int:
         raise OSError(errno.EIO, "broken")
 
-    monkeypatch.setattr(os, "copy_file_range", broken)
+    monkeypatch.setattr(os, "copy_file_range", broken, raising=False)
     with pytest.raises(OSError, match="broken"):
         copy_state(source, tmp_path / "state-2.mdb")
     assert [p.name for p in tmp_path.iterdir()] == ["source"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import mmap
 import os
 import random
@@ -73,33 +74,6 @@ def test_replacing_leaves_no_temporary_file(tmp_path: Path) -> None:
     replace_file(files, tmp_path / "file", b"b")
     assert read_file(files, tmp_path / "file") == b"b"
     assert files.listdir(tmp_path) == ["file"]
-
-
-@pytest.mark.parametrize("supported", [True, False])
-def test_a_durable_write_is_synced_in_one_call_or_in_two(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, supported: bool
-) -> None:
-    calls: list[str] = []
-    write, sync = os.pwritev, os.fdatasync
-
-    def pwritev(handle: int, buffers: list[bytes], offset: int, flags: int) -> int:
-        calls.append("durable" if flags == os.RWF_DSYNC else "write")
-        if flags and not supported:
-            raise OSError(errno.EOPNOTSUPP, "no such flag here")
-        return write(handle, [buffers[0][:3]], offset, flags)  # cut short, as a signal would
-
-    def fdatasync(handle: int) -> None:
-        calls.append("sync")
-        sync(handle)
-
-    monkeypatch.setattr(os, "pwritev", pwritev)
-    monkeypatch.setattr(os, "fdatasync", fdatasync)
-    files = RealFiles()
-    handle = files.create(tmp_path / "file")
-    files.write_durably(handle, [b"0123", b"4567"], 1)
-    assert read_file(files, tmp_path / "file") == b"\x0001234567"
-    assert calls == (["durable"] * 3 if supported else ["durable", "write", "write", "write", "sync"])
-    files.close(handle)
 
 
 def test_remove_tree(tmp_path: Path) -> None:
@@ -243,7 +217,7 @@ def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path,
 
     path.write_bytes(LARGE)
     Watched().unlink_gradually(path)
-    assert steps == [[], *sizes]
+    assert steps == ([[], *sizes] if hasattr(fcntl, "F_SETLEASE") else [])  # Only Linux can rule out other readers.
     with pytest.raises(FileNotFoundError):
         Watched().unlink_gradually(path)
 

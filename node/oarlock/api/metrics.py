@@ -172,7 +172,7 @@ def _leader_contact_age(node: Node, status: MemberStatus) -> float:
     """Never NaN once the member works: an alert on a member that has found no leader at all must fire."""
     if status.leader_contact_age_seconds is not None:
         return status.leader_contact_age_seconds
-    return node.loop.time() - node.driver.since if node.driver is not None else NEVER
+    return node.host.monotonic() - node.driver.since if node.driver is not None else NEVER
 
 
 def _storage(node: Node, status: MemberStatus) -> Iterator[Metric]:

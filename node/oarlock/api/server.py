@@ -17,6 +17,7 @@ from typing import Any
 
 import uvicorn
 
+from oarlock import system
 from oarlock.api.accepting import Acceptor, Door
 from oarlock.api.asgi import App
 from oarlock.api.client_port import ClientApp
@@ -30,12 +31,8 @@ from oarlock.tls import Mode
 
 BACKLOG = 2048
 GRACE_SECONDS = 2  # for answers that are under way when the servers go down
-KEEPALIVE = (  # accepted connections have it from their listener: a client that vanished is noticed after two minutes
-    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60),  # seconds of silence before the first probe,
-    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 15),  # between two of them,
-    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 4),  # and how many may stay without an answer
-)
+# Accepted connections inherit TCP keepalive from their listener. A client that vanished is noticed after two minutes.
+KEEPALIVE = {"idle_seconds": 60, "interval_seconds": 15, "probes": 4}
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +60,7 @@ def bind(host: str, port: int) -> socket.socket:
         raise OSError(e.errno, f"cannot listen on {host}:{port}: {e.strerror or e}") from None
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        for level, option, value in KEEPALIVE:
+        for level, option, value in system.keepalive_options(**KEEPALIVE):
             listener.setsockopt(level, option, value)
         if not host and family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)

@@ -27,16 +27,18 @@ async def snapshot_answer(
     node: Node, limits: Limits, caller: Caller, common: dict[str, str], *, fresh: bool, revision: bool = False
 ) -> Response:
     """`common`: headers of every answer on that port. `revision`: tell that of the snapshot, too. Raises Refused."""
+    headers = dict(common)
+
+    def add_revision(path: Path) -> None:
+        headers["oarlock-snapshot-revision"] = str(head_of(path, node.machine).revision)
+
     async with AsyncExitStack() as stack:
-        meta, file = await stack.enter_async_context(node.newest_snapshot(fresh=fresh))
+        opening = node.newest_snapshot(fresh=fresh, inspect=add_revision if revision else None)
+        meta, file = await stack.enter_async_context(opening)
         note(node, caller, "snapshot_downloaded", index=meta.index)
-        if revision:
-            here = Path(f"/proc/self/fd/{file.fileno()}")  # a newer snapshot may have taken its name away
-            head = await asyncio.to_thread(head_of, here, node.machine)
-            common = common | {"oarlock-snapshot-revision": str(head.revision)}
         read = partial(asyncio.to_thread, file.read, CHUNK_BYTES)
         seconds = limits.snapshot_seconds + meta.size_bytes / limits.snapshot_bytes_per_second
-        return _FileAnswer(_chunks(read), common | snapshot_headers(meta), stack.pop_all(), seconds)
+        return _FileAnswer(_chunks(read), headers | snapshot_headers(meta), stack.pop_all(), seconds)
 
 
 def snapshot_headers(meta: SnapshotMeta) -> dict[str, str]:

@@ -16,6 +16,7 @@ from typing import Protocol, TypeAlias
 
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
+from oarlock import system
 from oarlock.api.asgi import Scope
 from oarlock.api.lines import Lines, lines_of
 from oarlock.api.problems import Headers
@@ -173,7 +174,7 @@ class _Stream:
             cycle.keep_alive = False  # it ends with the connection
         cycle.transport.set_write_buffer_limits(high=STREAM_BUFFER_BYTES)
         if (connection := cycle.transport.get_extra_info("socket")) is not None:  # else the kernel keeps megabytes
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, KERNEL_BUFFER_BYTES)
+            system.try_socket_option(connection, socket.SOL_SOCKET, socket.SO_SNDBUF, KERNEL_BUFFER_BYTES)
         protocol = cycle.transport.get_protocol()
         protocol.on_drained = self._drained  # type: ignore[attr-defined]  # of api/protocol.py
         cycle.response_started = True

@@ -30,7 +30,7 @@ from oarlock.cli.admin_client import Admin, adding, member_of, moving
 from oarlock.cli.http import make_client
 from oarlock.cli.machine import load
 from oarlock.cli.output import USAGE, CommandError, fail
-from oarlock.cli.processes import die_with_parent
+from oarlock.cli.processes import Children
 from oarlock.cli.token_files import read_token
 from oarlock.stdio import printable
 from oarlock.tls import CA_VARIABLE, Mode, TlsFiles
@@ -69,7 +69,7 @@ class Process:
     def peer_url(self) -> str:
         return f"{'https' if self.tls else 'http'}://{HOST}:{self.client_port + 1}"
 
-    def start(self, token_file: Path, machine: str | None) -> None:
+    def start(self, children: Children, token_file: Path, machine: str | None) -> None:
         ports = [f"{HOST}:{self.client_port + offset}" for offset in range(3)]
         command = [sys.executable, "-m", "oarlock.cli", "serve", "--name", self.name, "--data-dir", str(self.data_dir)]
         command += ["--cluster-token-file", str(token_file), "--log-format", "json"]
@@ -80,14 +80,7 @@ class Process:
             command += ["--tls-ca", str(self.tls.authority), "--peer-url", self.peer_url]
             command += ["--tls-peer", Mode.PERMISSIVE]  # a cluster that has begun without goes on
         with self.log_file.open("ab") as log:
-            self.child = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,  # Ctrl-C is for this command, which then stops them in order
-                preexec_fn=die_with_parent(os.getpid()),
-            )
+            self.child = children.start(command, log)
 
 
 def dev(
@@ -200,6 +193,7 @@ class _Cluster:
         self._source = Path(inspect.getfile(runs)) if runs is not None and reload else None
         self._source_time = _changed_at(self._source)
         self._token_file = _token_file(home)
+        self._children = Children()
         self._processes = [
             Process(f"m{i + 1}", port + PORTS_APART * i, home / f"m{i + 1}", home / f"m{i + 1}.log", tls=tls)
             for i in range(count)
@@ -214,7 +208,7 @@ class _Cluster:
             signal.signal(number, self._on_signal)
         try:
             for process in self._processes:
-                process.start(self._token_file, self._machine)
+                process.start(self._children, self._token_file, self._machine)
             self._form()
             self._introduce()
             while not self._stop:
@@ -361,7 +355,7 @@ class _Cluster:
             how = f"was ended by {signal.Signals(-code).name}" if code < 0 else f"ended with code {code}"
             _tell(f"{process.name} {how}; it starts again in {RESTART_SECONDS:g} s (its log: {process.log_file})")
         elif now >= process.restart_at:
-            process.start(self._token_file, self._machine)
+            process.start(self._children, self._token_file, self._machine)
             assert process.child is not None, "just started"
             _tell(f"{process.name} starts again, pid {process.child.pid}")
 
@@ -376,7 +370,7 @@ class _Cluster:
             if process.child is not None:
                 process.child.terminate()
                 process.child.wait(STOP_SECONDS)
-            process.start(self._token_file, self._machine)
+            process.start(self._children, self._token_file, self._machine)
             until = time.monotonic() + RESTART_SECONDS
             while time.monotonic() < until and (self._ask(process) or {}).get("state") != State.PARTICIPATING:
                 time.sleep(0.1)

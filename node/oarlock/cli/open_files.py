@@ -6,8 +6,9 @@ get what remains, or enough of them would leave the log without a file.
 
 from __future__ import annotations
 
-import resource
 from dataclasses import dataclass
+
+from oarlock import system
 
 OWN_FILES = 80  # log, state, snapshots and their readers, streams to eight peers, look-ups of names
 LEAST_PEER_CONNECTIONS = 48  # streams of eight peers, transfers of snapshots, admin calls
@@ -37,16 +38,4 @@ def share(files: int, wanted: int) -> Connections:
 
 def raise_limit(wanted: int) -> int:
     """How many files may be open, after the limit was raised for `wanted` connections a port, as far as that goes."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    goal = max(USUAL_FILES, OWN_FILES + 3 * wanted)
-    if hard != resource.RLIM_INFINITY:
-        goal = min(goal, hard)
-    if soft == resource.RLIM_INFINITY:
-        return goal
-    if soft >= goal:
-        return soft
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (goal, hard))
-    except (OSError, ValueError):  # a sandbox may forbid it
-        return soft
-    return goal
+    return system.raise_open_file_limit(max(USUAL_FILES, OWN_FILES + 3 * wanted))

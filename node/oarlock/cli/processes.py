@@ -1,22 +1,60 @@
-"""Child processes that do not outlive their parent (Linux)."""
+"""Child processes that do not outlive their parent, even if the parent is killed with SIGKILL."""
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
-from collections.abc import Callable
+import subprocess
+import threading
+from collections.abc import Callable, Sequence
+from typing import BinaryIO
 
-_PR_SET_PDEATHSIG = 1
-_libc = ctypes.CDLL(None, use_errno=True)
+from oarlock import system
+
+_PIPE_VARIABLE = "_OARLOCK_PARENT_PIPE"
+
+
+class Children:
+    """Starts `python -m oarlock.cli` processes that stop when this process exits.
+
+    Each child inherits the read end of a pipe. Only this process has the write end, so the kernel closes the pipe when
+    this process exits, for whatever reason and on every platform.
+    """
+
+    def __init__(self) -> None:
+        self._read_end, self._write_end = os.pipe()
+
+    def start(self, command: Sequence[str], log: BinaryIO) -> subprocess.Popen[bytes]:
+        return subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,  # Ctrl-C reaches only the parent, which then stops its children in order.
+            pass_fds=(self._read_end,),
+            env={**os.environ, _PIPE_VARIABLE: str(self._read_end)},
+        )
+
+
+def stop_with_parent() -> None:
+    """If `Children` started this process, sends it SIGTERM when its parent exits."""
+    if (descriptor := os.environ.pop(_PIPE_VARIABLE, None)) is None:
+        return
+
+    def wait() -> None:
+        os.read(int(descriptor), 1)
+        os.kill(os.getpid(), signal.SIGTERM)
+
+    threading.Thread(target=wait, name="parent watcher", daemon=True).start()
 
 
 def die_with_parent(parent_pid: int) -> Callable[[], None]:
-    """For `preexec_fn`: SIGTERM when the parent ends, however it ends."""
+    """Returns a `preexec_fn` for any program. On Linux, the program receives SIGTERM when its parent exits."""
+    request_signal = system.parent_death_signal(signal.SIGTERM)
 
     def arrange() -> None:
-        _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
-        if os.getppid() != parent_pid:  # it ended in between
+        request_signal()
+        if os.getppid() != parent_pid:  # The parent exited before the request.
             os._exit(1)
 
     return arrange

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from oarlock import system
 from oarlock.cli.output import USAGE, CommandError
 
 STDOUT = 1
@@ -108,22 +109,14 @@ def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
                 out.flush()
                 if before is not None:
                     _keep_rights(descriptor, before)
-                os.fsync(descriptor)
+                system.sync(descriptor)
             os.replace(partial, path)
         except BaseException:
             with contextlib.suppress(OSError):
                 os.unlink(partial)
             raise
     with contextlib.suppress(OSError):  # some network file systems cannot
-        _sync_directory(path.parent)
-
-
-def _sync_directory(path: Path) -> None:
-    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+        system.sync_directory(path.parent)
 
 
 def _keep_rights(descriptor: int, before: os.stat_result) -> None:

@@ -24,6 +24,7 @@ from typing import NamedTuple
 
 import lmdb
 
+from oarlock import system
 from oarlock.machine import state
 from oarlock.machine.access import Access, read_access
 from oarlock.machine.address_space import map_bytes
@@ -313,7 +314,7 @@ def _reserve_lock(path: Path) -> None:
     Raises OSError."""
     lock = os.open(f"{path}-lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        os.posix_fallocate(lock, 0, _LOCK_BYTES)
+        system.allocate(lock, _LOCK_BYTES)
     finally:
         os.close(lock)
 

@@ -323,9 +323,11 @@ class Node(Shared):
         """What `newest_snapshot` opens."""
         return await self.working().snapshots.finished(fresh=fresh)
 
-    def newest_snapshot(self, *, fresh: bool = False) -> AbstractAsyncContextManager[tuple[SnapshotMeta, BinaryIO]]:
+    def newest_snapshot(
+        self, *, fresh: bool = False, inspect: Callable[[Path], None] | None = None
+    ) -> AbstractAsyncContextManager[tuple[SnapshotMeta, BinaryIO]]:
         """The newest finished snapshot, open while the body runs; one is taken first if there is none, or `fresh`."""
-        return self.working().snapshots.opened_newest(fresh=fresh)
+        return self.working().snapshots.opened_newest(fresh=fresh, inspect=inspect)
 
     async def reset(self, request_id: str, node_id: NodeId, recovered_as: str | None = None) -> tuple[NodeId, str]:
         return await resetting.reset(self, self, request_id, node_id, recovered_as)

@@ -7,7 +7,6 @@ All of it blocks, and runs in a thread while the loop answers probes.
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 import shutil
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from oarlock import system
 from oarlock.logs import log
 from oarlock.machine.address_space import map_bytes
 from oarlock.machine.environment import Environment
@@ -30,11 +30,7 @@ from oarlock.storage.recovery import Recovered as LogRecovered
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal, random_nonce
 
-COPY_CHUNK_BYTES = 16 << 20
 PLAIN_CHUNK_BYTES = 1 << 20
-_NO_KERNEL_COPY = frozenset(  # not on this file system, or not in this sandbox
-    (errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.EPERM, errno.EACCES)
-)
 
 
 @dataclass(slots=True)
@@ -260,7 +256,7 @@ def copy_state(source: Path, destination: Path) -> None:
     """
     with _copy_of(source, destination) as dst, source.open("rb") as src:
         size = os.fstat(src.fileno()).st_size
-        if not _copied_in_kernel(src.fileno(), dst.fileno(), size):
+        if not system.copy_in_kernel(src.fileno(), dst.fileno(), size):
             src.seek(0)
             dst.seek(0)
             shutil.copyfileobj(src, dst, PLAIN_CHUNK_BYTES)
@@ -281,22 +277,3 @@ def _copy_of(source: Path, destination: Path) -> Iterator[BinaryIO]:
         if out_of_space(error):
             raise OutOfSpace(f"no room for a copy of {source}: {error}") from error
         raise
-
-
-def _copied_in_kernel(source: int, destination: int, size: int) -> bool:
-    """False: the kernel cannot, whatever it has copied until it said so. Some file systems say it by copying nothing.
-    Raises OSError where the disk fails or is full."""
-    left = size
-    while left > 0:
-        try:
-            copied = os.copy_file_range(source, destination, min(left, COPY_CHUNK_BYTES))
-        except OSError as error:
-            if error.errno in _NO_KERNEL_COPY:
-                return False
-            raise
-        if copied == 0:
-            return False
-        left -= copied
-        with contextlib.suppress(OSError):  # evict the source, so that the page cache does not hold the data twice
-            os.posix_fadvise(source, 0, size - left, os.POSIX_FADV_DONTNEED)
-    return True

@@ -396,10 +396,13 @@ class Snapshotter:
         return self.newest
 
     @asynccontextmanager
-    async def opened_newest(self, *, fresh: bool) -> AsyncIterator[tuple[SnapshotMeta, BinaryIO]]:
+    async def opened_newest(
+        self, *, fresh: bool, inspect: Callable[[Path], None] | None = None
+    ) -> AsyncIterator[tuple[SnapshotMeta, BinaryIO]]:
         """The same, open while the body runs.
 
         Nothing is pinned: whoever has a file open reads it to its end, though it is deleted meanwhile, and no log.
+        `inspect` is called in a thread with the file's path, at a time when the file cannot be deleted.
         Raises Refused also if MOST_READERS read already (rule 33)."""
         if self.readers >= MOST_READERS:
             raise overloaded(f"{MOST_READERS} clients are copying snapshots from this member: try again later")
@@ -408,6 +411,8 @@ class Snapshotter:
             await self.finished(fresh=fresh)
             async with self._files_lock:  # or it could be deleted before it is open
                 meta = self._finished()
+                if inspect is not None:
+                    await self._in_thread(inspect, self._store.path(meta))
                 try:
                     file = await self._in_thread(self._store.path(meta).open, "rb")
                 except OSError as e:

@@ -9,16 +9,14 @@ spare, it waits, since nothing has been written then that could be lost.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
-import fcntl
 import os
-import signal
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import ClassVar, Protocol, TypeVar
 
+from oarlock import system
 from oarlock.logs import log
 
 CHUNK_BYTES = 1024 * 1024
@@ -27,12 +25,8 @@ WRITE_BYTES = 64 << 10
 made it, and each later write or sync goes through a whole piece: with 1 MiB, a sync takes half as long again."""
 FREE_BYTES = 4 << 20  # of a large file that is deleted, in one step
 FREE_SECONDS = 2.0  # then the rest goes at once: a stop, a transfer or a full disk may be waiting
-_MAX_BUFFERS = 512  # below IOV_MAX (1024)
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # to spare, for this process or for all
 _NO_FILE_SECONDS = 0.1  # between two tries
-
-_libc = ctypes.CDLL(None)
-_BEGIN_WRITING = 2  # SYNC_FILE_RANGE_WRITE
 
 T = TypeVar("T")
 
@@ -115,9 +109,10 @@ class FileSystem(Protocol):
 
 
 class RealFiles:
-    """The operating system's files (Linux)."""
+    """The operating system's files."""
 
     pause: ClassVar[Callable[[float], None]] = time.sleep
+    _warned_of_weak_sync = False
 
     def create(self, path: Path) -> int:
         return self._open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
@@ -128,7 +123,7 @@ class RealFiles:
     def lock(self, path: Path) -> int:
         handle = self._open(path, os.O_RDWR | os.O_CREAT)
         try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            system.lock_file(handle)
         except OSError:
             os.close(handle)
             raise
@@ -147,45 +142,23 @@ class RealFiles:
             got += len(part)
         return b"".join(parts)
 
-    def write(self, handle: int, buffers: Sequence[bytes], offset: int) -> None:
-        self._write(handle, buffers, offset, 0)
-
-    def write_durably(self, handle: int, buffers: Sequence[bytes], offset: int) -> None:
-        # One call, not a write and a sync: between the two, a thread would wait for the interpreter's lock.
-        if len(buffers) <= _MAX_BUFFERS:
-            try:
-                self._write(handle, buffers, offset, os.RWF_DSYNC)
-            except OSError as error:
-                if error.errno != errno.EOPNOTSUPP:
-                    raise
-            else:
-                return
-        self._write(handle, buffers, offset, 0)
-        os.fdatasync(handle)
-
-    def _write(self, handle: int, buffers: Sequence[bytes], offset: int, flags: int) -> None:
-        for start in range(0, len(buffers), _MAX_BUFFERS):
-            group = buffers[start : start + _MAX_BUFFERS]
-            want = sum(map(len, group))
-            done = os.pwritev(handle, group, offset, flags)
-            if done < want:  # signals, quotas and the 2 GiB limit of the kernel cut a write short
-                rest = memoryview(b"".join(group))
-                while done < want:
-                    done += os.pwritev(handle, [rest[done:]], offset + done, flags)
-            offset += want
-
-    def allocate(self, handle: int, length: int) -> None:
-        os.posix_fallocate(handle, 0, length)
+    write = staticmethod(system.write)
+    write_durably = staticmethod(system.write_durably)
+    write_back = staticmethod(system.start_writeback)
+    allocate = staticmethod(system.allocate)
 
     def truncate(self, handle: int, length: int) -> None:
         os.ftruncate(handle, length)
 
     def sync(self, handle: int) -> None:
-        os.fdatasync(handle)
-
-    def write_back(self, handle: int, length: int, offset: int) -> None:
-        # A hint: the next `sync` reports what fails. posix_fadvise would also drop the pages that are clean already.
-        _libc.sync_file_range(handle, ctypes.c_int64(offset), ctypes.c_int64(length), _BEGIN_WRITING)
+        if not system.sync_data(handle) and not self._warned_of_weak_sync:
+            self._warned_of_weak_sync = True
+            log.warning(
+                "full_sync_unsupported",
+                why="the file system of the data directory rejects F_FULLFSYNC, so fsync is used instead",
+                effect="a power failure can lose acknowledged writes",
+                remedy="move the data directory to a local disk",
+            )
 
     def size(self, handle: int) -> int:
         return os.fstat(handle).st_size
@@ -239,11 +212,7 @@ class RealFiles:
         os.rmdir(path)
 
     def sync_directory(self, path: Path) -> None:
-        handle = self._open(path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)
+        system.sync_directory(path, self._open)
 
     def free_bytes(self, path: Path) -> int:
         stat = os.statvfs(path)
@@ -269,14 +238,8 @@ class RealFiles:
 
 
 def _is_ours_alone(handle: int) -> bool:
-    """False if the file still has a hard link. Raises OSError if somebody else has opened or mapped it: Linux refuses
-    a write lease then."""
-    if os.fstat(handle).st_nlink:
-        return False
-    fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)  # for a lease that somebody breaks: SIGIO would end the process
-    fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-    fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
-    return True
+    """Returns False if the file still has a hard link, or if it may be open or mapped elsewhere."""
+    return not os.fstat(handle).st_nlink and system.is_only_handle(handle)
 
 
 def read_file(files: FileSystem, path: Path) -> bytes:

@@ -16,6 +16,8 @@ import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
+from oarlock import system
+
 from ..api.places import Destination, S3Place
 from .order import CLAIM, S3_SECRET
 
@@ -129,11 +131,7 @@ class Folder:
         if (self._path / name).exists():
             raise FileExistsError
         partial.rename(self._path / name)
-        handle = os.open(self._path, os.O_RDONLY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)
+        system.sync_directory(self._path)
 
     def _failed(self, error: OSError) -> StoreError:
         return StoreError(f"{self.location}: {error.strerror or error}")
@@ -141,7 +139,7 @@ class Folder:
 
 def _sync(file: Any) -> None:
     file.flush()
-    os.fsync(file.fileno())
+    system.sync(file.fileno())
 
 
 class Bucket:

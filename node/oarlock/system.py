@@ -1,0 +1,268 @@
+"""Operating system calls that differ between platforms, Python builds, kernels and file systems.
+
+* No other module makes these calls (see `banned-api` in pyproject.toml). This module imports nothing else of Oarlock.
+* Features are detected, never inferred from the platform's name: conda's Python on Linux lacks calls that the kernel
+  has, and a sandbox or a file system can reject a call that Python has.
+* A fallback is used only if a call is missing or unsupported. An I/O error is always raised, because a second sync can
+  report success for data that the first one lost (rule 5, a failed write or sync ends the process).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import functools
+import os
+import resource
+import signal
+import socket
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+COPY_CHUNK_BYTES = 16 << 20
+MAX_BUFFERS = 512  # in one vectored write; IOV_MAX is 1024 on Linux and macOS
+
+# ENOTSUP and EOPNOTSUPP are different numbers on macOS.
+_UNSUPPORTED = frozenset((errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY))
+_UNAVAILABLE = _UNSUPPORTED | {errno.EPERM}  # Seccomp filters return EPERM for calls that they do not know.
+_NO_KERNEL_COPY = _UNAVAILABLE | {errno.EXDEV, errno.EACCES}
+
+# These two are detected once, because every append to the log needs them.
+_HAS_PWRITEV = hasattr(os, "pwritev")
+_RWF_DSYNC: int = getattr(os, "RWF_DSYNC", 0)
+
+_ZEROS_BYTES = 1 << 20
+_SYNC_FILE_RANGE_WRITE = 2
+_PR_SET_PDEATHSIG = 1
+
+
+# -- Durability -------------------------------------------------------------------------------------------------------
+
+
+def sync(handle: int) -> bool:
+    """Makes the contents and all metadata of an open file or directory durable. Raises OSError.
+
+    On macOS, `fsync` leaves the data in the drive's cache, and only F_FULLFSYNC flushes it. Returns False if the file
+    system rejects F_FULLFSYNC, as SMB shares do. The data has then been synced with `fsync`.
+    """
+    if not hasattr(fcntl, "F_FULLFSYNC"):
+        os.fsync(handle)
+        return True
+    try:
+        fcntl.fcntl(handle, fcntl.F_FULLFSYNC)
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED:
+            raise
+        os.fsync(handle)
+        return False
+    return True
+
+
+def sync_data(handle: int) -> bool:
+    """Works like `sync`, but may leave out metadata that is not needed to read the contents, such as timestamps."""
+    if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            os.fdatasync(handle)
+        except OSError as error:
+            if error.errno != errno.ENOSYS:
+                raise
+        else:
+            return True
+    return sync(handle)
+
+
+def sync_directory(path: Path, opener: Callable[[Path, int], int] = os.open) -> None:
+    """Makes the names that were created, renamed or removed in a directory durable. Raises OSError."""
+    handle = opener(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        sync(handle)
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED:
+            raise
+        why = "the file system cannot sync directories, so files could be lost in a power failure; use a local disk"
+        raise OSError(error.errno, why, str(path)) from error
+    finally:
+        os.close(handle)
+
+
+def write(handle: int, buffers: Sequence[bytes], offset: int) -> None:
+    """Writes all buffers at `offset`, without syncing them. Raises OSError."""
+    if not (_HAS_PWRITEV and _write_vectored(handle, buffers, offset, 0)):
+        rest = memoryview(b"".join(buffers))
+        while rest:
+            done = os.pwrite(handle, rest, offset)
+            rest, offset = rest[done:], offset + done
+
+
+def write_durably(handle: int, buffers: Sequence[bytes], offset: int) -> None:
+    """Writes all buffers at `offset` and makes them durable. Raises OSError."""
+    # One call is preferred, because between a write and a sync the thread would have to wait for the GIL.
+    if not (_RWF_DSYNC and len(buffers) <= MAX_BUFFERS and _write_vectored(handle, buffers, offset, _RWF_DSYNC)):
+        write(handle, buffers, offset)
+        sync_data(handle)
+
+
+def _write_vectored(handle: int, buffers: Sequence[bytes], offset: int, flags: int) -> bool:
+    """Returns False if the call or its flags are unavailable. The caller must then write all buffers again."""
+    try:
+        for start in range(0, len(buffers), MAX_BUFFERS):
+            group = buffers[start : start + MAX_BUFFERS]
+            want = sum(map(len, group))
+            done = os.pwritev(handle, group, offset, flags)
+            if done < want:  # Signals, quotas and the kernel's limit of 2 GiB cut a write short.
+                rest = memoryview(b"".join(group))
+                while done < want:
+                    done += os.pwritev(handle, [rest[done:]], offset + done, flags)
+            offset += want
+    except NotImplementedError:  # Python was built with a C library that has no pwritev2.
+        return False
+    except OSError as error:
+        if error.errno not in _UNAVAILABLE:
+            raise
+        return False
+    return True
+
+
+def start_writeback(handle: int, length: int, offset: int) -> None:
+    """Asks the kernel to start writing a part of a file to disk. This is a hint; the next sync reports any error."""
+    # posix_fadvise would also drop the pages that are already clean.
+    if (sync_file_range := _libc_function("sync_file_range")) is not None:
+        import ctypes
+
+        sync_file_range(handle, ctypes.c_int64(offset), ctypes.c_int64(length), _SYNC_FILE_RANGE_WRITE)
+
+
+# -- Files ------------------------------------------------------------------------------------------------------------
+
+
+def allocate(handle: int, length: int) -> None:
+    """Extends a file to `length` bytes of real disk space. Its contents stay, and the new part reads as zeros."""
+    if hasattr(os, "posix_fallocate"):
+        try:
+            os.posix_fallocate(handle, 0, length)
+        except OSError as error:
+            if error.errno not in _UNAVAILABLE:
+                raise
+        else:
+            return
+    zeros = bytes(min(length, _ZEROS_BYTES))  # ftruncate would make a sparse file, which reserves nothing.
+    before = os.fstat(handle).st_size
+    try:
+        for offset in range(before, length, _ZEROS_BYTES):
+            write(handle, (zeros[: length - offset],), offset)
+    except OSError:
+        with contextlib.suppress(OSError):  # A failed allocation must not keep the last free space of the disk.
+            os.ftruncate(handle, before)
+        raise
+
+
+def copy_in_kernel(source: int, destination: int, size: int) -> bool:
+    """Copies `size` bytes, as a reflink if the file system supports that. Raises OSError if the disk fails or is full.
+
+    Returns False if the kernel cannot copy these files. It may have copied a part, so the caller must start again.
+    """
+    if not hasattr(os, "copy_file_range"):
+        return False
+    left = size
+    while left > 0:
+        try:
+            copied = os.copy_file_range(source, destination, min(left, COPY_CHUNK_BYTES))
+        except OSError as error:
+            if error.errno in _NO_KERNEL_COPY:
+                return False
+            raise
+        if copied == 0:  # Some file systems report that they cannot copy by copying nothing.
+            return False
+        left -= copied
+        _evict(source, size - left)  # Otherwise the page cache would hold the data twice.
+    return True
+
+
+def _evict(handle: int, length: int) -> None:
+    advise, dont_need = getattr(os, "posix_fadvise", None), getattr(os, "POSIX_FADV_DONTNEED", None)
+    if advise is not None and dont_need is not None:
+        with contextlib.suppress(OSError):
+            advise(handle, 0, length, dont_need)
+
+
+def lock_file(handle: int) -> None:
+    """Locks a file until the handle is closed. Raises BlockingIOError if the file is already locked."""
+    fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def is_only_handle(handle: int) -> bool:
+    """Returns True only if it is certain that the file is neither open nor mapped anywhere else."""
+    if not (hasattr(fcntl, "F_SETSIG") and hasattr(fcntl, "F_SETLEASE")):
+        return False
+    try:
+        fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)  # By default a broken lease sends SIGIO, which is fatal.
+        fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)  # Linux grants a write lease only to the sole user.
+        fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+    except OSError:
+        return False
+    return True
+
+
+# -- Sockets ----------------------------------------------------------------------------------------------------------
+
+
+def keepalive_options(idle_seconds: int, interval_seconds: int, probes: int) -> list[tuple[int, int, int]]:
+    """Returns the `setsockopt` arguments that enable TCP keepalive. Options that this system rejects are left out."""
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # The second name is that of macOS.
+    wanted = ((idle, idle_seconds), ("TCP_KEEPINTVL", interval_seconds), ("TCP_KEEPCNT", probes))
+    options = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)]
+    options += [(socket.IPPROTO_TCP, getattr(socket, name), value) for name, value in wanted if hasattr(socket, name)]
+    try:
+        with socket.socket() as probe:
+            return [option for option in options if try_socket_option(probe, *option)]
+    except OSError:  # The probe needs IPv4 and a free descriptor.
+        return options
+
+
+def try_socket_option(connection: socket.socket, level: int, option: int, value: int) -> bool:
+    """Sets an option that is only tuning. Returns False if it is rejected, as on macOS after the peer has reset."""
+    try:
+        connection.setsockopt(level, option, value)
+    except OSError:
+        return False
+    return True
+
+
+# -- Processes --------------------------------------------------------------------------------------------------------
+
+
+def raise_open_file_limit(goal: int) -> int:
+    """Raises the limit of open files towards `goal`, and returns how many files the process may then open."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard != resource.RLIM_INFINITY:
+        goal = min(goal, hard)
+    if soft == resource.RLIM_INFINITY:
+        return goal
+    while goal > soft:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (goal, hard))
+        except (OSError, ValueError):
+            goal //= 2  # macOS reports an unlimited hard limit, but rejects values above kern.maxfilesperproc.
+        else:
+            return goal
+    return soft
+
+
+def parent_death_signal(number: int) -> Callable[[], object]:
+    """Returns a function for a forked child that requests this signal when its parent exits. Only Linux can do that;
+    elsewhere the function does nothing."""
+    prctl = _libc_function("prctl")
+    return (lambda: None) if prctl is None else functools.partial(prctl, _PR_SET_PDEATHSIG, number, 0, 0, 0)
+
+
+@functools.cache
+def _libc_function(name: str) -> Callable[..., int] | None:
+    """Returns None if the C library lacks the function, or if Python is linked statically or built without ctypes."""
+    try:
+        import ctypes
+
+        function: Callable[..., int] = getattr(ctypes.CDLL(None), name)
+    except (ImportError, OSError, AttributeError):
+        return None
+    return function
