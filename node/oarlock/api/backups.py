@@ -42,7 +42,9 @@ class ReceiveBackup:
         try:
             await self._node.receive_backup(digest, int(length), self._parts(receive))
         except Refused as e:
-            raise BodyRefused(e.status, e.code, e.why, retryable=e.retryable) from None
+            error = BodyRefused(e.status, e.code, e.why, retryable=e.retryable)
+            error.outcome = e.outcome
+            raise error from None
         except Disconnected:
             return
         answer = BackupAnswer(digest=digest, size_bytes=int(length)).model_dump_json().encode()

@@ -72,7 +72,7 @@ OURSELVES: Final = Caller(MEMBER, None)
 class RequestHeaders(dict[bytes, bytes]):
     """Those that the applications know, and who has sent them."""
 
-    __slots__ = ("accepts_json", "caller", "id_line", "plain")
+    __slots__ = ("accepts_json", "caller", "id_line", "plain", "took_effect")
 
     def __init__(self, headers: Mapping[bytes, bytes] | None = None) -> None:
         super().__init__(headers or ())
@@ -80,6 +80,7 @@ class RequestHeaders(dict[bytes, bytes]):
         self.plain = False  # nothing in them changes what a write does
         self.accepts_json = False
         self.id_line = b""  # for the answer, if the client gave a valid request id
+        self.took_effect = False  # the request may have changed something, so no error of it may say `not_applied`
 
 
 def caller_of(node: Node, authorization: bytes | None) -> Caller | None:

@@ -172,7 +172,8 @@ class Coordination:
         check_origin(headers)
         lease = parse_lease(name)
         self._app.coordinates()
-        return kept(lease, await self._app.ask(Renew(lease), headers.caller.number))
+        await self._app.skip_body(receive)
+        return kept(lease, await self._app.renew(Renew(lease), headers))
 
     def begin(self, scope: Scope, headers: RequestHeaders, body: bytes, waiter: DirectAnswer) -> bytes:
         """A keepalive, the quick way."""
@@ -195,10 +196,10 @@ class Coordination:
 
     async def _transact(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:
         check_origin(headers)
-        asked = parse(
-            decoded(await self._app.body(headers, receive), Body, {"if": If, "then": Then, "else": Then}),
-            self._app.limits,
-        )
+        body = await self._app.body(headers, receive)
+        if not body.strip():
+            raise bad_request('the request has no body: send the transaction as JSON, such as {"then": [...]}')
+        asked = parse(decoded(body, Body, {"if": If, "then": Then, "else": Then}), self._app.limits)
         asked.check(headers.caller)
         self._app.coordinates()
         if asked.only_reads and b"idempotency-key" not in headers and b"oarlock-fence" not in headers:
@@ -210,6 +211,7 @@ class Coordination:
                 raise store.refusal(result)
             numbers = numbers_of(result.body)
             results = Results(asked, numbers, result.revision, self._app.limits.max_body_bytes)
+            headers.took_effect = results.changes > 0
             await self._app.reached(result.revision if results.reads else None)
         with Client(receive) as client:
             for read in results.reads:
@@ -217,9 +219,7 @@ class Coordination:
                     with self._node.environment.reader() as trees:
                         results.read(trees, read)
                 except RevisionUnavailable as e:
-                    error = store.unavailable(e)
-                    error.outcome = "unknown" if results.changes else "not_applied"  # the writes did take effect
-                    raise error from None
+                    raise store.unavailable(e) from None
                 await client.turn()
         return 200, UNCACHED_JSON, msgspec.json.encode(results.body), results.revision
 

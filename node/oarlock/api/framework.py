@@ -14,7 +14,9 @@ from fastapi.routing import APIRoute
 from fastapi_offline import FastAPIOffline
 from pydantic import BaseModel
 from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect
 
+from oarlock.api.asgi import CLIENT_CLOSED
 from oarlock.api.json_body import NamedTwice, loads
 from oarlock.api.problems import ApiError, bad_request, body_of, from_refused
 from oarlock.runtime.errors import Refused
@@ -97,7 +99,13 @@ class _Route(APIRoute):
         handler = super().get_route_handler()
 
         async def handle(request: Request) -> Response:
-            return await handler(_Request(request.scope, request.receive))
+            request = _Request(request.scope, request.receive)
+            if self.body_field is None and request.method not in ("GET", "HEAD"):
+                try:  # an incomplete request must change nothing, also on a route that ignores the body
+                    await request.body()
+                except ClientDisconnect:
+                    return Response(status_code=CLIENT_CLOSED)
+            return await handler(request)
 
         return handle
 

@@ -210,6 +210,7 @@ class KvApp(StoreApp):
             raise store.refusal(result)
         holds, number = numbers_of(result.body)
         if not holds:
+            headers.took_effect = False
             raise store.unmatched(number, result.revision)
         return 204, b"", b"", result.revision
 

@@ -30,6 +30,7 @@ from oarlock.api.store_app import StoreApp
 from oarlock.api.watching import Watching
 from oarlock.kv import get
 from oarlock.kv.commands import Enter, Fenced, Hold, Leave, encode, numbers_of, queue_key
+from oarlock.kv.layout import MAX_KEY_BYTES
 from oarlock.kv.leases import Place, place_before, queue_of
 from oarlock.kv.lessor import Renew, TimeLeft
 from oarlock.logs import log
@@ -44,6 +45,7 @@ UNHEARD_SECONDS: Final = 7.0  # a member whose keepalives fail for so long sends
 MOST_WAIT_SECONDS: Final = 7 * 24 * 3600.0
 MOST_SHOWN: Final = 1000
 MOST_SHOWN_BYTES: Final = 1 << 20
+MOST_NAME_BYTES: Final = MAX_KEY_BYTES - len(queue_key(b"", 1 << 60))  # the key is the name, a slash and the lease
 MOST_OWNER_BYTES: Final = 1024
 NOT_HELD: Final = Result(int(Status.STALE_FENCE), 0)
 
@@ -71,6 +73,8 @@ class Wanted(NamedTuple):
 
 def wanted(name: bytes, value: bytes, asked: Any) -> Wanted:
     """Raises 400."""
+    if len(name) > MOST_NAME_BYTES:
+        raise bad_request(f"the name has {len(name)} bytes, and the limit is {MOST_NAME_BYTES}: use a shorter name")
     if (asked.ttl_seconds is None) == (asked.lease is None):
         raise bad_request("give ttl_seconds, how long it is held without a keepalive, or a lease that you have")
     if not 0 <= asked.wait_seconds <= MOST_WAIT_SECONDS:
@@ -130,6 +134,7 @@ class Locks:
                     raise error from None
                 raise
         if held_at is None:
+            headers.took_effect = False  # its queue entry has been removed
             raise self._held(want.name, shown)
         return place, held_at
 

@@ -38,7 +38,7 @@ from oarlock.api.json_body import check_names, check_size
 from oarlock.api.limits import Limits
 from oarlock.api.lines import Lines, pairs_of
 from oarlock.api.parsing import MAX_REVISION, content_length, idempotency_key, number, request_id, stale_allowed
-from oarlock.api.problems import ApiError, BodyRefused, Headers, bad_request, from_refused, timed_out
+from oarlock.api.problems import ApiError, BodyRefused, Headers, after_effect, bad_request, from_refused, timed_out
 from oarlock.api.whole import SCOPE_KEY, STREAM_KEY, AnswerWhole
 from oarlock.logs import log
 from oarlock.machine.command import Command
@@ -119,6 +119,8 @@ class PlainApp:
             route, handler, writes, streams = self.find(scope)
             if streams:
                 scope[STREAM_KEY] = getattr(whole, "stream", None)
+            if scope["method"] == "DELETE":
+                await self.skip_body(receive)
             answer = await handler(scope, headers, receive, send)
             if isinstance(answer, int):
                 self._counts.add(route, answer, perf_counter() - started)
@@ -147,6 +149,8 @@ class PlainApp:
             error = ApiError(500, "internal", "the member failed at this request; its log says why", outcome=outcome)
         if access is not self.node.access and not writes and is_over(self.node, headers.caller):
             error = ending(self.node, headers.caller)
+        if headers.took_effect:
+            error = after_effect(error, repeatable=not writes or b"idempotency-key" in headers)
         self._counts.add(route, error.status, perf_counter() - started)
         if isinstance(error, BodyRefused):
             await refuse_body(scope, receive, send, error, self.common(headers))
@@ -193,6 +197,11 @@ class PlainApp:
             why = "an Upgrade header has taken the body along: send none (in Java: HttpClient.Version.HTTP_1_1)"
             raise bad_request(why, "malformed_request")
         return body
+
+    async def skip_body(self, receive: Receive) -> None:
+        """Waits for the end of a body that the handler does not use. An incomplete request must change nothing, because
+        the protocol reports `not_applied` if the rest is malformed or never arrives."""
+        await read_body(receive, self.limits.max_body_bytes, self._bodies)
 
     async def reached(self, revision: int | None) -> None:
         """Waits until this member has applied it. Raises 504."""
@@ -269,13 +278,13 @@ def headers_of(scope: Scope) -> RequestHeaders:
         if name in _HEADERS:
             if name in headers and name in _ONCE:
                 raise bad_request(f"the header {name.decode()} is given twice")
+            if name == b"content-encoding" and value.lower() != b"identity":
+                raise ApiError(415, "packed_body", "bodies are taken as they are: send it without Content-Encoding")
             headers[name] = value
     headers.plain = _CHANGE_A_WRITE.isdisjoint(headers)
     headers.accepts_json = b"application/json" in headers.get(b"accept", b"")
     if b"x-request-id" in headers and (given := request_id(headers[b"x-request-id"])):
         headers.id_line = _ID_LINE % given
-    if headers.get(b"content-encoding", b"identity").lower() != b"identity":
-        raise ApiError(415, "packed_body", "bodies are taken as they are: send it without Content-Encoding")
     return headers
 
 

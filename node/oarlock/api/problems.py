@@ -73,6 +73,16 @@ def timed_out(*, write: bool, seconds: float) -> ApiError:
     return ApiError(504, "timeout", f"no majority confirmed the read within {seconds:g} s: try again", retryable=True)
 
 
+def after_effect(error: ApiError, *, repeatable: bool) -> ApiError:
+    """Corrects an error that occurred after its request may have taken effect, so that it does not say `not_applied`.
+    `repeatable`: a retry cannot apply the request twice."""
+    if error.outcome == "not_applied":
+        error.outcome = "unknown"
+        error.retryable = error.retryable and repeatable
+        error.detail = f"the request may have taken effect before this error occurred: {error.detail}"
+    return error
+
+
 def from_refused(refused: Refused) -> ApiError:
     headers: Headers = []
     if refused.retry_after_seconds > 0:

@@ -2,6 +2,8 @@
 
 * Every bound ends the connection, with a problem where an answer can still be told from the client's point of view,
   and is counted by reason.
+* Complete requests may already have been proposed, so they always get their own responses. An error of this layer is
+  sent only for an incomplete request, and no application acts on an incomplete request.
 * No timer per request: one sweep a second looks at every connection of the port. A request costs a few attribute
   writes.
 * A full port closes the connection that has been idle longest for a new one; never one with a request under way.
@@ -22,8 +24,10 @@ from uvicorn.server import ServerState
 
 from oarlock.api.asgi import Scope
 from oarlock.api.limits import Limits
+from oarlock.api.lines import lines_of
 from oarlock.api.problems import ApiError, body_of
 from oarlock.api.repeats import Heads
+from oarlock.api.request_head import head_error, malformed
 from oarlock.api.unchunked import unchunked
 from oarlock.api.whole import SCOPE_KEY, Answering, AnswerWhole, Burst
 from oarlock.logs import log
@@ -185,26 +189,28 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def eof_received(self) -> bool:  # type: ignore[override]  # uvicorn's closes, whatever is under way
         """The client sends nothing more, but may still listen: each whole request is answered before it closes."""
-        if self.ended:
-            return False
+        last = self._close_after_responses()
+        if last is not None:
+            return UNTIL_CLOSED not in last.scope
+        in_body = self.active is not None and not self.active.response_complete
+        if in_body or (self.head_since is not None and self.scope is not None):
+            self.end("cut_short", malformed("the client closed its sending side before its request was whole"))
+        return False
+
+    def _close_after_responses(self) -> RequestResponseCycle | None:
+        """Makes the connection close after the response to its last complete request, and returns that request.
+        Returns None if no complete request is waiting for its response."""
         if self.pipeline and self.pipeline[0][0].more_body:
             self.pipeline.popleft()
         last = self.pipeline[0][0] if self.pipeline else self.active
-        if last is None or last.response_complete:
-            begun = self.head_since is not None and self.scope is not None
-        elif last.more_body:
-            begun = True
-        else:
-            last.keep_alive = False
-            return UNTIL_CLOSED not in last.scope
-        if begun:
-            why = "the client closed its sending side before its request was whole"
-            self.end("cut_short", ApiError(400, "malformed_request", why))
-        return False
+        if last is None or last.response_complete or last.more_body or last.disconnected:
+            return None
+        last.keep_alive = False
+        return last
 
     def send_400_response(self, msg: str) -> None:
         """What the parser refuses: garbage, two lengths, a length beside chunks, a bare line feed."""
-        self.end("malformed", ApiError(400, "malformed_request", "this is not a valid HTTP/1.1 request"))
+        self.end("malformed", malformed())
 
     def on_message_begin(self) -> None:
         self.idle_since = None
@@ -213,6 +219,16 @@ class BoundedProtocol(HttpToolsProtocol):
         self.head_since = self.loop.time()
         self.head_bytes = 0
 
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if self.head_since is None:  # a trailer must not act as a header (RFC 9110, 6.5.1)
+            return
+        if value[-1:] in (b" ", b"\t"):  # the parser strips only the leading whitespace
+            value = value.rstrip(b" \t")
+        name = name.lower()
+        if name == b"expect" and value.lower() == b"100-continue":
+            self.expect_100_continue = True
+        self.headers.append((name, value))
+
     def on_headers_complete(self) -> None:
         if self.parser.should_upgrade():
             return
@@ -220,13 +236,11 @@ class BoundedProtocol(HttpToolsProtocol):
         if size > self.limits.max_head_bytes:
             self._head_too_large()
         version = self.parser.get_http_version()
-        if version not in ("1.0", "1.1"):
-            self.send_400_response("")
+        error = head_error(self.parser.get_method(), version, self.headers)
+        if error is not None:
+            self.end("malformed", error)
         if version == "1.0":
             self.expect_100_continue = False  # it knows no interim answers (RFC 9110, 10.1.1)
-        elif [name for name, _ in self.headers].count(b"host") != 1:
-            # A proxy in front may go by one of two, and a member by the other (RFC 9112, 3.2).
-            self.end("malformed", ApiError(400, "malformed_request", "a request has one Host header, and no more"))
         if self.ended:
             return
         self.head_since = None
@@ -272,6 +286,7 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.ended:
             return
         super().on_message_complete()
+        self.cycle.more_body = False  # uvicorn leaves it set if the response did not wait for the body
         cycle, self.gathering = self.gathering, None
         if cycle is not None:
             self._serve_directly(cycle)
@@ -311,12 +326,12 @@ class BoundedProtocol(HttpToolsProtocol):
     def sweep(self, now: float) -> None:
         """Ends the connection if it has used up a time-out. Called once a second."""
         limits = self.limits
-        if self.ended:
-            return
         if self.stalled_since is not None and now - self.stalled_since > limits.stalled_write_seconds:
-            self.ended = True
+            self.ended, self.stalled_since = True, None
             self.rejected["stalled_answer"] += 1
             self.transport.abort()
+        elif self.ended:
+            return
         elif self.idle_since is not None and now - self.idle_since > limits.idle_seconds:
             self.transport.close()
         elif self.head_since is not None and now - self.head_since > limits.head_seconds:
@@ -335,18 +350,22 @@ class BoundedProtocol(HttpToolsProtocol):
         self.end("head_too_large", ApiError(431, "headers_too_large", why))
 
     def end(self, reason: str, error: ApiError) -> None:
-        """Answers with a problem, unless another answer is on its way, and closes."""
+        """Drops all further input and closes the connection. `error` is sent only if the client will take it for the
+        response to the incomplete request: a client assigns responses to requests by their order."""
         if self.ended:
             return
         self.ended = True
         self.rejected[reason] += 1
         self.head_since = self.body_since = None
         self._wake()
-        active = self.active
-        answering = active is not None and active.response_started and not active.response_complete
-        if not answering and not self.transport.is_closing():
+        if self._close_after_responses() is not None:
+            self.flow.resume_reading()  # to notice when the client disconnects
+            return
+        answered = self.active is not None and self.active.more_body and self.active.response_started
+        if not answered and not self.transport.is_closing():
             body = body_of(error)
-            head = [STATUS_LINE[error.status], b"content-type: application/problem+json\r\n"]
+            head = [STATUS_LINE[error.status], lines_of(self.server_state.default_headers)]
+            head += [b"content-type: application/problem+json\r\n"]
             head += [b"content-length: %d\r\n" % len(body), b"connection: close\r\n\r\n", body]
             self.transport.write(b"".join(head))
         self._let_go()

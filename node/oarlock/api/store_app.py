@@ -6,9 +6,10 @@ from __future__ import annotations
 from oarlock.api import store
 from oarlock.api.callers import RequestHeaders
 from oarlock.api.conditions import fenced
+from oarlock.api.deadlines import DeadlineExceeded
 from oarlock.api.plain_app import PlainApp, once
-from oarlock.kv.lessor import Question, encode_question
-from oarlock.machine import Result
+from oarlock.kv.lessor import Question, Renew, encode_question
+from oarlock.machine import Result, Status
 from oarlock.machine.command import MEMBER
 
 
@@ -20,13 +21,27 @@ class StoreApp(PlainApp):
     async def propose(
         self, payload: bytes, headers: RequestHeaders, *, grows: bool, said: bytes | None = None
     ) -> Result:
-        """`said`: what makes a repeat the same request, if the payload has something drawn in it."""
+        """`said`: what makes a repeat the same request, if the payload has something drawn in it.
+
+        If the command succeeds, every later error of the request has the outcome `unknown`. A handler that knows that
+        the command changed nothing, or that has undone it, resets `headers.took_effect`."""
         if b"oarlock-fence" in headers:
             self.coordinates()
             payload = fenced(payload, headers)
         key, fingerprint = once(payload if said is None else fenced(said, headers), headers)
         proposed = self.node.propose(payload, key, fingerprint, grows=grows, by=headers.caller.number)
-        return await self.deadlines.wait(proposed)
+        result = await self.deadlines.wait(proposed)
+        if result.status in (Status.OK, Status.CREATED):
+            headers.took_effect = True
+        return result
+
+    async def renew(self, renew: Renew, headers: RequestHeaders) -> Result:
+        """Sends a client's keepalive to the leader. One that times out may still renew the lease."""
+        try:
+            return await self.ask(renew, headers.caller.number)
+        except DeadlineExceeded:
+            headers.took_effect = True
+            raise
 
     async def ask(self, question: Question, by: int = MEMBER) -> Result:
         """Of the leader's memory: how long a lease still lasts. `by`: the client's token."""

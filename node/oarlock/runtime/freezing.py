@@ -59,7 +59,8 @@ async def frozen_by(node: Shared, request_id: str, *, before: bool) -> Frozen:
     while True:
         record = node.directory.identity.frozen
         if node.stopping or record is None or record.request_id != request_id:
-            raise Refused("not_frozen", "another request came between: ask again", status=409)
+            why = "this request froze the member, but the member is stopping or another request followed: ask again"
+            raise Refused("not_frozen", why, status=409, outcome="unknown")
         if node.held is not None:
             return Frozen(before, record.survivor, node.held)
         await node.changed.wait()

@@ -110,10 +110,10 @@ async def bootstrap(
             why = "this member was bootstrapped by another request"
             raise Refused("already_bootstrapped", why, status=409, retryable=False)
         while not plan.done and node.directory.identity.bootstrap == plan:
-            if node.broken is not None:
-                raise node.broken.refusal
-            if node.stopping:
-                raise stopping()
+            if node.broken is not None or node.stopping:
+                refused = stopping() if node.broken is None else node.broken.refusal
+                refused.outcome = "unknown"  # the identity already names the new cluster
+                raise refused
             with suppress(TimeoutError):
                 await asyncio.wait_for(node.changed.wait(), POLL_SECONDS)
         return identity.cluster_id, done
