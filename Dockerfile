@@ -33,7 +33,12 @@ FROM operator-packages AS operator-venv
 COPY --from=wheel /dist /dist
 RUN python3 -m pip --python /opt/oarlock/bin/python install --no-deps --no-index /dist/*.whl
 
-FROM ${BASE} AS node
+# The official Python images have no bytecode for the standard library, so every start would compile it again.
+FROM ${BASE} AS runtime
+RUN python3 -m compileall -q -x '/(site-packages|tests?|idlelib|lib2to3|turtledemo)/' \
+    "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
+
+FROM runtime AS node
 LABEL org.opencontainers.image.title="oarlock" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=node-venv /opt/oarlock /opt/oarlock
 ENV PATH=/opt/oarlock/bin:/usr/local/bin:/usr/bin:/bin HOME=/tmp LOGNAME=oarlock \
@@ -43,7 +48,7 @@ WORKDIR /
 EXPOSE 2379 2380 2381
 ENTRYPOINT ["oarlock"]
 
-FROM ${BASE} AS operator
+FROM runtime AS operator
 LABEL org.opencontainers.image.title="oarlock-operator" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=operator-venv /opt/oarlock /opt/oarlock
 ENV PATH=/opt/oarlock/bin:/usr/local/bin:/usr/bin:/bin HOME=/tmp LOGNAME=oarlock \
