@@ -16,10 +16,12 @@ from packaging.requirements import Requirement
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
-def locked(name: str) -> dict[str, str]:
-    """Package name -> version."""
-    text = (ROOT / "requirements" / name).read_text()
-    return {m[1].lower().replace("_", "-"): m[2] for m in re.finditer(r"^([A-Za-z0-9._-]+)==([^\s;]+)", text, re.M)}
+def locked(name: str) -> dict[str, list[str]]:
+    """Returns the locked versions of each package. There are several if they differ between platforms."""
+    versions: dict[str, list[str]] = {}
+    for match in re.finditer(r"^([A-Za-z0-9._-]+)==([^\s;]+)", (ROOT / "requirements" / name).read_text(), re.M):
+        versions.setdefault(match[1].lower().replace("_", "-"), []).append(match[2])
+    return versions
 
 
 def main() -> int:
@@ -39,8 +41,9 @@ def main() -> int:
             name = requirement.name.lower().replace("_", "-")
             if name == project["project"]["name"]:
                 continue
-            if name not in versions or versions[name] not in requirement.specifier:
-                print(f"requirements/{file}: {requirement} is wanted, {versions.get(name, 'nothing')} is locked")
+            if not any(version in requirement.specifier for version in versions.get(name, ())):
+                found = " and ".join(versions.get(name, ["no version"]))
+                print(f"requirements/{file} has {found} of {name}, but {requirement} is required; run `make lock`")
                 faults += 1
     return 1 if faults else 0
 
