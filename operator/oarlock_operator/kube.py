@@ -13,6 +13,7 @@ import json
 import math
 import time
 from typing import Any, Protocol, cast
+from urllib.parse import quote
 
 from aiohttp import ClientError
 from kubernetes.aio import client as aio_client
@@ -266,10 +267,21 @@ def _accepted(answer: Any) -> Manifest:
 
 
 def _path(api: str, kind: str, namespace: str, name: str = "") -> str:
-    """An empty namespace is that of what belongs to none."""
+    """An empty namespace is that of what belongs to none. Raises KubeError for a name that no object can have."""
     prefix, plural = _PATHS[(api, kind)]
-    inside = f"/namespaces/{namespace}" if namespace else ""
-    return f"{prefix}{inside}/{plural}" + (f"/{name}" if name else "")
+    inside = f"/namespaces/{_segment(namespace)}" if namespace else ""
+    return f"{prefix}{inside}/{plural}" + (f"/{_segment(name)}" if name else "")
+
+
+def _segment(name: str) -> str:
+    """Returns a name as one segment of a path. Names also come from fields that users fill in freely.
+
+    Quoting is not enough for slashes and dots, because servers decode a path before they resolve it. Kubernetes allows
+    no such name, so the object does not exist.
+    """
+    if name in (".", "..") or "/" in name or "%" in name:
+        raise KubeError(404, f"{name!r} is not a valid name of a Kubernetes object")
+    return quote(name, safe="")
 
 
 def _path_of(manifest: Manifest) -> str:

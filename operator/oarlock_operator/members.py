@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from typing import TypeVar
+from urllib.parse import quote
 
 import httpx
 from pydantic import BaseModel, ValidationError
@@ -101,9 +102,9 @@ class Members:
     async def revoke(self, endpoint: Endpoint, name: str) -> None:
         """One that is gone is no error."""
         try:
-            await self._send("DELETE", f"tokens/{name}", endpoint, None)
+            await self._send("DELETE", f"tokens/{quote(name, safe='')}", endpoint, None)
         except MemberError as error:
-            if error.status != 404:
+            if error.code != "token_not_found":
                 raise
 
     async def switch(self, endpoint: Endpoint, request: access.AccessRequest) -> access.AccessAnswer:
@@ -121,7 +122,7 @@ class Members:
             (names.CLIENT_PORT, "/v1/snapshot?fresh=true", {}),
         )
         for port, path, sent in ways:
-            url, extensions = _url(endpoint, port), _extensions(endpoint)
+            url, extensions = url_of(endpoint, port), _extensions(endpoint)
             try:
                 async with client.stream(
                     "GET", url + path, headers=sent, timeout=COPY_TIMEOUT, extensions=extensions
@@ -154,7 +155,7 @@ class Members:
         try:
             response = await (await self._client(endpoint)).request(
                 method,
-                f"{_url(endpoint, names.PEER_PORT)}/admin/{call}",
+                f"{url_of(endpoint, names.PEER_PORT)}/admin/{call}",
                 headers=headers,
                 content=content,
                 timeout=READ_TIMEOUT if method == "GET" else CHANGE_TIMEOUT,
@@ -184,7 +185,7 @@ class Members:
         return self._secure[cluster]
 
 
-def _url(endpoint: Endpoint, port: int) -> str:
+def url_of(endpoint: Endpoint, port: int) -> str:
     host = f"[{endpoint.ip}]" if ":" in endpoint.ip else endpoint.ip
     return f"{'https' if endpoint.host else 'http'}://{host}:{port}"
 

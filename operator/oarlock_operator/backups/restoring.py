@@ -16,7 +16,7 @@ from pathlib import Path
 from oarlock.wire.admin import BootstrapAnswer
 
 from .. import names
-from ..members import Members
+from ..members import Members, url_of
 from ..world import Endpoint
 from .order import SECRETS, Order, Restored
 from .stores import Store, StoreError
@@ -49,7 +49,6 @@ async def restore(order: Order, seed: Endpoint, members: Members, store: Store, 
             raise StoreError(f"there is no room for the backup in the Job's pod: {error.strerror}") from error
         if (size, digest.hexdigest()) != (taken.size_bytes, taken.sha256):
             raise Failed("Damaged", f"{store.location}/{taken.file} is not what its manifest says: use another backup")
-        scheme = "https" if seed.host else "http"
         command = [
             *PROGRAM,
             "cluster",
@@ -57,7 +56,7 @@ async def restore(order: Order, seed: Endpoint, members: Members, store: Store, 
             "--from",
             file,
             "--peer",
-            f"{scheme}://{seed.ip}:{names.PEER_PORT}",
+            url_of(seed, names.PEER_PORT),
         ]
         command += ["--token-file", f"{secrets}/token", "--request-id", beginning.request_id, "--output", "json"]
         command += ["--cluster-id", beginning.cluster_id, "--min-voters", beginning.min_voters]
