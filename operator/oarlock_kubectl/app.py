@@ -8,21 +8,23 @@ from dataclasses import asdict
 from typing import Annotated
 
 import typer
-from rich.console import RenderableType
+from rich.console import Console, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from oarlock.cli.command import Command
+from oarlock.cli.command import Command, Root
+from oarlock.cli.formats import table
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import FAILED, USAGE, CommandError, Output, say, show, show_change, show_table, stdout
+from oarlock.cli.output import FAILED, USAGE, CommandError, Output, say, show, show_change, stdout_is_terminal
+from oarlock.cli.redaction import redacted
 from oarlock.stdio import printable
 from oarlock.version import __version__
 from oarlock_kubectl.backup import backup
 from oarlock_kubectl.doctor import examine
 from oarlock_kubectl.finding import Finding
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
-from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
-from oarlock_kubectl.picture import members, members_table, summary, tree
+from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
+from oarlock_kubectl.picture import members, members_rows, summary, tree
 from oarlock_kubectl.read import TOKEN_FILE, find, own_url, read
 from oarlock_kubectl.recover import recover
 from oarlock_kubectl.restore import restore
@@ -30,10 +32,12 @@ from oarlock_kubectl.seen import Seen
 from oarlock_operator import names
 
 TRANSFER_SECONDS = 15
+PIPED_WIDTH = 1_000_000  # No line of a tree is wrapped in a pipe or a file.
 PAUSE_SECONDS = 5.0  # between two looks of --watch: each starts a process in a pod
 
 app = typer.Typer(
     name="raft",
+    cls=Root,
     help="Look after RaftClusters: what they do, what they wait for, and what is wrong.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
@@ -78,14 +82,25 @@ def status(
     kubectl = connect(namespace, context, kubeconfig)
     seen = read(kubectl, name)
     if not watch:
-        show(json.dumps(summary(seen), indent=2)) if output is Output.JSON else show_table(tree(seen))
+        show(json.dumps(summary(seen), indent=2)) if output is Output.JSON else _show_tree(seen)
         return
-    if output is Output.JSON or not stdout.is_terminal:
+    if output is Output.JSON or not stdout_is_terminal():
         _follow(kubectl, seen, output)
-    with Live(tree(seen), console=stdout, screen=True, auto_refresh=False) as live:
+    with Live(tree(seen), console=_console(), screen=True, auto_refresh=False) as live:
         while True:
             time.sleep(PAUSE_SECONDS)
             live.update(_look(kubectl, seen.name), refresh=True)
+
+
+def _console() -> Console:
+    return Console(markup=False, emoji=False, highlight=False, width=None if stdout_is_terminal() else PIPED_WIDTH)
+
+
+def _show_tree(seen: Seen) -> None:
+    console = _console()
+    with console.capture() as text:
+        console.print(tree(seen), end="")
+    show(text.get().rstrip("\n"))
 
 
 def _look(kubectl: Kubectl, name: str) -> RenderableType:
@@ -93,7 +108,7 @@ def _look(kubectl: Kubectl, name: str) -> RenderableType:
     try:
         return tree(read(kubectl, name))
     except CommandError as e:
-        return Text(printable(str(e)))
+        return Text(printable(redacted(str(e))))
 
 
 def _follow(kubectl: Kubectl, seen: Seen, output: Output) -> None:
@@ -103,7 +118,7 @@ def _follow(kubectl: Kubectl, seen: Seen, output: Output) -> None:
         told = summary(seen)
         now = {**told, "operator_renewed": None, "members": [{**one, "free_bytes": None} for one in told["members"]]}
         if now != last:
-            show(json.dumps(told)) if output is Output.JSON else show_table(tree(seen))
+            show(json.dumps(told)) if output is Output.JSON else _show_tree(seen)
         last = now
         time.sleep(PAUSE_SECONDS)
         seen = read(kubectl, seen.name)
@@ -128,12 +143,15 @@ def list_members(
         raise CommandError(f"no member of {seen.name} says who takes part: kubectl raft doctor {seen.name}")
     if seen.leader is None:
         say("no member leads: this is what the one with the longest log has last heard")
-    show(json.dumps(members(seen), indent=2)) if output is Output.JSON else show_table(members_table(seen))
+    show(json.dumps(members(seen), indent=2) if output is Output.JSON else table(members_rows(seen)))
 
 
 @app.command("transfer", cls=Command)
 def transfer(
-    pod: Annotated[str, typer.Argument(help="Pod whose member shall lead, such as three-1.", show_default=False)],
+    pod: Annotated[
+        str,
+        typer.Argument(help="Pod whose member shall lead, such as three-1.", show_default=False, callback=object_name),
+    ],
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
@@ -242,5 +260,6 @@ def doctor(
 
 
 def _written(finding: Finding) -> str:
-    commands = "".join(f"\n    {command}" for command in finding.commands)
-    return f"{printable(finding.what)}\n  why: {printable(finding.why)}\n  next:{commands}\n  more: {finding.section}"
+    commands = "".join(f"\n    {printable(command)}" for command in finding.commands)
+    what, why, section = map(printable, (finding.what, finding.why, finding.section))
+    return f"{what}\n  why: {why}\n  next:{commands}\n  more: {section}"

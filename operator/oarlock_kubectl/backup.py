@@ -11,7 +11,7 @@ import typer
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
 from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest
-from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
+from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.read import find
 from oarlock_operator import names
 
@@ -19,10 +19,21 @@ SCHEDULES = f"{names.SCHEDULE_PLURAL}.{names.GROUP}"
 LOOK_SECONDS = 2.0
 
 
+def _optional_name(name: str) -> str | None:
+    return name and object_name(name)
+
+
 def backup(
     name: NameArgument = None,
-    claim: Annotated[str, typer.Option(help="Keep it on this PersistentVolumeClaim, of the cluster's namespace.")] = "",
-    schedule: Annotated[str, typer.Option(help="Keep it where this RaftBackupSchedule keeps its backups.")] = "",
+    claim: Annotated[
+        str,
+        typer.Option(
+            help="Keep it on this PersistentVolumeClaim, of the cluster's namespace.", callback=_optional_name
+        ),
+    ] = "",
+    schedule: Annotated[
+        str, typer.Option(help="Keep it where this RaftBackupSchedule keeps its backups.", callback=_optional_name)
+    ] = "",
     timeout: Annotated[float, typer.Option(help="How long to wait for it, in seconds.", min=1.0)] = 3600.0,
     namespace: NamespaceOption = None,
     context: ContextOption = None,

@@ -56,10 +56,12 @@ class Kubectl:
         command = ["kubectl", *arguments[:1], *self.options, *arguments[1:]]
         try:
             done = subprocess.run(
-                command, input=given, capture_output=True, text=True, errors="replace", timeout=seconds
+                command, input=given, capture_output=True, encoding="utf-8", errors="replace", timeout=seconds
             )
         except FileNotFoundError:
             raise CommandError("there is no kubectl in PATH", reason="no_kubectl") from None
+        except OSError as e:
+            raise CommandError(f"kubectl cannot be run: {e.strerror}", reason="no_kubectl") from None
         except subprocess.TimeoutExpired:
             text = f"kubectl {arguments[0]} has not answered in {seconds:.0f} s"
             raise CommandError(text, UNKNOWN, reason="no_answer") from None
@@ -73,13 +75,13 @@ class Kubectl:
         denied = denials(done.errors)
         if done.code and not denied:
             raise refusal(done)
-        body = json.loads(done.output) if done.output.strip() else {"items": []}
+        body = _printed(done) if done.output.strip() else {"items": []}
         return Found(tuple(body.get("items", [body])), denied)
 
     def now(self) -> datetime:
         """By the API server's clock, which dates what is read; by this machine's where the server does not say."""
         done = self.run("auth", "whoami", "-o", "json")
-        stamp = json.loads(done.output)["metadata"].get("creationTimestamp") if done.code == 0 else None
+        stamp = _printed(done)["metadata"].get("creationTimestamp") if done.code == 0 else None
         return datetime.fromisoformat(stamp) if stamp else datetime.now(UTC)
 
     def change(self, *arguments: str) -> None:
@@ -93,7 +95,7 @@ class Kubectl:
         done = self.run("create", "-f", "-", "-o", "json", *options, given=json.dumps(manifest))
         if done.code:
             raise refusal(done, FAILED if "--dry-run=server" in options else UNKNOWN)
-        made: Manifest = json.loads(done.output)
+        made: Manifest = _printed(done, UNKNOWN)
         return made
 
     def member(self, pod: str, *arguments: str, changes: bool = False, seconds: float = EXEC_SECONDS) -> Any:
@@ -108,6 +110,15 @@ class Kubectl:
 
 
 # -- what kubectl says: pure -------------------------------------------------------------------------------------------
+
+
+def _printed(done: Done, code: int = FAILED) -> Any:
+    """Returns the JSON that kubectl printed. Raises CommandError with `code`, for example if a wrapper added a line."""
+    try:
+        return json.loads(done.output)
+    except ValueError as e:
+        text = f"the output of kubectl is not JSON ({e}): check whether a wrapper or an alias of kubectl prints text"
+        raise CommandError(text, code, reason="kubectl_failed") from None
 
 
 def denials(errors: str) -> dict[str, str]:

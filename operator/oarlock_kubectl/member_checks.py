@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from decimal import Decimal
 
 from oarlock.wire.admin import State
 from oarlock_kubectl.finding import Finding, on, raft
@@ -157,7 +158,7 @@ def twice(seen: Seen) -> str:
     """Double the size that the spec asks for."""
     size = str((seen.cluster["spec"].get("storage") or {}).get("size", "10Gi"))
     number = size.rstrip("KMGTPEkmi")
-    return f"{float(number) * 2:g}{size[len(number) :]}"
+    return f"{(Decimal(number) * 2).normalize():f}{size[len(number) :]}"
 
 
 def certificates(seen: Seen) -> Iterator[Finding]:

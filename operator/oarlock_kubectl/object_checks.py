@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator
 from datetime import datetime
 
@@ -29,7 +30,7 @@ def pods(seen: Seen) -> Iterator[Finding]:
             image = next((one["image"] for one in (pod or {})["spec"]["containers"]), "")
             rollout = seen.status.rollout
             patch = json.dumps({"spec": {"image": rollout.good_image}}) if rollout and rollout.good_image else ""
-            back = f"patch raft/{seen.name} --type=merge -p '{patch}'"
+            back = f"patch raft/{seen.name} --type=merge -p {shlex.quote(patch)}"
             mend = on(seen, back if patch else f"edit raft/{seen.name}")
             yield Finding("ImageNotPulled", f"{name} cannot pull {image}.", why, (mend,), "docs/runbook.md#progressing")
             continue

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated
 
 import typer
 
 from oarlock_kubectl.kubectl import Kubectl
 
+
+def object_name(name: str | None) -> str | None:
+    """Checks an argument that names an object. kubectl would read other text as an option, a kind or a selector."""
+    if name is not None and not re.fullmatch(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?", name):
+        rule = "use lower-case letters, digits, '-' and '.'"
+        raise typer.BadParameter(f"{name!r} is not a valid name of a Kubernetes object: {rule}")
+    return name
+
+
 NameArgument = Annotated[
-    str | None, typer.Argument(help="Name of the RaftCluster; not needed where there is only one.", show_default=False)
+    str | None,
+    typer.Argument(
+        help="Name of the RaftCluster; not needed where there is only one.", show_default=False, callback=object_name
+    ),
 ]
 NamespaceOption = Annotated[
     str | None, typer.Option("--namespace", "-n", help="Namespace; that of the context when absent.")

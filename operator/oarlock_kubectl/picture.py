@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from rich.table import Table
+from rich.table import Column, Table
 from rich.text import Text
 from rich.tree import Tree
 
@@ -96,7 +96,9 @@ def volume(claim: Manifest | None) -> str | None:
 
 def _size(count: int) -> str:
     """Bytes as Kubernetes writes them."""
-    return f"{count / 2**30:.3g}Gi" if count >= 2**30 else f"{count / 2**20:.0f}Mi"
+    if count < 2**30:
+        return f"{count / 2**20:.0f}Mi"
+    return f"{count / 2**30:.3g}Gi" if count < 100 * 2**30 else f"{count / 2**30:.0f}Gi"
 
 
 def tolerated(seen: Seen) -> int | None:
@@ -132,7 +134,7 @@ def tree(seen: Seen) -> Tree:
     conditions = root.add("conditions" if seen.managed else "conditions, as an operator last saw them")
     for one in told["conditions"]:
         colour = COLOURS.get(one["type"], {}).get(one["status"], "")
-        line = Text(f"{one['type']} {one['status']} ", style=colour)
+        line = Text(printable(f"{one['type']} {one['status']} "), style=colour)
         conditions.add(line.append(printable(f"{one['reason']}: {one['message']}"), style="default not bold"))
     if operation := seen.status.operation:
         began = _age(seen, datetime.fromisoformat(operation.started_time))
@@ -158,9 +160,8 @@ def _headline(seen: Seen, told: dict[str, Any]) -> str:
 
 
 def _members(members: list[dict[str, Any]]) -> Table:
-    table = Table(
-        "POD", "ROLE", "STATE", "LAG", "VERSION", "NODE", "VOLUME", "FREE", "RESTARTS", box=None, pad_edge=False
-    )
+    headers = ("POD", "ROLE", "STATE", "LAG", "VERSION", "NODE", "VOLUME", "FREE", "RESTARTS")
+    table = Table(*(Column(header, overflow="fold") for header in headers), box=None, pad_edge=False)
     for one in members:
         role = one["role"] if one["kind"] == "voter" and one["role"] else one["kind"]
         state = one["state"] + (f" ({one['reason']})" if one["reason"] else "")
@@ -171,13 +172,12 @@ def _members(members: list[dict[str, Any]]) -> Table:
     return table
 
 
-def members_table(seen: Seen) -> Table:
+def members_rows(seen: Seen) -> list[tuple[str, ...]]:
     """What `members` prints: who takes part, by the ids that other commands and annotations want."""
-    table = Table("POD", "KIND", "LEADER", "NODE ID", "PEER URL", box=None, pad_edge=False)
+    rows: list[tuple[str, ...]] = [("POD", "KIND", "LEADER", "NODE ID", "PEER URL")]
     for one in members(seen):
-        leads = "yes" if one["leader"] else ""
-        table.add_row(*(_plain(text) for text in (one["pod"], one["kind"], leads, one["node_id"], one["peer_url"])))
-    return table
+        rows.append((one["pod"], one["kind"], "yes" if one["leader"] else "", one["node_id"], one["peer_url"]))
+    return rows
 
 
 def members(seen: Seen) -> list[dict[str, Any]]:

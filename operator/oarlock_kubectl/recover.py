@@ -6,13 +6,13 @@ interrupted and repeated; the request stands in an annotation, which it takes aw
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable
 from typing import Annotated
 
 import typer
 
+from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
 from oarlock.stdio import printable
@@ -117,7 +117,7 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
     say("writes that only lost members had will be lost")
     if not ask:
         return
-    if not sys.stdin.isatty():
+    if not stdin_is_terminal():
         raise CommandError("nobody can be asked here: add --yes to go on", USAGE)
     question = f"Recover {cluster['metadata']['name']} from the members that are left? This cannot be undone"
     if not typer.confirm(question, err=True):

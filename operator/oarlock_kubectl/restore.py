@@ -8,7 +8,6 @@ repeated.
 from __future__ import annotations
 
 import json
-import sys
 import tempfile
 import time
 from collections.abc import Mapping
@@ -17,12 +16,13 @@ from typing import Annotated, Any
 
 import typer
 
+from oarlock.cli.inputs import argument_text, stdin_is_terminal
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
 from oarlock.stdio import printable
 from oarlock_kubectl.backup import order, wait
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, Manifest, lacking
-from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect
+from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import Follower
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
@@ -32,12 +32,21 @@ SIZE = ("replicas", "image", "storage", "resources", "pod")
 """What a copy has in common with the cluster that was backed up; the rest of the spec may hold names of that one."""
 
 
+def _source(source: str) -> str | None:
+    return source if "://" in source else object_name(source)
+
+
 def restore(
-    name: Annotated[str, typer.Argument(help="Name of the RaftCluster that begins with it.", show_default=False)],
+    name: Annotated[
+        str,
+        typer.Argument(help="Name of the RaftCluster that begins with it.", show_default=False, callback=object_name),
+    ],
     source: Annotated[
         str,
         typer.Option(
-            "--from", help="A RaftBackup, or where one is stored: pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY."
+            "--from",
+            help="A RaftBackup, or where one is stored: pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
+            callback=_source,
         ),
     ],
     prefix: Annotated[str, typer.Option(help="Restore only keys that begin with this.")] = "",
@@ -64,6 +73,7 @@ def restore(
       kubectl raft restore copy --from s3://backups/three/20261221T013000Z-1a2b3c4d --credentials s3 --prefix app/
     """
     kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
+    source, prefix = argument_text(source, "--from"), argument_text(prefix, "--prefix")
     s3 = {"endpoint": endpoint, "region": region, "credentialsSecretName": credentials}
     backup = None if "://" in source else _backup(kubectl, source)
     place = located(source, s3) if backup is None else stored(backup)
@@ -284,7 +294,7 @@ def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bo
     say(f"the backup was whole when it was taken; to be sure that it still is, restore it as {name}-copy first")
     if not ask:
         return
-    if not sys.stdin.isatty():
+    if not stdin_is_terminal():
         raise CommandError("nobody can be asked here: add --yes to delete that", USAGE)
     if not typer.confirm("Delete that, and restore the backup in its place? This cannot be undone", err=True):
         raise CommandError("nothing was deleted or restored", reason="declined")

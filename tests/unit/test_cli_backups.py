@@ -17,6 +17,7 @@ from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 
 BACKUP = gzip.decompress(OLD.read_bytes())
 SHA256 = "8b69eabc2f62cbea851becd9ab9c5c3c4b484313d367629d3121735f139e09d7"
+NO_ROUTE = {"code": "no_such_route", "outcome": "not_applied"}
 NODE = "m1-0123456789abcdef"
 
 
@@ -68,7 +69,7 @@ def test_bootstrap_compares_what_the_cluster_begins_with(
         if request.method == "PUT":
             assert request.url.path == f"/admin/backups/{SHA256}"
             assert (request.read(), request.headers["content-length"]) == (BACKUP, str(len(BACKUP)))
-            return httpx.Response(upload, json={"code": "no_such_route"} if upload == 404 else {})
+            return httpx.Response(upload, json=NO_ROUTE if upload == 404 else {})
         content_hash = json.loads(run("snapshot", "inspect", backup).stdout)["content_hash"]
         restored = {"revision": 7, "keys": keys, "content_hash": content_hash}
         return httpx.Response(200, json={"cluster_id": "prod+1", "node_id": NODE, "restored": restored})

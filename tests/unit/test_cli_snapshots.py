@@ -32,6 +32,8 @@ class Members:
         self.chunks: Chunks = lambda: iter([STATE[:1000], STATE[1000:]])
 
     def answer(self, request: httpx.Request) -> httpx.Response:
+        if request.url.path == "/v1/status":
+            return httpx.Response(200)
         self.asked.append(request.url.host)
         if request.url.host == "a":
             problem = {"status": 503, "code": "removed", "detail": "a sentence", "outcome": "not_applied"}

@@ -12,11 +12,13 @@ import re
 from typing import Annotated, Any
 
 import typer
-from rich.table import Table
+from pydantic import TypeAdapter, ValidationError
 
 from oarlock.cli.admin_client import Admin, after
 from oarlock.cli.command import Command
+from oarlock.cli.formats import json_text, table, words
 from oarlock.cli.http import connect, error_of
+from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import (
     DEFAULT_ENDPOINTS,
     DEFAULT_PEERS,
@@ -27,9 +29,8 @@ from oarlock.cli.options import (
     TimeoutOption,
     TokenFileOption,
 )
-from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change, show_table
-from oarlock.stdio import printable
-from oarlock.wire.access import AccessAnswer, TokensAnswer
+from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
+from oarlock.wire.access import AccessAnswer, TokenName, TokensAnswer
 from oarlock.wire.token import draw_client_token
 
 auth = typer.Typer(help="Access rights: off until you enable them.", no_args_is_help=True)
@@ -41,9 +42,18 @@ SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
 NameArgument = Annotated[str, typer.Argument(help="Name of the token.", show_default=False)]
 
 
+def checked_name(name: str) -> str:
+    """Returns a valid name of a token, none of whose characters has a meaning in a URL. Raises CommandError."""
+    try:
+        return TypeAdapter[str](TokenName).validate_python(name)
+    except ValidationError:
+        rule = "use up to 128 letters, digits, '.', '_' and '-', starting with a letter or a digit"
+        raise CommandError(f"{name!r} is not a valid token name: {rule}", USAGE) from None
+
+
 def drawn(name: str) -> tuple[str, str]:
-    """A token, and its SHA-256."""
-    made = draw_client_token(name)
+    """A token, and its SHA-256. Raises CommandError for an invalid name."""
+    made = draw_client_token(checked_name(name))
     return made, hashlib.sha256(made.encode()).hexdigest()
 
 
@@ -154,7 +164,9 @@ def create(
     if not (read or write or lock or call or admin):
         raise CommandError("this token could do nothing: give --read, --write, --lock, --call or --admin", USAGE)
     made, digest = drawn(name)
-    body = {"name": name, "read": read, "write": write, "lock": lock, "call": call, "admin": admin, "sha256": digest}
+    body: dict[str, Any] = {"name": name, "admin": admin, "sha256": digest}
+    for right, names in {"read": read, "write": write, "lock": lock, "call": call}.items():
+        body[right] = [argument_text(one, f"--{right}") for one in names]
     if ttl is not None:
         body["ttl_seconds"] = seconds_of(ttl)
     endpoints = connect(endpoint, client_token)
@@ -181,13 +193,13 @@ def list_tokens(
     if response.status_code != 200:
         raise error_of(response, write=False)
     if output is Output.JSON:
-        show(response.content + b"\n")
+        show(json_text(response.content))
         return
-    table = Table("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES", box=None, pad_edge=False)
+    rows = [("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES")]
     for one in TokensAnswer.model_validate_json(response.content).tokens:
-        rights = [" ".join(printable(prefix) or "''" for prefix in some) for some in (one.read, one.write, one.lock)]
-        table.add_row(one.name, *rights, " ".join(one.call), "yes" if one.admin else "", one.expires_at or "never")
-    show_table(table)
+        read, write, lock, call = map(words, (one.read, one.write, one.lock, one.call))
+        rows.append((one.name, read, write, lock, call, "yes" if one.admin else "", one.expires_at or "never"))
+    show(table(rows))
 
 
 @token.command("revoke", cls=Command)
@@ -203,7 +215,8 @@ def revoke(
 
       oarlock token revoke web
     """
-    response = connect(endpoint, client_token).write("DELETE", f"/v1/tokens/{name}")
+    path = f"/v1/tokens/{checked_name(name)}"
+    response = connect(endpoint, client_token).write("DELETE", path)
     if response.status_code != 204:
         raise error_of(response, write=True)
     show_change("", {"name": name}, output)

@@ -7,6 +7,7 @@ again, because nothing was appended; an unknown outcome is resolved by reading t
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -35,6 +36,9 @@ Answer = TypeVar("Answer", bound=BaseModel)
 POLL_SECONDS = 0.3
 SILENT_SECONDS = 2.0  # an election takes about as long; then the command says what it waits for
 STATUS_SECONDS = 5.0  # a member answers it from memory
+SEARCH_SECONDS = 1.0  # The first timeout for a member while the leader is searched. It grows with each miss.
+MOST_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
+MOST_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
 
 OUTSIDE = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, State.OUTDATED, State.FROZEN)
 """States without a leader, however long one waits."""
@@ -61,10 +65,11 @@ class Admin:
     ) -> None:
         self.urls = list(urls)
         self.client = client
-        self.seconds = timeout_seconds
-        self.deadline = time.monotonic() + timeout_seconds
+        self.seconds = min(timeout_seconds, MOST_SECONDS)
+        self.deadline = time.monotonic() + self.seconds
         self.token_file = token_file
         self._meanwhile, self._tell = meanwhile, tell
+        self._misses: Counter[str] = Counter()  # By URL: status requests in a row that got no response.
 
     @classmethod
     def connect(cls, urls: Sequence[str], token_file: Path, timeout_seconds: float) -> Admin:
@@ -73,15 +78,17 @@ class Admin:
 
     # -- reading ----------------------------------------------------------------------------------------------------
 
-    def status(self, url: str) -> StatusAnswer:
+    def status(self, url: str, seconds: float = STATUS_SECONDS) -> StatusAnswer:
         """Raises CommandError if the member does not answer, Mistake if it is none, or refuses the token."""
+        self._misses[url] += 1
         try:
-            response = self.client.get(f"{url}/admin/status", timeout=min(STATUS_SECONDS, self.seconds))
+            response = self.client.get(f"{url}/admin/status", timeout=min(seconds, self.seconds))
         except (httpx.ConnectError, httpx.ConnectTimeout) as e:
             raise unreachable(url, e) from None
         except httpx.HTTPError as e:
             raise no_answer(url, e) from None
         self.check(url, response)
+        del self._misses[url]
         if response.status_code != 200:
             raise error_of(response, write=False, at=url)
         try:
@@ -89,9 +96,9 @@ class Admin:
         except ValidationError:
             raise no_member(url, response, write=False) from None
 
-    def try_status(self, url: str) -> StatusAnswer | None:
+    def try_status(self, url: str, seconds: float = STATUS_SECONDS) -> StatusAnswer | None:
         try:
-            return self.status(url)
+            return self.status(url, seconds)
         except CommandError:
             return None
 
@@ -104,7 +111,7 @@ class Admin:
             silent = electing = False  # members that may be starting, and members that will know a leader
             for url in self._known():
                 try:
-                    status = self.status(url)
+                    status = self.status(url, self._patience(url))
                 except CommandError as e:
                     errors.append(e)
                     silent = silent or not isinstance(e, Mistake)
@@ -113,7 +120,7 @@ class Admin:
                     return url, status
                 named = _peer_url(status, status.leader)
                 if named is not None and named != url:
-                    led = self.try_status(named)
+                    led = self.try_status(named, self._patience(named))
                     if led is not None and led.role is Role.LEADER:
                         return named, led
                 electing = electing or status.state not in OUTSIDE
@@ -134,11 +141,18 @@ class Admin:
         return status.configuration
 
     def _known(self) -> list[str]:
-        return list(dict.fromkeys(self.urls))
+        """Returns each URL once. Members that did not respond the last time come last."""
+        return sorted(dict.fromkeys(self.urls), key=lambda url: self._misses[url] > 0)
+
+    def _patience(self, url: str) -> float:
+        """Returns the timeout for one member, which leaves most of the command's time for the others."""
+        if self._known() == [url]:
+            return STATUS_SECONDS
+        return min(SEARCH_SECONDS * (1 + self._misses[url]), STATUS_SECONDS, self.seconds / 3)
 
     def check(self, url: str, response: httpx.Response, *, write: bool = False) -> None:
         """Raises Mistake for a refused token, and for what is no peer port."""
-        if response.status_code == 401:
+        if response.status_code == 401 and problem_of(response)["code"] == "unauthorized":
             where = f" in {self.token_file}" if self.token_file is not None else ""
             text = f"{url} refuses the token{where}: it takes the one that its member was started with"
             raise Mistake(text, reason="unauthorized")
@@ -156,7 +170,7 @@ class Admin:
             configuration = status.configuration
             if configuration is None:
                 raise CommandError(f"{url} leads without a configuration: this should not be")
-            self.urls = list(dict.fromkeys([*(m.peer_url for m in configuration.voters), *self.urls]))
+            self.urls = list(dict.fromkeys([url, *(m.peer_url for m in configuration.voters), *self.urls]))
             desired = edit(configuration)
             if desired is None:
                 return False
@@ -166,7 +180,7 @@ class Admin:
                 "learners": [m.model_dump() for m in learners],
                 "if_config": configuration.id,
             }
-            left = max(1.0, self.deadline - time.monotonic())
+            left = min(max(1.0, self.deadline - time.monotonic()), MOST_CHANGE_SECONDS)
             try:
                 response = self.client.put(
                     f"{url}/admin/configuration?timeout_seconds={left:.0f}", json=body, timeout=left + 2.0

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from oarlock.cli.command import Command, Root
 from oarlock.tls import CA_VARIABLE
 from oarlock.version import __version__
 
@@ -35,6 +36,7 @@ def make(wanted: str = "") -> typer.Typer:
     """The whole tree; or with `wanted` alone, if it is in there: loading the others takes longer than most commands."""
     app = typer.Typer(
         name="oarlock",
+        cls=Root,
         help="A Raft consensus service: a durable, linearizable key-value store over HTTP.",
         no_args_is_help=True,
         pretty_exceptions_enable=False,
@@ -50,8 +52,6 @@ def make(wanted: str = "") -> typer.Typer:
         elif name in ("serve", "dev"):
             app.command(name)(found)
         else:
-            from oarlock.cli.command import Command
-
             app.command(name, cls=Command)(found)
     return app
 

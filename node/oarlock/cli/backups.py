@@ -8,18 +8,21 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import shutil
 import stat
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
+from oarlock.cli.inputs import read_up_to, stdin, stdin_is_terminal
 from oarlock.cli.output import USAGE, CommandError
 
 if TYPE_CHECKING:  # they take a third of a second
     from oarlock.machine.inspecting import Inspected
+
+HEAD_BYTES = 64
+PIECE_BYTES = 1 << 20
+LMDB_MAGIC = (0xBEEFC0DE).to_bytes(4, "little")  # Every backup has it within its first HEAD_BYTES.
 
 
 class Backup(NamedTuple):
@@ -34,15 +37,12 @@ def checked(name: str, prefix: str = "") -> Iterator[Backup]:
     """The backup at `name`, `-` for stdin, after all of it was read. It stays as long as the block runs. Raises
     CommandError."""
     try:
-        prefix.encode()
-    except UnicodeEncodeError:
-        raise CommandError("a prefix of keys is UTF-8 here", USAGE) from None
-    try:
         with _as_file(name) as path:
+            found = _inspect(name, path, prefix)  # It comes first because it rejects other files by their first page.
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()
                 size = file.tell()
-            yield Backup(path, size, digest, _inspect(name, path, prefix))
+            yield Backup(path, size, digest, found)
     except OSError as e:
         raise CommandError(f"{name} cannot be read: {e.strerror or e}", reason="file_error") from None
 
@@ -68,9 +68,9 @@ def _inspect(name: str, path: Path, prefix: str) -> Inspected:
 @contextlib.contextmanager
 def _as_file(name: str) -> Iterator[Path]:
     if name == "-":
-        if sys.stdin.isatty():
+        if stdin_is_terminal():
             raise CommandError("no backup comes from a terminal: name a file, or redirect stdin", USAGE)
-        with _copied(sys.stdin.buffer) as path:
+        with _copied(stdin()) as path:
             yield path
     elif stat.S_ISREG(os.stat(name).st_mode):
         yield Path(name)
@@ -81,7 +81,11 @@ def _as_file(name: str) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def _copied(source: BinaryIO) -> Iterator[Path]:
+    """Copies only the beginning of a stream that is not a backup. That is enough for `_inspect` to reject it."""
     with tempfile.NamedTemporaryFile(prefix="oarlock-") as file:
-        shutil.copyfileobj(source, file, 1 << 20)
+        head = read_up_to(source, HEAD_BYTES)
+        file.write(head)
+        while LMDB_MAGIC in head and (piece := read_up_to(source, PIECE_BYTES)):
+            file.write(piece)
         file.flush()
         yield Path(file.name)

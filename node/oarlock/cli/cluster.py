@@ -11,6 +11,7 @@ from oarlock.cli.admin_client import Admin
 from oarlock.cli.backups import checked
 from oarlock.cli.command import Command
 from oarlock.cli.http import split_endpoints
+from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, say, show_change
 from oarlock.cli.recover import recover_cluster
@@ -71,7 +72,8 @@ def bootstrap(
 
       oarlock cluster bootstrap --from backup.snapshot --min-voters 3 --token-file token
     """
-    request = request_id or str(uuid.uuid4())
+    request = argument_text(request_id or str(uuid.uuid4()), "--request-id")
+    cluster_id, prefix = argument_text(cluster_id, "--cluster-id"), argument_text(prefix, "--prefix")
     urls = split_endpoints(peer)
     if len(urls) > 1:
         raise CommandError("several peers are given: name the one that begins the cluster with --peer", USAGE)

@@ -6,17 +6,42 @@ refused, and goes behind `--`: `put KEY --crate` must not write "--crate".
 
 from __future__ import annotations
 
+import contextlib
+import math
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import typer
-from typer.core import TyperArgument, TyperCommand
+from typer.core import TyperArgument, TyperCommand, TyperGroup
 
 from oarlock.cli.output import USAGE, CommandError, Output, fail
+from oarlock.cli.redaction import redacted_usage
 
 _NO_OPTION = re.compile(r"-[^-A-Za-z]|--[^A-Za-z]|-h.", re.DOTALL)
 _GUARD = "\0"  # hides the dash from the parser; no argument of a process can have it
+_MAY_BE_INFINITE = ("timeout", "wait")
+
+
+class Root(TyperGroup):
+    """The top of a tree of commands. Every usage error passes through it, and loses the tokens that it repeats."""
+
+    def make_context(self, *args: Any, **kwargs: Any) -> Any:
+        with _redacting():
+            return super().make_context(*args, **kwargs)
+
+    def invoke(self, ctx: Any) -> Any:
+        with _redacting():
+            return super().invoke(ctx)
+
+
+@contextlib.contextmanager
+def _redacting() -> Iterator[None]:
+    try:
+        yield
+    except typer.TyperException as e:
+        e.message = redacted_usage(e.message)
+        raise
 
 
 class Command(TyperCommand):
@@ -42,14 +67,23 @@ class Command(TyperCommand):
             if e.message.startswith("No such option") and any(isinstance(p, TyperArgument) for p in self.params):
                 e.message += "; to pass it as a value, put -- before it"
             if _wants_json(args):
+                e.message = redacted_usage(e.message)
                 fail(CommandError(e.format_message(), USAGE), Output.JSON)
             raise
 
     def invoke(self, ctx: Any) -> Any:
         try:
+            _check_numbers(ctx.params)
             return super().invoke(ctx)
         except CommandError as e:
             fail(e, ctx.params["output"])
+
+
+def _check_numbers(parameters: dict[str, Any]) -> None:
+    """Raises CommandError for `nan` and `inf`, which Python reads as numbers and JSON cannot represent."""
+    for name, value in parameters.items():
+        if isinstance(value, float) and (math.isnan(value) or (math.isinf(value) and name not in _MAY_BE_INFINITE)):
+            raise CommandError(f"the {name} must be a finite number of seconds, not {value}", USAGE)
 
 
 def _bare(value: Any) -> Any:

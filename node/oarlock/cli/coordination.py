@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import json
-import sys
+import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 import typer
 
 from oarlock.cli.command import Command
-from oarlock.cli.http import split_endpoints
+from oarlock.cli.formats import json_field, number, text_field
+from oarlock.cli.http import checked_token, split_endpoints
+from oarlock.cli.inputs import read_body
+from oarlock.cli.keys import LIMITS, key_bytes
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, show, show_change
 from oarlock.client import Change, Client, Error
-from oarlock.stdio import printable
+from oarlock.tls import TlsError
 
 lease = typer.Typer(help="Leases: keys that end with whoever made them.", no_args_is_help=True)
 
@@ -28,7 +32,13 @@ LeaseArgument = Annotated[str, typer.Argument(help="The lease, as `lease grant` 
 def _client(endpoints: list[str], token: str | None) -> Iterator[Client]:
     """What its calls raise ends the command, with what the member said."""
     try:
-        with Client(*split_endpoints(endpoints), token=token) as client:
+        client = Client(*split_endpoints(endpoints), token=checked_token(token))
+    except TlsError as e:
+        raise CommandError(str(e), reason="file_error") from None
+    except ValueError as e:
+        raise CommandError(str(e), USAGE) from None
+    try:
+        with client:
             yield client
     except Error as e:
         problem = {"code": e.code, "status": e.status, "retryable": e.retryable}
@@ -55,6 +65,7 @@ def watch(
     """
     if not key and not prefix:
         raise CommandError("name a key; or watch all of them with --prefix", USAGE)
+    key = key_bytes(key).decode("utf-8", "surrogateescape")
     with _client(endpoint, client_token) as client:
         changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
         for change in changes:
@@ -62,12 +73,14 @@ def watch(
 
 
 def _line(change: Change, output: Output) -> str:
-    value = change.value.decode("utf-8", "backslashreplace")
+    key = change.key.encode("utf-8", "surrogateescape")
     if output is Output.JSON:
-        body = {"revision": change.revision, "type": change.type, "key": change.key}
-        return json.dumps(body | ({"value": value, "version": change.version} if change.type == "put" else {}))
-    parts = [str(change.revision), change.type, printable(change.key)]
-    return "\t".join([*parts, printable(value)] if change.type == "put" else parts)
+        body = {"revision": change.revision, "type": change.type, **json_field("key", key)}
+        if change.type == "put":
+            body |= {**json_field("value", change.value), "version": change.version}
+        return json.dumps(body)
+    fields = (key, change.value) if change.type == "put" else (key,)
+    return "\t".join([str(change.revision), change.type, *map(text_field, fields)])
 
 
 def txn(
@@ -84,16 +97,30 @@ def txn(
 
       oarlock txn move.json
     """
-    try:
-        text = file.read_bytes() if file is not None else sys.stdin.buffer.read()
-    except OSError as e:
-        raise CommandError(f"{file} cannot be read: {e.strerror}", reason="file_error") from None
-    try:
-        body = msgspec.json.decode(text.removeprefix(b"\xef\xbb\xbf"))
-    except (msgspec.DecodeError, UnicodeDecodeError) as e:
-        raise CommandError(f"this is no JSON: {e}", USAGE) from None
+    body = _transaction(read_body(None if file == Path("-") else file, "the transaction", LIMITS.max_body_bytes))
     with _client(endpoint, client_token) as client:
         show(json.dumps(client.run(client._calls.transact(body))), changed=True)
+
+
+def _transaction(saved: bytes) -> Any:
+    """Returns the user's JSON in UTF-8, otherwise unchanged. Raises CommandError if it is not JSON.
+
+    Decoding and encoding it again would hide a duplicate key from the member, and could round numbers.
+    """
+    utf16 = saved.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # Windows PowerShell saves files this way.
+    try:
+        return msgspec.json.decode(saved.decode("utf-16" if utf16 else "utf-8-sig"), type=msgspec.Raw)
+    except UnicodeDecodeError as e:
+        raise CommandError(f"the transaction is not UTF-8 at byte {e.start}: save it as UTF-8", USAGE) from None
+    except (msgspec.DecodeError, RecursionError) as e:
+        raise CommandError(f"the transaction is not valid JSON: {e}", USAGE) from None
+
+
+def _lease_id(argument: str) -> str:
+    """Raises CommandError for an argument that cannot be the ID of a lease."""
+    if not re.fullmatch(r"[0-9A-Fa-f]{1,16}", argument):
+        raise CommandError(f"{argument!r} is not a lease ID: give the hexadecimal ID that `lease grant` printed", USAGE)
+    return argument
 
 
 @lease.command("grant", cls=Command)
@@ -130,7 +157,7 @@ def keepalive(
       oarlock lease keepalive 6422f970532205b6
     """
     with _client(endpoint, client_token) as client:
-        client.run(client._calls.keep(name))
+        client.run(client._calls.keep(_lease_id(name)))
 
 
 @lease.command("list", cls=Command)
@@ -147,7 +174,7 @@ def list_leases(
     """
     with _client(endpoint, client_token) as client:
         for one in client.run(client._calls.leases()):
-            show(json.dumps(one) if output is Output.JSON else f"{one['lease']}\t{one['ttl_seconds']:g}")
+            show(json.dumps(one) if output is Output.JSON else f"{one['lease']}\t{number(one['ttl_seconds'])}")
 
 
 @lease.command("revoke", cls=Command)
@@ -164,4 +191,4 @@ def revoke(
       oarlock lease revoke 6422f970532205b6
     """
     with _client(endpoint, client_token) as client:
-        client.run(client._calls.revoke(name))
+        client.run(client._calls.revoke(_lease_id(name)))

@@ -3,11 +3,13 @@
 * A request that may have changed something goes on to the next member only if it never left (connection refused), was
   refused for now and certainly not applied (rule 8), or carries an Idempotency-Key (a repeat returns the first result).
 * An error always says whether the write may have happened.
+* With several endpoints, members are probed before the request is sent, so a silent member costs only a second.
 * A wrong URL ends the command at once, by name: neither time nor another member mends it.
 """
 
 from __future__ import annotations
 
+import re
 import socket
 import ssl
 import time
@@ -17,12 +19,17 @@ from typing import Any
 import httpx
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
+from oarlock.cli.redaction import HIDDEN
 from oarlock.tls import TlsError, shown_by, trusted
 from oarlock.version import __version__
 
 CONNECT_SECONDS = 3.0
 ATTEMPTS = 4  # of a request that may be repeated
-PASSING = (429, 503, 504)  # statuses that another member, or a later moment, may not give
+PROBE_SECONDS = (1.0, 3.0)  # The second round is for slow networks, and runs only if no member responded in the first.
+RETRY_SECONDS = 30.0  # No further round of attempts starts after this time.
+GATEWAY = (502, 503, 504)  # A proxy responds with these when it cannot reach the member.
+RECORDED = (404, 409, 412)  # A repeated write gets these errors only if its first attempt changed nothing either.
+PASSING = (429, *GATEWAY)  # statuses that another member, or a later moment, may not give
 PAUSE_SECONDS = 0.5
 
 UNKNOWN_SENTENCE = "The write may have been applied: read before you repeat it."
@@ -31,11 +38,23 @@ NOT_APPLIED_SENTENCE = "Nothing was changed."
 
 def make_client(token: str | None = None, timeout_seconds: float = 15.0) -> httpx.Client:
     """Proxies in the environment are not used: members are reached directly."""
-    headers = {"user-agent": f"oarlock/{__version__}"}
-    if token is not None:
+    headers = {"user-agent": f"oarlock/{__version__}", "accept-encoding": "identity"}
+    if token := checked_token(token):
         headers["authorization"] = f"Bearer {token}"
     timeout = httpx.Timeout(timeout_seconds, connect=CONNECT_SECONDS)
     return httpx.Client(headers=headers, timeout=timeout, trust_env=False, verify=_trusted())
+
+
+def checked_token(token: str | None) -> str | None:
+    """Returns the token without what an editor has added to it. Raises CommandError, which never contains the token."""
+    if token is None:
+        return None
+    from oarlock.client.credentials import clean_token  # Importing the client is slow, and most calls have no token.
+
+    try:
+        return clean_token(token)
+    except ValueError as e:
+        raise CommandError(f"{e} (from --token or OARLOCK_CLIENT_TOKEN)", USAGE) from None
 
 
 def _trusted() -> ssl.SSLContext:
@@ -53,16 +72,33 @@ class Mistake(CommandError):
 def split_endpoints(values: Sequence[str]) -> list[str]:
     """URLs given one by one or separated by commas, without their last slash. Raises CommandError."""
     urls = [url.strip().rstrip("/") for value in values for url in value.split(",") if url.strip()]
-    for url in urls:
-        try:
-            sound = bool(httpx.URL(url).host)
-        except httpx.InvalidURL:
-            sound = False
-        if not sound or not url.startswith(("http://", "https://")):
-            raise CommandError(f"{url!r} is not a URL of a member, as in http://10.0.0.1:2379", USAGE)
+    for position, url in enumerate(urls):
+        if not _is_endpoint(url):
+            # A comma in a password splits the URL, and then the part before the comma has no @.
+            cut = any("@" in later and "://" not in later for later in urls[position + 1 :])
+            shown = _without_secrets(f"{url}@" if cut else url)
+            raise CommandError(f"{shown!r} is not a URL of a member, as in http://10.0.0.1:2379", USAGE)
     if not urls:
         raise CommandError("no endpoint is given", USAGE)
     return urls
+
+
+def _is_endpoint(url: str) -> bool:
+    """A path prefix is allowed. A query or a fragment is not, because it would swallow the path that is appended."""
+    if not url.startswith(("http://", "https://")) or re.search(r"[?#\s]", url):
+        return False
+    try:
+        parsed = httpx.URL(url)
+        parsed.raw_host.decode().encode("idna")  # The resolver does this, and fails for an empty or long label.
+        return bool(parsed.host) and (parsed.port is None or 0 < parsed.port <= 65535)
+    except (httpx.InvalidURL, UnicodeError):
+        return False
+
+
+def _without_secrets(url: str) -> str:
+    """Hides the credentials and the query of a text that cannot be parsed as a URL."""
+    url = re.sub(r"^(\w+://)?.*@", rf"\1{HIDDEN}@", url, flags=re.DOTALL)
+    return re.sub(r"\?.+", f"?{HIDDEN}", url, flags=re.DOTALL)
 
 
 def single_endpoint(value: str) -> str:
@@ -85,12 +121,15 @@ def _problem(response: httpx.Response) -> dict[str, Any] | None:
         body = response.json()
     except (ValueError, RecursionError):
         return None
-    return body if isinstance(body, dict) and "code" in body else None
+    if not isinstance(body, dict) or body.get("outcome") not in ("not_applied", "unknown"):
+        return None  # API gateways send JSON with a "code" too.
+    return body if isinstance(body.get("code"), str) else None
 
 
 def check_port(url: str, response: httpx.Response, *, admin: bool = False, write: bool = False) -> None:
     """Raises Mistake if the answer shows that `url` is another port of a member, or no member's at all.
 
+    Raises CommandError for the error page of a proxy that cannot reach the member.
     `admin`: it should be a peer port, whose answers have no header of ours; else a client port.
     """
     problem = _problem(response) if response.status_code >= 400 else None
@@ -98,6 +137,10 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
     wanted = "the peer URL, port 2380 by default" if admin else "the client URL, port 2379 by default"
     if code in ("no_such_route", "method_not_allowed"):
         text = f"{url} is another port of a member: this command takes {wanted}"
+        if (path := httpx.URL(url).path) != "/":
+            text = f"{url} has no such route: remove {path} from the URL, or check that the proxy removes it"
+        elif not admin and problem is not None:
+            text += f". The member says: {problem.get('detail')}"
         raise Mistake(text, reason="wrong_url")
     if code == "unauthorized" and not admin:
         raise Mistake(f"{url} is a member's peer URL: this command takes {wanted}", reason="wrong_url")
@@ -105,7 +148,7 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
         raise no_member(url, response, write=write)
 
 
-def no_member(url: str, response: httpx.Response, *, write: bool) -> Mistake:
+def no_member(url: str, response: httpx.Response, *, write: bool) -> CommandError:
     """Something else answers there: a web server, a proxy."""
     kind = response.headers.get("content-type", "nothing").partition(";")[0]
     text = f"{url} does not answer like a member of Oarlock, but with HTTP {response.status_code} and {kind}"
@@ -113,7 +156,12 @@ def no_member(url: str, response: httpx.Response, *, write: bool) -> Mistake:
         text += f", and sends on to {response.headers['location']}"
     elif response.status_code == 400 and "https" in response.text.lower():
         text += ": it wants https://"
-    return Mistake(f"{text}. {UNKNOWN_SENTENCE}" if write else text, UNKNOWN if write else FAILED, reason="wrong_url")
+    elif response.status_code == 413:
+        text += ": a proxy limits the size of requests (client_max_body_size in nginx)"
+    end, code = (f". {UNKNOWN_SENTENCE}", UNKNOWN) if write else ("", FAILED)
+    if response.status_code in GATEWAY:
+        return CommandError(f"{text}: a proxy got no response from the member{end}", code, reason="no_answer")
+    return Mistake(text + end, code, reason="wrong_url")
 
 
 def unreachable(url: str, error: httpx.HTTPError, *, write: bool = False) -> CommandError:
@@ -216,19 +264,26 @@ class Endpoints:
         self, method: str, path: str, content: bytes, headers: Mapping[str, str], *, write: bool, repeat: bool
     ) -> httpx.Response:
         last: CommandError | None = None
+        end = time.monotonic() + RETRY_SECONDS
         for attempt in range(ATTEMPTS if repeat else 1):
+            if attempt and time.monotonic() > end:
+                break
             if attempt:
                 time.sleep(PAUSE_SECONDS * attempt)
-            for url in self.urls:
+            for url in list(self.urls):
                 final = False
                 try:
                     response = self.client.request(method, url + path, content=content or None, headers=dict(headers))
-                    if not refused_for_now(response) and not (repeat and response.status_code in PASSING):
-                        check_port(url, response, write=write)
+                    check_port(url, response, write=write)
+                    passing = refused_for_now(response) or (repeat and response.status_code in PASSING)
+                    settles = response.is_success or response.status_code in RECORDED
+                    if not passing and (settles or last is None or last.code != UNKNOWN):
                         return response
-                    error = error_of(response, write=write, at=url)
-                except Mistake as e:
-                    error, final = e, True
+                    error, final = error_of(response, write=write, at=url), not passing
+                except CommandError as e:
+                    error, final = e, not repeat or isinstance(e, Mistake)
+                except httpx.InvalidURL as e:
+                    error, final = CommandError(f"an argument cannot be sent to {url}: {e}", USAGE), True
                 except (httpx.ConnectError, httpx.ConnectTimeout) as e:  # it never left
                     error = unreachable(url, e, write=write)
                     if last is not None:
@@ -237,6 +292,8 @@ class Endpoints:
                 except httpx.HTTPError as e:
                     error = no_answer(url, e, write=write)
                     final = not repeat or isinstance(error, Mistake)
+                    if isinstance(e, httpx.TimeoutException):
+                        self.urls.sort(key=url.__eq__)  # Later requests try this member last.
                 if last is None or last.code != UNKNOWN:  # no later refusal makes an earlier attempt certain
                     last = error
                 if final:
@@ -245,6 +302,31 @@ class Endpoints:
         raise last
 
 
+def responsive_first(urls: Sequence[str], client: httpx.Client) -> list[str]:
+    """Returns the URLs in their order, except that those which fail a probe come last.
+
+    A stopped member accepts connections and never responds. A request that is sent to it would wait for its whole
+    timeout, and a write would end with an unknown outcome.
+    """
+    for seconds in PROBE_SECONDS if len(urls) > 1 else ():
+        failed: list[str] = []
+        timed_out = False
+        for url in urls:
+            try:
+                if client.get(f"{url}/v1/status", timeout=seconds).status_code not in GATEWAY:
+                    return sorted(urls, key=failed.__contains__)
+                failed.append(url)
+            except httpx.TimeoutException:
+                failed.append(url)
+                timed_out = True
+            except httpx.HTTPError:
+                pass  # The request will fail as quickly, and will report a wrong scheme or certificate.
+        if not timed_out:
+            break
+    return list(urls)
+
+
 def connect(endpoints: Sequence[str], token: str | None) -> Endpoints:
     """The members that a command's options name. Raises CommandError."""
-    return Endpoints(split_endpoints(endpoints), make_client(token))
+    urls, client = split_endpoints(endpoints), make_client(token)
+    return Endpoints(responsive_first(urls, client), client)

@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import base64
-import json
-import sys
+import re
+import uuid
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
 from urllib.parse import quote, urlencode
 
+import msgspec
 import typer
 
-from oarlock.cli.http import connect, error_of
+from oarlock.api.limits import Limits
+from oarlock.cli.formats import json_text, number, text_field
+from oarlock.cli.http import Endpoints, connect, error_of
+from oarlock.cli.inputs import argument_bytes, read_body, too_large
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import CommandError, Output, show, show_change
+from oarlock.cli.output import USAGE, CommandError, Output, show, show_change, stdout_is_terminal
 from oarlock.stdio import printable
+
+LIMITS = Limits()
+PAGE_KEYS = 1000  # The most that a member returns in one response.
 
 KeyArgument = Annotated[str, typer.Argument(help="The key. It may contain slashes.", show_default=False)]
 StaleOption = Annotated[bool, typer.Option("--stale", help="Read the local state of this member, which may be old.")]
@@ -30,8 +38,22 @@ IfMatchOption = Annotated[
 ]
 
 
+class _Page(msgspec.Struct):
+    items: list[msgspec.Raw]
+    revision: int
+    next: str = ""
+
+
+def key_bytes(argument: str, what: str = "the key") -> bytes:
+    """Returns the bytes of a key or a prefix. Raises CommandError if there are too many."""
+    raw = argument_bytes(argument)
+    if len(raw) > LIMITS.max_key_bytes:
+        raise too_large(what, LIMITS.max_key_bytes)
+    return raw
+
+
 def _path(key: str) -> str:
-    raw = key.encode("utf-8", "surrogateescape")
+    raw = key_bytes(key)
     if not raw:
         raise CommandError("the key is empty", code=2)
     if any(segment in (b"", b".", b"..") for segment in raw.split(b"/")):  # an HTTP client would tidy such a path up
@@ -39,11 +61,23 @@ def _path(key: str) -> str:
     return "/v1/kv/" + quote(raw, safe="/")
 
 
-def _with(path: str, **parameters: str | None) -> str:
+def _with(path: str, **parameters: str | bytes | None) -> str:
     given = {name: value for name, value in parameters.items() if value is not None}
     if not given:
         return path
     return path + ("&" if "?" in path else "?") + urlencode(given)
+
+
+def _idempotency(given: str | None, endpoints: Endpoints) -> dict[str, str]:
+    """Returns the header that makes a write safe to repeat, if the user gave a key or another member can take over.
+
+    Raises CommandError.
+    """
+    if given is None:
+        return {"idempotency-key": str(uuid.uuid4())} if len(endpoints.urls) > 1 else {}
+    if not re.fullmatch(r"[!-~]+", given.strip()):
+        raise CommandError("--idempotency-key takes visible ASCII characters without spaces, such as a UUID", USAGE)
+    return {"idempotency-key": given.strip()}
 
 
 def get(
@@ -73,8 +107,12 @@ def get(
     response = connect(endpoint, client_token).read(path, headers=headers)
     if response.status_code != 200:
         raise error_of(response, write=False)
-    end = b"\n" if output is Output.JSON or sys.stdout.isatty() else b""
-    show(response.content + end)
+    if output is Output.JSON:
+        show(json_text(response.content))
+    elif stdout_is_terminal():
+        show(printable(response.content.decode("utf-8", "backslashreplace"), keep="\n\t"))
+    else:
+        show(response.content)
 
 
 def put(
@@ -116,10 +154,13 @@ def put(
         headers["if-match"] = f'"{if_match}"'
     if create:
         headers["if-none-match"] = "*"
-    if idempotency_key is not None:
-        headers["idempotency-key"] = idempotency_key
-    path = _with(_path(key), lease=lease, ttl_seconds=f"{ttl:g}" if ttl is not None else None)
-    response = connect(endpoint, client_token).write("PUT", path, content, headers=headers)
+    path = _with(
+        _path(key),
+        lease=argument_bytes(lease) if lease is not None else None,
+        ttl_seconds=number(ttl) if ttl is not None else None,
+    )
+    endpoints = connect(endpoint, client_token)
+    response = endpoints.write("PUT", path, content, headers=headers | _idempotency(idempotency_key, endpoints))
     if response.status_code not in (200, 201):
         raise error_of(response, write=True)
     answer = response.json()
@@ -127,14 +168,9 @@ def put(
 
 
 def _value(value: str | None, file: Path | None) -> bytes:
-    if file is not None:
-        try:
-            return file.read_bytes()
-        except OSError as e:
-            raise CommandError(f"{file} cannot be read: {e.strerror}", reason="file_error") from None
     if value is None or value == "-":
-        return sys.stdin.buffer.read()
-    return value.encode("utf-8", "surrogateescape")
+        return read_body(file, "the value", LIMITS.max_body_bytes)
+    return argument_bytes(value)
 
 
 def delete(
@@ -157,10 +193,9 @@ def delete(
     headers = {}
     if if_match is not None:
         headers["if-match"] = f'"{if_match}"'
-    if idempotency_key is not None:
-        headers["idempotency-key"] = idempotency_key
     path = _with(_path(key), idempotent="true" if idempotent else None)
-    response = connect(endpoint, client_token).write("DELETE", path, headers=headers)
+    endpoints = connect(endpoint, client_token)
+    response = endpoints.write("DELETE", path, headers=headers | _idempotency(idempotency_key, endpoints))
     if response.status_code != 204:
         raise error_of(response, write=True)
 
@@ -188,15 +223,15 @@ def list_keys(
 
       oarlock list --count
     """
-    parameters = {
-        "prefix": prefix or None,
-        "keys_only": "true" if keys_only and not count else None,
-        "count_only": "true" if count else None,
-        "limit": str(limit) if limit is not None and not count else None,
-        "revision": str(revision) if revision is not None else None,
-        "consistency": "stale" if stale else None,
-    }
-    path = _with("/v1/kv", **parameters)
+    path = _with(
+        "/v1/kv",
+        prefix=key_bytes(prefix, "the prefix") or None,
+        keys_only="true" if keys_only and not count else None,
+        count_only="true" if count else None,
+        limit=str(min(limit, PAGE_KEYS)) if limit is not None and not count else None,
+        revision=str(revision) if revision is not None else None,
+        consistency="stale" if stale else None,
+    )
     endpoints = connect(endpoint, client_token)
     if count:
         response = endpoints.read(path)
@@ -204,21 +239,34 @@ def list_keys(
             raise error_of(response, write=False)
         show(str(response.json()["count"]))
         return
-    response = endpoints.read(path, headers={"accept": "application/x-ndjson"})
-    if response.status_code != 200:
-        raise error_of(response, write=False)
-    for line in response.text.split("\n"):  # a value may have what others take for the end of a line
-        if not line:
-            continue
-        item = json.loads(line)
-        if "code" in item:
-            raise CommandError(f"{item['detail']} ({item['code']}); the list above is not complete", problem=item)
-        show(line if output is Output.JSON else _line(item, keys_only))
+    # All pages are fetched before the first line is printed, so that a slow reader cannot outlast their revision.
+    for item in list(_items(endpoints, path, limit)):
+        show(json_text(item) if output is Output.JSON else _line(msgspec.json.decode(item), keys_only))
+
+
+def _items(endpoints: Endpoints, path: str, limit: int | None) -> Iterator[bytes]:
+    """Yields the JSON of each item. Raises CommandError.
+
+    It asks for pages, not for a stream, because a proxy can end a broken stream as if it were complete.
+    """
+    count = 0
+    while path and count != limit:
+        response = endpoints.read(path)
+        if response.status_code != 200:
+            raise error_of(response, write=False)
+        try:
+            page = msgspec.json.decode(response.content, type=_Page)
+        except msgspec.DecodeError:
+            raise CommandError("the response was cut off: list the keys again", reason="no_answer") from None
+        items = page.items if limit is None else page.items[: limit - count]
+        count += len(items)
+        yield from map(bytes, items)
+        path = page.next
+        if path and "&min_revision=" not in path:  # The next page may come from a member that lags.
+            path = _with(path, min_revision=str(page.revision))
 
 
 def _line(item: dict[str, Any], keys_only: bool) -> str:
-    key = item["key"] if "key" in item else f"base64:{item['key_b64']}"
-    if keys_only:
-        return printable(key)
-    value = item["value"] if "value" in item else f"base64:{item['value_b64']}"
-    return f"{printable(key)}\t{printable(value)}"
+    names = ("key",) if keys_only else ("key", "value")
+    fields = (item[name].encode() if name in item else base64.b64decode(item[f"{name}_b64"]) for name in names)
+    return "\t".join(map(text_field, fields))

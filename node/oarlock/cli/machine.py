@@ -64,7 +64,10 @@ def _module(where: str) -> ModuleType:
             if not file.is_file():
                 raise CommandError(f"there is no file {where}", USAGE)
             sys.path.insert(0, str(file.resolve().parent))
-            return importlib.import_module(file.stem)
+            module = importlib.import_module(file.stem)
+            if Path(getattr(module, "__file__", None) or "").resolve() != file.resolve():
+                raise CommandError(f"{where} has the name of another module, {file.stem}: rename the file", USAGE)
+            return module
         sys.path.insert(0, str(Path.cwd()))
         return importlib.import_module(where)
     except CommandError:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated
 
 import typer
-from rich.table import Table
 
 from oarlock.cli.admin_client import Admin, adding, after, check_id, member_of, moving, promoting, removing, swapping
 from oarlock.cli.command import Command
+from oarlock.cli.formats import json_text, table
 from oarlock.cli.http import single_endpoint
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, TimeoutOption, TokenFileOption
-from oarlock.cli.output import USAGE, CommandError, Output, say, show, show_change, show_table
+from oarlock.cli.output import USAGE, CommandError, Output, say, show, show_change
+from oarlock.cli.redaction import without_credentials
 from oarlock.wire.admin import (
     NODE_ID,
     ConfigurationModel,
@@ -48,13 +51,12 @@ def list_members(
     configuration = status.configuration
     assert configuration is not None, "a leader has a configuration"
     if output is Output.JSON:
-        show(configuration.model_dump_json(indent=2))
+        show(json_text(configuration.model_dump_json(indent=2).encode()))
         return
-    table = Table("ID", "KIND", "LEADER", "PEER URL", "CLIENT URL", box=None, pad_edge=False)
+    rows = [("ID", "KIND", "LEADER", "PEER URL", "CLIENT URL")]
     for kind, group in _groups(configuration):
-        for m in group:
-            table.add_row(m.id, kind, "yes" if m.id == status.leader else "", m.peer_url, m.client_url)
-    show_table(table)
+        rows += [(m.id, kind, "yes" if m.id == status.leader else "", m.peer_url, m.client_url) for m in group]
+    show(table(rows))
 
 
 def _groups(configuration: ConfigurationModel) -> list[tuple[str, list[MemberModel]]]:
@@ -80,21 +82,14 @@ def status(
     if all(isinstance(answer, CommandError) for answer in answers.values()):
         raise next(answer for answer in answers.values() if isinstance(answer, CommandError))
     if output is Output.JSON:
-        parts = [
-            f'"{url}":{a.model_dump_json() if isinstance(a, StatusAnswer) else "null"}' for url, a in answers.items()
-        ]
-        show("{" + ",".join(parts) + "}")
+        statuses = {
+            without_credentials(url): answer.model_dump(mode="json") if isinstance(answer, StatusAnswer) else None
+            for url, answer in answers.items()
+        }
+        show(json.dumps(statuses, separators=(",", ":")))
         return
-    table = Table(
-        "PEER URL", "ID", "STATE", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION", box=None, pad_edge=False
-    )
-    for url, answer in answers.items():
-        if isinstance(answer, CommandError):
-            table.add_row(url, "", "no answer", *[""] * 6)
-            continue
-        numbers = (answer.term, answer.commit_index, answer.applied_index, answer.revision)
-        table.add_row(url, answer.node_id, answer.state, answer.role, *map(str, numbers), answer.version)
-    show_table(table)
+    header = ("PEER URL", "ID", "STATE", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION")
+    show(table([header, *((without_credentials(url), *_status_cells(answer)) for url, answer in answers.items())]))
     for url, answer in answers.items():
         if isinstance(answer, CommandError):
             say(str(answer))
@@ -102,22 +97,32 @@ def status(
             say(f"{url}: {answer.reason}")
 
 
+def _status_cells(answer: StatusAnswer | CommandError) -> tuple[object, ...]:
+    if isinstance(answer, CommandError):
+        return ("", "no answer", *[""] * 6)
+    numbers = (answer.term, answer.commit_index, answer.applied_index, answer.revision)
+    return (answer.node_id, answer.state, answer.role, *numbers, answer.version)
+
+
 def _ask_everybody(admin: Admin) -> dict[str, StatusAnswer | CommandError]:
-    """The members given, and those that their configurations name; or why one gives no status."""
-    answers: dict[str, StatusAnswer | CommandError] = {}
-    queue = list(admin.urls)
-    while queue:
-        url = queue.pop(0)
-        if url in answers:
-            continue
+    """Returns the status, or the error, of the given members and of those that their configurations name.
+
+    The members are asked concurrently, so that the timeouts of silent members do not add up.
+    """
+
+    def ask(url: str) -> StatusAnswer | CommandError:
         try:
-            answers[url] = answer = admin.status(url)
+            return admin.status(url)
         except CommandError as e:
-            answers[url] = e
-            continue
-        configuration = answer.configuration
-        if configuration is not None:
-            queue += [m.peer_url for m in (*configuration.voters, *configuration.learners, *configuration.outgoing)]
+            return e
+
+    answers: dict[str, StatusAnswer | CommandError] = {}
+    urls = list(admin.urls)
+    while new := [url for url in dict.fromkeys(urls) if url not in answers]:
+        with ThreadPoolExecutor(len(new)) as threads:
+            answers |= zip(new, threads.map(ask, new), strict=True)
+        known = [one.configuration for one in answers.values() if isinstance(one, StatusAnswer) and one.configuration]
+        urls = [m.peer_url for one in known for m in (*one.voters, *one.learners, *one.outgoing)]
     seen: set[str] = set()
     for url, said in reversed(list(answers.items())):  # a member that was asked at two addresses is shown once
         if isinstance(said, StatusAnswer):

@@ -8,22 +8,20 @@ from __future__ import annotations
 import errno
 import json
 import os
+import select
 import sys
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any, NoReturn
 
 import typer
-from rich.console import Console, RenderableType
 
+from oarlock.cli.redaction import redacted
 from oarlock.stdio import printable
 
 FAILED = 1
 USAGE = 2
 UNKNOWN = 3
-
-stderr = Console(stderr=True, highlight=False, soft_wrap=True)
-stdout = Console(highlight=False, width=None if sys.stdout.isatty() else 1000)  # piped: one row, one line
 
 
 class Output(StrEnum):
@@ -56,12 +54,26 @@ class CommandError(Exception):
 
         outcome = Outcome.UNKNOWN if self.code == UNKNOWN else Outcome.NOT_APPLIED
         body = {"code": self.reason, **self.problem, "outcome": outcome, "detail": str(self)}
-        return json.dumps(body)
+        return json.dumps({name: redacted(one) if isinstance(one, str) else one for name, one in body.items()})
 
 
 def say(text: str) -> None:
-    """Progress and remarks, on stderr, without markup."""
-    stderr.print(printable(text), markup=False)
+    """Prints progress or a remark on stderr, as one line."""
+    _to_stderr(printable(redacted(text)))
+
+
+def _to_stderr(line: str) -> None:
+    """A closed or full stderr loses the line. It neither interrupts the command nor changes its exit code."""
+    if sys.stderr is None:
+        return
+    try:
+        typer.echo(line, err=True)
+    except OSError:
+        sys.stderr = None  # Python would otherwise flush it again at exit, and exit with 120.
+
+
+def stdout_is_terminal() -> bool:
+    return sys.stdout is not None and sys.stdout.isatty()
 
 
 def show(result: str | bytes, *, changed: bool = False) -> None:
@@ -71,21 +83,27 @@ def show(result: str | bytes, *, changed: bool = False) -> None:
     """
     data = result if isinstance(result, bytes) else result.encode("utf-8", "surrogateescape") + b"\n"
     try:
-        sys.stdout.buffer.write(data)
-        sys.stdout.buffer.flush()
+        _to_stdout(data)
     except OSError as e:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python would try once more when it ends
         if e.errno == errno.EPIPE and not changed:
             raise  # `oarlock list | head`: the reader has enough, and the command ends without a word
         done = "the change is done, but " if changed else ""
         raise CommandError(f"{done}stdout takes no result: {e.strerror}", UNKNOWN if changed else FAILED) from None
 
 
-def show_table(table: RenderableType) -> None:
-    """A table, or a tree of them."""
-    with stdout.capture() as text:
-        stdout.print(table, end="")
-    show(text.get().rstrip("\n"))
+def _to_stdout(data: bytes) -> None:
+    """Writes all of the data, also to a descriptor that another process has made non-blocking. Raises OSError."""
+    if sys.stdout is None:
+        raise OSError(errno.EBADF, "it is closed")
+    sys.stdout.flush()
+    raw = getattr(sys.stdout.buffer, "raw", sys.stdout.buffer)
+    rest = memoryview(data)
+    while rest:
+        written = raw.write(rest)
+        if written is None:
+            select.select((), (raw,), ())
+        rest = rest[written or 0 :]
+    raw.flush()
 
 
 def show_change(text: str, data: Mapping[str, Any], output: Output) -> None:
@@ -93,13 +111,13 @@ def show_change(text: str, data: Mapping[str, Any], output: Output) -> None:
     if output is Output.JSON:
         show(json.dumps(data), changed=True)
     elif text:
-        show(text, changed=True)
+        show(printable(text), changed=True)
 
 
 def fail(error: CommandError, output: Output = Output.TEXT) -> NoReturn:
     if output is Output.JSON:
-        typer.echo(error.as_json(), err=True)
+        _to_stderr(error.as_json())
     else:
-        stderr.print("[bold red]error:[/] ", end="")
-        stderr.print(printable(str(error)), markup=False)
+        label = "error:" if os.environ.get("NO_COLOR") else typer.style("error:", fg="red", bold=True)
+        _to_stderr(f"{label} {printable(redacted(str(error)))}")
     raise typer.Exit(error.code)

@@ -6,7 +6,6 @@ after a question; the command can be broken off anywhere, and repeated.
 
 from __future__ import annotations
 
-import sys
 import uuid
 from collections.abc import Collection, Mapping
 from typing import Annotated, TypeVar
@@ -14,12 +13,13 @@ from typing import Annotated, TypeVar
 import httpx
 import typer
 from pydantic import ValidationError
-from rich.table import Table
 
 from oarlock.cli.admin_client import Admin, adding, after, member_of
+from oarlock.cli.formats import table
 from oarlock.cli.http import no_answer, no_member, problem_of, unreachable
+from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
-from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, say, show_change, stderr
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, say, show_change
 from oarlock.wire.admin import MemberModel, RecoverAnswer, State, StatusAnswer
 from oarlock.wire.recovering import (
     Call,
@@ -92,7 +92,7 @@ def recover_cluster(
         if leader is None:
             if missing := _missing_in(found, lost, gone):
                 raise CommandError(missing, reason="not_fenced")
-            if not yes and not sys.stdin.isatty():
+            if not yes and not stdin_is_terminal():
                 raise CommandError("nobody can be asked here before the cluster is recovered: add --yes", USAGE)
             done = _recover(admin, lost, gone, start_over=start_over, ask=not yes)
             successor, quarantine = done.cluster_id, done.quarantine
@@ -195,16 +195,17 @@ def _recover(admin: Admin, lost: str, gone: Collection[str], *, start_over: bool
 
 def _show(everybody: Everybody, judgement: Judgement, gone: Collection[str]) -> None:
     """What was found, and what may be lost."""
-    table = Table("ID", "STATE", "LAST ENTRY", "PEER URL", box=None, pad_edge=False)
+    rows = [("ID", "STATE", "LAST ENTRY", "PEER URL")]
     for url, one in everybody.frozen.items():
         last = f"{one.last_term}.{one.last_index}" if one.failure is None else "unreadable"
-        table.add_row(one.node_id, "frozen", last, url)
+        rows.append((one.node_id, "frozen", last, url))
     known = {m.id: m for c in in_force(everybody.frozen.values()) for m in members_of(c)}
     here = {one.node_id for one in everybody.frozen.values()}
     for member in known.values():
         if member.id not in here:
-            table.add_row(member.id, "gone" if member.id in gone else "missing", "", member.peer_url)
-    stderr.print(table)
+            rows.append((member.id, "gone" if member.id in gone else "missing", "", member.peer_url))
+    for line in table(rows).split("\n"):
+        say(line)
     for one in judgement.unreadable:
         say(f"the data of {one.node_id} cannot be read: {one.failure}")
     if lost := [*(node_id for node_id in known if node_id in gone), *(one.node_id for one in judgement.unreadable)]:

@@ -48,12 +48,12 @@ def _send(admin: Admin, url: str, backup: Backup) -> None:
             raise unreachable(url, e, write=True) from None
         except httpx.HTTPError as e:
             raise no_answer(url, e) from None
-        if response.status_code == 404:
+        if problem_of(response)["code"] == "no_such_route":
             raise _too_old(url, status)
         check_port(url, response, admin=True)
         if response.status_code == 200:
             return
-        if not problem_of(response)["retryable"] or not admin.pause():
+        if not problem_of(response).get("retryable") or not admin.pause():
             raise error_of(response, write=True, at=url)
 
 

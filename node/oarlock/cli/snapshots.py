@@ -10,10 +10,10 @@ from typing import Annotated, BinaryIO
 
 import httpx
 import typer
-from rich.table import Table
 
 from oarlock.cli.backups import checked
 from oarlock.cli.command import Command
+from oarlock.cli.formats import table
 from oarlock.cli.http import (
     PASSING,
     Mistake,
@@ -21,11 +21,13 @@ from oarlock.cli.http import (
     error_of,
     make_client,
     no_answer,
+    responsive_first,
     split_endpoints,
     unreachable,
 )
+from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import CommandError, Output, say, show, show_table
+from oarlock.cli.output import CommandError, Output, say, show
 from oarlock.cli.target import opened
 
 app = typer.Typer(help="Backups.", no_args_is_help=True)
@@ -60,7 +62,8 @@ def save(
     """
     urls = split_endpoints(endpoint)
     with opened(file) as out, make_client(client_token, TAKING_SECONDS) as client:
-        size, index = _fetch(client, urls, "/v1/snapshot" + ("" if last else "?fresh=true"), out)
+        path = "/v1/snapshot" + ("" if last else "?fresh=true")
+        size, index = _fetch(client, responsive_first(urls, client), path, out)
     say(f"saved {size} bytes, the state after log index {index}, to {file}")
 
 
@@ -81,7 +84,7 @@ def inspect(
 
       gunzip -c backup.snapshot.gz | oarlock snapshot inspect - --json
     """
-    with checked(file, prefix) as backup:
+    with checked(file, argument_text(prefix, "--prefix")) as backup:
         found = backup.found
     written = datetime.fromtimestamp(found.written_ms // 1000, UTC) if found.written_ms else None
     facts = {
@@ -99,12 +102,12 @@ def inspect(
     if output is Output.JSON:
         show(json.dumps(facts, indent=2))
         return
-    table = Table(box=None, pad_edge=False, show_header=False)
+    rows = []
     for name, fact in facts.items():
         if fact is not None:
             shown = {True: "on", False: "off"}[fact] if isinstance(fact, bool) else str(fact)
-            table.add_row(name.replace("_", " "), shown)
-    show_table(table)
+            rows.append((name.replace("_", " "), shown))
+    show(table(rows))
 
 
 def _fetch(client: httpx.Client, urls: list[str], path: str, out: BinaryIO) -> tuple[int, str]:
@@ -126,7 +129,8 @@ def _fetch(client: httpx.Client, urls: list[str], path: str, out: BinaryIO) -> t
             if not another or isinstance(error, Mistake):
                 raise error from None
         except httpx.HTTPError as e:
-            raise no_answer(url, e) from None
+            if not another:  # `_receive` handles errors after the first byte, so nothing has been written yet.
+                raise no_answer(url, e) from None
     raise AssertionError("the last one answers or raises")
 
 
@@ -135,12 +139,12 @@ def _receive(response: httpx.Response, out: BinaryIO) -> int:
     digest = hashlib.sha256()
     size = 0
     try:
-        for chunk in response.iter_raw():
+        for chunk in response.iter_bytes():
             out.write(chunk)
             digest.update(chunk)
             size += len(chunk)
     except httpx.HTTPError as e:
-        why = f"the snapshot is not whole, its sender broke off: {e or type(e).__name__}"
+        why = f"the snapshot is not whole, its sender broke off: {str(e) or type(e).__name__}"
         raise CommandError(why, reason="no_answer") from None
     wanted = response.headers.get("repr-digest", "").removeprefix("sha-256=:").removesuffix(":")
     if base64.b64encode(digest.digest()).decode() != wanted:

@@ -11,28 +11,48 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from oarlock.cli.inputs import read_up_to
 from oarlock.cli.output import CommandError
+from oarlock.cli.redaction import resembles_token
 from oarlock.wire.token import decode_token
 
 if TYPE_CHECKING:
     from oarlock.peers.tokens import Tokens
 
 EVERY_SECONDS = 5.0
+MOST_FILE_BYTES = 64 * 1024  # Twice the limit for the headers of a request, because UTF-16 has two bytes a character.
 
 
 def read_token(path: Path) -> str:
     """The token in a file, however it was saved. Raises CommandError."""
     try:
-        return decode_token(path.read_bytes())
+        with path.open("rb") as file:
+            data = read_up_to(file, MOST_FILE_BYTES + 1)
+        if len(data) > MOST_FILE_BYTES:
+            raise ValueError(f"it is larger than {MOST_FILE_BYTES // 1024} KiB")
+        return decode_token(data)
     except OSError as e:
-        raise CommandError(f"the token file {path} cannot be read: {e.strerror}", reason="file_error") from None
+        if resembles_token(str(path)):
+            text = f"the token file cannot be read: {e.strerror}. Give the path of a file, not the token itself"
+        else:
+            text = f"the token file {path} cannot be read: {e.strerror}"
+        raise CommandError(text, reason="file_error") from None
     except ValueError as e:
         raise CommandError(f"the token file {path} holds no token: {e}", reason="file_error") from None
 
 
+def _is_absent(path: Path) -> bool:
+    """A file that cannot be examined is not absent: reading it reports the cause."""
+    try:
+        path.stat()
+    except OSError as e:
+        return isinstance(e, (FileNotFoundError, NotADirectoryError))
+    return False
+
+
 def read_tokens(sent: Path, accepted: Sequence[Path]) -> tuple[str, ...]:
     """The token to send, then those to accept besides; each once. Raises CommandError."""
-    return tuple(dict.fromkeys((read_token(sent), *(read_token(file) for file in accepted if file.exists()))))
+    return tuple(dict.fromkeys((read_token(sent), *(read_token(file) for file in accepted if not _is_absent(file)))))
 
 
 async def follow(tokens: Tokens, sent: Path, accepted: Sequence[Path]) -> None:

@@ -1,0 +1,70 @@
+"""Pure functions that turn user data into output. Different inputs give different outputs, and no output contains a
+character that a terminal would interpret."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import shlex
+from collections.abc import Iterable, Sequence
+
+from oarlock.stdio import printable
+
+_BINARY = "base64:"
+_BACKSLASH = re.compile(r"\\(?=(.))", re.DOTALL)
+_UNSAFE_IN_JSON = re.compile("[\x7f-\x9f\u2028-\u202e\u2066-\u2069]")  # Controls, line separators, bidi overrides.
+
+
+def escaped(text: str) -> str:
+    r"""Returns the text on one line, with \n, \t, \r, \xNN, \uNNNN or \UNNNNNNNN for each unprintable character.
+
+    A backslash is doubled only where it could be mistaken for the start of such an escape.
+    """
+
+    def doubled(found: re.Match[str]) -> str:
+        return "\\\\" if found[1] in "\\ntrxuU" or not found[1].isprintable() else "\\"
+
+    return printable(_BACKSLASH.sub(doubled, text))
+
+
+def text_field(data: bytes) -> str:
+    """Returns a key or a value as one field of a tab-separated line. Bytes that are not UTF-8 are shown in base64."""
+    try:
+        text = escaped(data.decode())
+    except UnicodeDecodeError:
+        return _BINARY + base64.b64encode(data).decode()
+    return text.replace(":", r"\x3a", 1) if text.startswith(_BINARY) else text
+
+
+def json_field(name: str, data: bytes) -> dict[str, str]:
+    """Returns a key or a value as the HTTP API does: as `name` if it is UTF-8, and otherwise as `name_b64`."""
+    try:
+        return {name: data.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_b64": base64.b64encode(data).decode()}
+
+
+def json_text(encoded: bytes) -> str:
+    """Returns a member's JSON with the same meaning, but with escapes for the control characters that JSON allows."""
+    return _UNSAFE_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", encoded.decode("utf-8", "surrogateescape"))
+
+
+def number(value: float) -> str:
+    """Returns all digits of a number, and no decimal point for a whole one."""
+    return json.dumps(value).removesuffix(".0")
+
+
+def words(names: Iterable[str]) -> str:
+    """Joins names with spaces. A name that is empty, or contains a space or a quote, is quoted as in a shell."""
+    return " ".join(shlex.quote(name) if not name or {" ", "'"} & set(name) else name for name in map(escaped, names))
+
+
+def table(rows: Iterable[Sequence[object]]) -> str:
+    """Returns the rows in aligned columns. A row is always one line, and no cell is shortened."""
+    from rich.cells import cell_len  # Imported here because most commands print no table.
+
+    cells = [[printable(str(cell)) for cell in row] for row in rows]
+    widths = [max(map(cell_len, column)) for column in zip(*cells, strict=True)]
+    padded = ([cell + " " * (width - cell_len(cell)) for cell, width in zip(row, widths, strict=True)] for row in cells)
+    return "\n".join("  ".join(row).rstrip(" ") for row in padded)

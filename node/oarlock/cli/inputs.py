@@ -1,0 +1,75 @@
+"""What the commands read: arguments, files and standard input.
+
+* An argument stands for the bytes that the shell passed, whatever the locale is.
+* Input is never read beyond its limit, so a huge file or an endless device is rejected immediately.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import sys
+from pathlib import Path
+from typing import BinaryIO
+
+from oarlock.cli.output import USAGE, CommandError
+
+
+def argument_bytes(argument: str) -> bytes:
+    return os.fsencode(argument)
+
+
+def argument_text(argument: str, what: str) -> str:
+    """Returns an argument that is sent in JSON, which cannot hold other bytes than UTF-8. Raises CommandError."""
+    try:
+        return argument_bytes(argument).decode()
+    except UnicodeDecodeError:
+        raise CommandError(f"{what} must be UTF-8 text, and {argument_bytes(argument)!r} is not", USAGE) from None
+
+
+def stdin() -> BinaryIO:
+    """Raises CommandError if the command was started with standard input closed."""
+    if sys.stdin is None:
+        raise CommandError("stdin is closed: redirect it, or name a file", reason="file_error")
+    return sys.stdin.buffer
+
+
+def stdin_is_terminal() -> bool:
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
+def read_up_to(stream: BinaryIO, size: int) -> bytes:
+    """Returns `size` bytes, or fewer only at the end of the stream. Raises OSError."""
+    raw = getattr(stream, "raw", stream)  # A buffered stream cannot tell "no data yet" from its end.
+    data = bytearray()
+    while len(data) < size:
+        piece = raw.read(size - len(data))
+        if piece is None:  # Another process that shares the descriptor has made it non-blocking.
+            select.select((raw,), (), ())
+        elif piece:
+            data += piece
+        else:
+            break
+    return bytes(data)
+
+
+def read_body(file: Path | None, what: str, limit: int) -> bytes:
+    """Returns the content of the file, or of stdin for None. Raises CommandError, also for more than `limit` bytes."""
+    source = file or "stdin"
+    try:
+        if file is None:
+            data = read_up_to(stdin(), limit + 1)
+        else:
+            with file.open("rb") as stream:
+                data = read_up_to(stream, limit + 1)
+    except OSError as e:
+        raise CommandError(f"{source} cannot be read: {e.strerror}", reason="file_error") from None
+    if len(data) > limit:
+        raise too_large(f"{what} in {source}", limit)
+    return data
+
+
+def too_large(what: str, limit: int) -> CommandError:
+    """Returns the error with the code that a member would respond with."""
+    text = f"{what} is too large: the limit is {limit:,} bytes. Nothing was sent."
+    return CommandError(text, problem={"code": "request_too_large", "status": 413, "retryable": False})

@@ -1,0 +1,55 @@
+"""Removes tokens and passwords from messages, which end up in CI logs and bug reports.
+
+Messages repeat what the user typed, and users put tokens in the wrong place: as a file name, as the name of a token, or
+as a surplus argument. `output.py` and `command.py` therefore pass every message through this module.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from itertools import pairwise
+
+HIDDEN = "***"
+SHORTEST_TOKEN = 8  # A shorter value could be an ordinary word of the message.
+
+_URL_CREDENTIALS = re.compile(r"(?<=://)[^/\s]*@")
+_CLIENT_SECRET = re.compile(r"(?<=\w\.)[A-Za-z0-9_-]{43}(?![A-Za-z0-9_-])")  # See `wire.token.draw_client_token`.
+_LONG_WORD = re.compile(r"[A-Za-z0-9+/_=-]{20,}")
+
+
+def redacted(text: str) -> str:
+    """Returns the text without client tokens and without the credentials of URLs."""
+    for token in _given_tokens():
+        text = text.replace(token, HIDDEN)
+    text = _CLIENT_SECRET.sub(lambda found: HIDDEN if _mixes_case(found[0]) else found[0], text)
+    return without_credentials(text)
+
+
+def without_credentials(text: str) -> str:
+    """Returns the text with `user:password@` of every URL replaced."""
+    return _URL_CREDENTIALS.sub(f"{HIDDEN}@", text)
+
+
+def redacted_usage(text: str) -> str:
+    """Also hides every word that could be a cluster token, because a usage error can repeat any argument."""
+    return _LONG_WORD.sub(lambda found: HIDDEN if resembles_token(found[0]) else found[0], redacted(text))
+
+
+def resembles_token(word: str) -> bool:
+    """Returns whether the word looks like random bytes in hexadecimal or base64, and not like a local path."""
+    if not _LONG_WORD.fullmatch(word) or os.path.lexists("/".join(word.split("/")[: 2 if word[0] == "/" else 1])):
+        return False
+    return _mixes_case(word) or any(c.isdigit() for c in word)
+
+
+def _mixes_case(word: str) -> bool:
+    return word not in (word.lower(), word.upper())
+
+
+def _given_tokens() -> list[str]:
+    given = [os.environ.get("OARLOCK_CLIENT_TOKEN", "")]
+    given += [value for option, value in pairwise(sys.argv) if option == "--token"]
+    given += [argument.removeprefix("--token=") for argument in sys.argv if argument.startswith("--token=")]
+    return [word for text in given for word in text.split() if len(word) >= SHORTEST_TOKEN]
