@@ -187,15 +187,33 @@ class Machine:
 def _annotations(cls: type, scope: Mapping[str, Any]) -> dict[str, Any]:
     """Those of the class itself that are tables or values, resolved."""
     found = {}
-    for name, declared in inspect.get_annotations(cls).items():
+    for name, declared in _own_annotations(cls).items():
         if isinstance(declared, str):
             if "Table" not in declared and "Value" not in declared:
                 continue
             module = sys.modules.get(cls.__module__)
-            # The program's own source, as `typing.get_type_hints` reads it.
-            declared = eval(declared, dict(vars(module)) if module else {}, dict(scope))  # noqa: S307
+            with _naming(cls, name):  # The program's own source, as `typing.get_type_hints` reads it.
+                declared = eval(declared, dict(vars(module)) if module else {}, dict(scope))  # noqa: S307
         found[name] = declared
     return found
+
+
+def _own_annotations(cls: type) -> dict[str, Any]:
+    """Returns the annotations of the class itself. One that cannot be evaluated yet is returned as its source text."""
+    if sys.version_info >= (3, 14):  # Annotations are evaluated on demand, so they may use names that are undefined.
+        from annotationlib import Format, get_annotations
+
+        try:
+            return get_annotations(cls)
+        except NameError:
+            texts = get_annotations(cls, format=Format.STRING)
+            values = get_annotations(cls, format=Format.FORWARDREF)
+            return {name: texts[name] if _is_unresolved(value) else value for name, value in values.items()}
+    return inspect.get_annotations(cls)
+
+
+def _is_unresolved(declared: Any) -> bool:
+    return isinstance(declared, typing.ForwardRef) or any(map(_is_unresolved, typing.get_args(declared)))
 
 
 @contextmanager
