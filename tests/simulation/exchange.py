@@ -13,6 +13,8 @@ from contextvars import ContextVar
 from types import coroutine
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from msgspec.structs import replace
+
 from oarlock.api.lines import Lines, lines_of, pairs_of
 from oarlock.api.whole import SCOPE_KEY, Stream
 from oarlock.machine.command import Command
@@ -154,7 +156,7 @@ def mark_writes(node: Node) -> None:
 
     def marked(command: Command, waiter: ResultWaiter, *, grows: bool) -> None:
         if not command.key:
-            command = Command(command.payload, "", _mark.get())
+            command = replace(command, fingerprint=_mark.get())
         submit(command, waiter, grows=grows)
 
     node.submit = marked  # type: ignore[method-assign]

@@ -115,6 +115,9 @@ class Callers:
             if caller is None or authorization is None or len(self._known) >= MOST_KNOWN:
                 return caller
             self._known[authorization] = caller
+            token = self._node.access.numbers.get(caller.number)
+            if token is not None and token.expires_ms:  # the cache must not outlive a token in it
+                self._until = min(self._until, now + (token.expires_ms - self._node.host.wall_ms()) / 1000)
         return self._known[authorization]
 
 

@@ -125,7 +125,8 @@ class PlainApp:
             if isinstance(answer, int):
                 self._counts.add(route, answer, perf_counter() - started)
                 return
-            if access is not self.node.access and not writes:
+            # A token may have expired while the request waited, which does not change `access`.
+            if not writes and (headers.caller is not EVERYBODY or access is not self.node.access):
                 check_still(self.node, headers.caller)
             status, lines, body, revision = answer
             lines += self.common_lines(headers, revision)
@@ -147,7 +148,8 @@ class PlainApp:
             log.exception("request_failed")
             outcome = "unknown" if writes else "not_applied"
             error = ApiError(500, "internal", "the member failed at this request; its log says why", outcome=outcome)
-        if access is not self.node.access and not writes and is_over(self.node, headers.caller):
+        may_be_over = headers.caller is not EVERYBODY or access is not self.node.access
+        if may_be_over and not writes and is_over(self.node, headers.caller):
             error = ending(self.node, headers.caller)
         if headers.took_effect:
             error = after_effect(error, repeatable=not writes or b"idempotency-key" in headers)

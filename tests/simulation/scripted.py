@@ -1,0 +1,198 @@
+"""A simulated cluster without random faults, which a test drives step by step in virtual time.
+
+The members and their HTTP application are real. All clocks run at the same rate, so a test can state exact deadlines.
+"""
+
+from __future__ import annotations
+
+import gc
+import tempfile
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, TypeVar
+from unittest.mock import patch
+
+import msgspec
+from tests.simulation import coverage, process
+from tests.simulation.admin import Admin
+from tests.simulation.exchange import Answer, Exchange, Request
+from tests.simulation.network import Network
+from tests.simulation.process import ForgetfulKv, Process
+from tests.simulation.scheduler import World
+from tests.simulation.story import MEMORY
+
+from oarlock.kv import KvMachine, get
+from oarlock.runtime.node import Node
+
+T = TypeVar("T")
+MOST_EVENTS = 2_000_000
+
+
+@dataclass
+class Call:
+    """One HTTP request and its response. For a streaming response, `lines` collects the messages."""
+
+    world: World
+    sent_at: float
+    response: Answer | None = None
+    finished_at: float | None = None
+    lines: list[Any] = field(default_factory=list)
+    paused: bool = False
+    on_drained: Callable[[], None] = lambda: None
+
+    @property
+    def status(self) -> int | None:
+        return self.response.status if self.response else None
+
+    @property
+    def json(self) -> Any:
+        assert self.response is not None, "there is no response yet"
+        return msgspec.json.decode(self.response.body)
+
+    def respond(self, response: Answer) -> None:
+        self.response, self.finished_at = response, self.world.now
+
+    def begin(self, headers: object) -> None:
+        """The tests do not check the headers of a stream."""
+
+    def write(self, data: bytes) -> None:
+        self.lines += [msgspec.json.decode(line) for line in data.splitlines() if line]
+
+    def end(self, *, whole: bool = True) -> None:
+        self.finished_at = self.world.now
+
+
+class Cluster:
+    def __init__(self, seed: int, root: Path, size: int) -> None:
+        self.world = World(seed)
+        self.rng = self.world.rng
+        self.network = Network(self.world)
+        self.members = [Process(self.world, self.network, f"m{number}", root) for number in range(size)]
+        self.lagging: set[Process] = set()  # these members replicate entries but do not apply them
+        self._admin = Admin(self.world, self.members, size, restless=0.0)
+        for member in self.members:
+            member.machine = lambda one: ForgetfulKv(lambda: one in self.lagging)
+
+    def bootstrap(self) -> None:
+        for member in self.members:
+            member.start()
+        while not all(map(self._is_ready, self.members)):
+            assert self.now < 60, "the cluster did not form"
+            self._admin.round()
+            self.sleep(0.2)
+
+    def _is_ready(self, member: Process) -> bool:
+        configuration = self._admin.configuration(committed=True)
+        if configuration is None or configuration.outgoing or len(configuration.voters) < len(self.members):
+            return False
+        return member.node is not None and member.node.status().cluster_version == KvMachine.version
+
+    # -- time
+
+    @property
+    def now(self) -> float:
+        return self.world.now
+
+    def sleep(self, seconds: float) -> None:
+        self.world.run(MOST_EVENTS, max(0.0, seconds))
+
+    def until(self, condition: Callable[[], object], seconds: float = 30.0) -> None:
+        met = condition() or self.world.run(MOST_EVENTS, seconds, lambda: bool(condition()))
+        assert met, f"the condition was not met within {seconds:g} s of virtual time"
+
+    # -- members
+
+    @property
+    def leader(self) -> Process:
+        self.until(self._admin.leader)
+        leader = self._admin.leader()
+        assert leader is not None
+        return leader
+
+    @property
+    def followers(self) -> list[Process]:
+        leader = self.leader
+        return [member for member in self.members if member is not leader]
+
+    def on(self, member: Process, work: Callable[[Node], Awaitable[T]]) -> T:
+        """Runs `work` on the member's event loop and returns its result."""
+
+        async def run() -> T:
+            assert member.node is not None
+            return await work(member.node)
+
+        task = member.loop.create_task(run())
+        self.until(task.done)
+        result: T = task.result()
+        return result
+
+    def transfer(self, target: Process) -> None:
+        assert target.node is not None
+        node_id = target.node.node_id
+        self.on(self.leader, lambda node: node.transfer(node_id, 5.0))
+
+    def pause(self, member: Process, seconds: float) -> None:
+        """Stops the member's process for that long, as SIGSTOP and SIGCONT would."""
+        member.loop.pause()
+        self.sleep(seconds)
+        member.loop.resume()
+
+    def isolate(self, member: Process) -> None:
+        others = [other.name for other in self.members if other is not member]
+        self.network.cut = {pair for other in others for pair in ((member.name, other), (other, member.name))}
+
+    def has_key(self, key: str) -> bool:
+        """Whether the key exists on the member that has applied the most entries."""
+        newest = max((member.state for member in self.members if member.state), key=lambda one: one.applied.index)
+        with newest.reader() as trees:
+            return get(trees, key.encode()) is not None
+
+    # -- requests
+
+    def send(self, member: Process, method: str, target: str, body: Any = None, **headers: str) -> Call:
+        """Starts a request. In the name of a header, an underscore stands for a hyphen."""
+        call = Call(self.world, self.now)
+        pairs = tuple((name.replace("_", "-").encode(), value.encode()) for name, value in headers.items())
+        content = b"" if body is None else body if isinstance(body, bytes) else msgspec.json.encode(body)
+        exchange = Exchange(member, Request(method, target, pairs, (content,)), call.respond, call)
+        member.loop.call_soon(exchange.begin, member.api)
+        return call
+
+    def finish(self, call: Call, seconds: float = 30.0) -> Call:
+        self.until(lambda: call.finished_at is not None, seconds)
+        return call
+
+    def call(self, member: Process, method: str, target: str, body: Any = None, **headers: str) -> Call:
+        """Sends a request and waits for its response."""
+        return self.finish(self.send(member, method, target, body, **headers))
+
+    def lease_key(self, key: str, ttl_seconds: float) -> str:
+        """Writes a key with a lease of its own and returns the lease."""
+        call = self.call(self.leader, "PUT", f"/v1/kv/{key}?ttl_seconds={ttl_seconds}", b"value")
+        assert call.status == 201, call
+        lease: str = call.json["lease"]
+        return lease
+
+
+@contextmanager
+def running_cluster(seed: int, size: int = 3) -> Iterator[Cluster]:
+    with (
+        tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as root,
+        patch.object(process, "RATES", (1.0,)),
+    ):
+        gc.collect()
+        gc.disable()  # the `finally` of a discarded coroutine must not run during an event of another cluster
+        cluster = Cluster(seed, Path(root), size)
+        try:
+            with coverage.LogTap(cluster.world):
+                try:
+                    cluster.bootstrap()
+                    yield cluster
+                finally:
+                    for member in cluster.members:
+                        if member.up:
+                            member.kill()
+        finally:
+            gc.enable()
