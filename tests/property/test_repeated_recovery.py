@@ -1,0 +1,133 @@
+"""Backups, restores and recoveries of a real member, several in a row: each must work as the first one does."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import random
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.member import RunningMember, running_member, until
+from tests.simulation.scripted import running_cluster
+from tests.state_driver import Driver
+
+from oarlock.api.snapshot_file import CHUNK_BYTES
+from oarlock.kv import KvMachine, encode_put, list_page
+from oarlock.machine.restoring import restore
+from oarlock.raft.types import Configuration
+from oarlock.runtime.node import Node
+from oarlock.runtime.snapshotting import MOST_READERS
+
+
+def keys_in(path: Path) -> dict[str, bytes]:
+    with closing(Driver(path, KvMachine())) as driver, driver.environment.reader() as trees:
+        page = list_page(trees)
+        found = list(page.items)
+        while page.more:
+            page = list_page(trees, after=page.after)
+            found += page.items
+    return {item.key.decode(): item.value for item in found}
+
+
+async def put(member: RunningMember, key: str, value: bytes) -> int:
+    response = await member.client.put(f"/v1/kv/{key}", content=value)
+    assert response.is_success, response.text
+    revision: int = response.json()["revision"]
+    return revision
+
+
+async def test_each_backup_has_the_writes_before_it(tmp_path: Path) -> None:
+    """There are more backups than reader slots, the later ones span several chunks, and some follow no write."""
+    rng, wanted = random.Random(0), {}
+    async with running_member(tmp_path / "data") as member:
+        for number in range(2 * MOST_READERS + 2):
+            if number % 3 != 2:
+                key = f"key{number % 4}"
+                wanted[key] = rng.randbytes(number * CHUNK_BYTES // 8)
+                revision = await put(member, key, wanted[key])
+            response = await (
+                member.client.get("/v1/snapshot?fresh=true") if number % 2 else member.peer.get("/admin/snapshot")
+            )
+            assert response.status_code == 200, response.text
+            digest = base64.b64encode(hashlib.sha256(response.content).digest()).decode()
+            assert response.headers["repr-digest"] == f"sha-256=:{digest}:"
+            assert number % 2 or response.headers["oarlock-snapshot-revision"] == str(revision)
+            (tmp_path / str(number)).write_bytes(response.content)
+            assert keys_in(tmp_path / str(number)) == wanted, number
+            assert (await member.client.get("/v1/snapshot")).content == response.content
+
+
+async def test_a_backup_of_a_restored_cluster_is_restored_in_turn(tmp_path: Path) -> None:
+    backup, wanted, revision, token = b"", {}, 0, 0
+    for generation in range(4):
+        async with running_member(tmp_path / str(generation), bootstrap=not backup) as member:
+            if backup:
+                digest = hashlib.sha256(backup).hexdigest()
+                assert (await member.peer.put(f"/admin/backups/{digest}", content=backup)).status_code == 200
+                request = {"request_id": "same", "cluster_id": "prod", "restore": {"digest": digest}}
+                assert (await member.peer.post("/admin/bootstrap", json=request)).json()["restored"][
+                    "revision"
+                ] > revision
+                await until(member.node, lambda member=member: member.node.ready)
+                assert (await member.client.get(f"/v1/kv/key0?revision={revision}")).status_code == 410
+                assert (await member.client.delete("/v1/locks/job", headers={"if-match": f'"{token}"'})).is_success
+            assert {key: (await member.client.get(f"/v1/kv/{key}")).content for key in wanted} == wanted
+            wanted[f"key{generation}"] = b"%d" % generation
+            await put(member, f"key{generation}", b"%d" % generation)
+            await until(member.node, lambda member=member: member.node.status().cluster_version == KvMachine.version)
+            token = (await member.client.post("/v1/locks/job", json={"ttl_seconds": 600})).json()["token"]
+            backup = (await member.peer.get("/admin/snapshot")).content
+            revision = await put(member, "lost", b"after the backup")
+
+
+@pytest.mark.parametrize("clock_step", [0.0, 3600.0, -3600.0, 1e7])
+def test_revisions_grow_over_many_restores_whatever_the_clock_does(tmp_path: Path, clock_step: float) -> None:
+    path, wanted = tmp_path / "0", {}
+    for generation in range(1, 6):
+        with closing(Driver(path, KvMachine())) as driver:
+            wanted[f"key{generation}"] = b"value"
+            driver.command(encode_put(b"key%d" % generation, b"value"))
+            path = tmp_path / str(generation)
+            driver.environment.copy_to(path)
+            lost = max(result.revision for result in driver.commands(*[encode_put(b"lost", b"")] * 50))
+        restored = restore(path, KvMachine(), Configuration(), wall_seconds=1.8e9 + generation * clock_step)
+        assert restored.revision > lost
+        assert keys_in(path) == wanted
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_one_member_recovers_its_cluster_eleven_times(seed: int) -> None:
+    """Snapshots and power losses come between the recoveries. The eleventh tests the order of two-digit names."""
+    with running_cluster(seed, size=1) as cluster:
+        (member,) = cluster.members
+        clusters, quarantines, keys, revision = [], [], [], 0
+        for number in range(11):
+            for _ in range(cluster.rng.choice((1, 3, 70))):
+                keys.append(f"key{len(keys):04}")
+                written = cluster.call(member, "PUT", f"/v1/kv/{keys[-1]}", b"value").json["revision"]
+                assert written > revision
+                revision = written
+            if cluster.rng.random() < 0.4:
+                cluster.on(member, Node.take_snapshot)
+
+            async def recover(node: Node, request: str = f"request-{number}") -> None:
+                lost = node.cluster_id or ""
+                await node.freeze(request, lost)
+                await node.freeze(request, lost, node.node_id)
+                done = await node.recover_cluster(request, "simulated", 1)
+                assert await node.recover_cluster(request, "simulated", 1) == done, "a retry must change nothing"
+                assert (node.cluster_id, node.status().recovered_from) == (done.cluster_id, lost)
+                clusters.append(done.cluster_id)
+                quarantines.append(done.quarantine)
+
+            cluster.on(member, recover)
+            if cluster.rng.random() < 0.4:
+                member.kill(power=True)
+                member.start()
+            cluster.until(lambda: member.node is not None and member.node.ready)
+            assert [item["key"] for item in cluster.call(member, "GET", "/v1/kv?prefix=key").json["items"]] == keys
+        assert member.node is not None
+        assert len(set(clusters)) == len(set(quarantines)) == 11
+        assert [one.name for one in member.node.directory.quarantines()] == quarantines
