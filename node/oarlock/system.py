@@ -35,6 +35,7 @@ _RWF_DSYNC: int = getattr(os, "RWF_DSYNC", 0)
 _ZEROS_BYTES = 1 << 20
 _SYNC_FILE_RANGE_WRITE = 2
 _PR_SET_PDEATHSIG = 1
+_PR_SET_CHILD_SUBREAPER = 36
 
 
 # -- Durability -------------------------------------------------------------------------------------------------------
@@ -254,6 +255,26 @@ def parent_death_signal(number: int) -> Callable[[], object]:
     elsewhere the function does nothing."""
     prctl = _libc_function("prctl")
     return (lambda: None) if prctl is None else functools.partial(prctl, _PR_SET_PDEATHSIG, number, 0, 0, 0)
+
+
+def adopt_orphans() -> None:
+    """Makes this process the parent of its orphaned descendants, so that it can reap them. Only Linux can do that;
+    elsewhere the init process reaps them."""
+    if (prctl := _libc_function("prctl")) is not None:
+        prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+
+
+def disable_core_dumps() -> None:
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+
+
+def initial_environment() -> dict[str, str] | None:
+    """Returns the environment from before Python's startup changed it, or None if the system has no /proc."""
+    try:
+        entries = Path("/proc/self/environ").read_bytes().split(b"\0")
+    except OSError:
+        return None
+    return {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries if entry)}
 
 
 @functools.cache

@@ -9,6 +9,7 @@ import sys
 from oarlock import stdio
 
 LONG_RUNNING = ("serve", "dev")
+WRAPPERS = ("lock", "elect")
 
 
 def main() -> None:
@@ -18,6 +19,8 @@ def main() -> None:
         stdio.write_in_background()
         # Without a handler, the first process of a container ignores it; the command has its own a second later.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    if sys.argv[1:] and sys.argv[1] in WRAPPERS and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during the imports must not print a traceback
     from oarlock.cli.app import make
 
     make(next(iter(sys.argv[1:]), ""))(prog_name="oarlock")

@@ -51,6 +51,10 @@ def make(wanted: str = "") -> typer.Typer:
             app.add_typer(found, name=name)
         elif name in ("serve", "dev"):
             app.command(name)(found)
+        elif module == "locking":
+            from oarlock.cli.locking import WrapperCommand
+
+            app.command(name, cls=WrapperCommand)(found)
         else:
             app.command(name, cls=Command)(found)
     return app

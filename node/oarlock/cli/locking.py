@@ -2,104 +2,169 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
-import signal
-import subprocess
-from collections.abc import Callable, Iterator
-from functools import partial
-from typing import Annotated
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import Annotated, Any, NoReturn
 
 import typer
 
+from oarlock.cli.command import Command
 from oarlock.cli.coordination import _client
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import CommandError, Output, say
-from oarlock.cli.processes import die_with_parent
-from oarlock.cli.supervision import supervise
-from oarlock.client import Error, Held
+from oarlock.cli.output import FAILED, CommandError, Output
+from oarlock.cli.wrapper.launch import reserve_standard_descriptors
+from oarlock.cli.wrapper.signals import Interrupted, Signals, die_by
+from oarlock.cli.wrapper.supervision import Supervisor, report
+from oarlock.client import Client, Error, Held, Lost
 from oarlock.client.threads import Lock
 
-WaitOption = Annotated[float | None, typer.Option("--wait", help="Wait so many seconds at most.", min=0.0)]
-TtlOption = Annotated[float, typer.Option("--ttl", help="Seconds until it ends if this command is killed.", min=1.0)]
+WaitOption = Annotated[
+    float | None,
+    typer.Option("--wait", help="Give up after this many seconds. By default, wait indefinitely.", min=0.0),
+]
+TtlOption = Annotated[
+    float,
+    typer.Option("--ttl", help="Seconds until the lock expires if oarlock is killed, suspended or cut off.", min=1.0),
+]
+CommandArgument = Annotated[
+    list[str],
+    typer.Argument(help="The command and its arguments. Options of oarlock go before it.", show_default=False),
+]
+
+
+class WrapperCommand(Command):
+    """Reads options only up to the first word of the argument `command`. All later words belong to that command."""
+
+    def make_parser(self, ctx: Any) -> Any:
+        parser = super().make_parser(ctx)
+        parse = parser.parse_args
+
+        def parse_until_command(args: list[str]) -> Any:
+            failed = False
+            for end in range(1, len(args) + 1):
+                try:
+                    values, rest, order = parse(args[:end])
+                except typer.TyperException:
+                    if failed:
+                        raise
+                    failed = True  # the last word may be an option whose value follows
+                    continue
+                if values.get("command"):
+                    return {**values, "command": args[end - 1 :]}, rest, order
+                failed = False
+            return parse(args)
+
+        parser.parse_args = parse_until_command
+        return parser
 
 
 def lock(
-    name: Annotated[str, typer.Argument(help="The lock.", show_default=False)],
-    command: Annotated[list[str], typer.Argument(help="What to run while it is held.", show_default=False)],
+    name: Annotated[str, typer.Argument(help="The name of the lock.", show_default=False)],
+    command: CommandArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     ttl: TtlOption = 10.0,
     wait: WaitOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Run a command while holding a lock, and return its exit code. If the lock is lost, the command is terminated.
+    """Run a command while holding a lock, and exit with the command's status.
 
-    What the command has started itself may go on: let it use the token in OARLOCK_TOKEN_HELD.
+    The lock is held until every process in the command's process group has exited. Signals are forwarded.
+
+    If the lock is lost, the process group is terminated, and the exit code is never 0.
+
+    The command finds the fencing token in OARLOCK_TOKEN_HELD.
 
     Examples:
 
       oarlock lock nightly -- ./backup.sh
 
-      oarlock lock nightly --wait 0 -- ./backup.sh      # not at all if another runs it
+      oarlock lock nightly --wait 0 -- ./backup.sh   # fail if it is held
     """
-    with _client(endpoint, client_token) as client:
-        _run(partial(client.lock, name, ttl), wait, command)
+    connection = _client(endpoint, client_token)
+    _run(connection, lambda client, seconds: client.lock(name, ttl, seconds), f"the lock {name}", ttl, wait, command)
 
 
 def elect(
-    name: Annotated[str, typer.Argument(help="The election.", show_default=False)],
-    value: Annotated[str, typer.Argument(help="What others are told of the leader.", show_default=False)],
-    command: Annotated[list[str], typer.Argument(help="What to run while leading.", show_default=False)],
+    name: Annotated[str, typer.Argument(help="The name of the election.", show_default=False)],
+    value: Annotated[str, typer.Argument(help="The value that observers see for this leader.", show_default=False)],
+    command: CommandArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     ttl: TtlOption = 10.0,
     wait: WaitOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Run a command while leading, and return its exit code. If the lead is lost, the command is terminated.
+    """Run a command while leading an election, and exit with the command's status.
+
+    Leadership is held until every process in the command's process group has exited. Signals are forwarded.
+
+    If leadership is lost, the process group is terminated, and the exit code is never 0.
+
+    The command finds the fencing token in OARLOCK_TOKEN_HELD.
 
     Examples:
 
       oarlock elect scheduler host-1 -- ./scheduler
     """
-    with _client(endpoint, client_token) as client:
-        _run(partial(client.election, name, value, ttl), wait, command)
+    connection, subject = _client(endpoint, client_token), f"the leadership of {name}"
+    _run(connection, lambda client, seconds: client.election(name, value, ttl, seconds), subject, ttl, wait, command)
 
 
-def _run(get: Callable[[float | None], Lock], wait: float | None, command: list[str]) -> None:
-    """`OARLOCK_TOKEN_HELD`: the fencing token, for the command."""
-    with _held(get, wait) as held:
-        received: list[int] = []
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # they are for the command; then it is released
-            signal.signal(number, lambda said, _: received.append(said))
-        environment = {**os.environ, "OARLOCK_TOKEN_HELD": str(held.token)}
-        ends_with_us = die_with_parent(os.getpid())  # or a kill -9 of this process would leave it without the lock
-        try:
-            child = subprocess.Popen(command, env=environment, preexec_fn=ends_with_us)
-        except OSError as e:
-            raise CommandError(f"{command[0]} cannot be run: {e.strerror}", reason="file_error") from None
-        code = supervise(child, held, received)
-    raise typer.Exit(code if code >= 0 else 128 - code)
-
-
-@contextlib.contextmanager
-def _held(get: Callable[[float | None], Lock], wait: float | None) -> Iterator[Lock]:
-    """Until the end. Says so if it has to wait; that it was lost is told by then."""
-    held = get(0)
+def _run(
+    connection: AbstractContextManager[Client],
+    make_lock: Callable[[Client, float | None], Lock],
+    subject: str,
+    ttl: float,
+    wait: float | None,
+    command: list[str],
+) -> NoReturn:
+    """Acquires the lock, with a message if that means waiting, runs the command, and exits as the command did."""
+    reserve_standard_descriptors()
+    signals = Signals()
     try:
-        held.__enter__()
-    except Held as e:
-        holder = f"{e.owner or 'another'} holds {held.name}"
-        if wait == 0:
-            text = f"{holder}: --wait SECONDS waits for it"
-            raise CommandError(text, problem={"code": e.code, "status": e.status, "owner": e.owner}) from None
-        say(f"{holder}: waiting")
-        held = get(wait)
-        held.__enter__()
-        say(f"{held.name} is held now")
+        signals.interrupt_on_fatal()
+        with connection as client:
+            first = make_lock(client, 0)
+            try:
+                code = _run_locked(first, signals, subject, ttl, command, waited=False)
+            except Held as e:
+                holder = f"{e.owner or 'another'} holds {first.name}"
+                if wait == 0:
+                    problem = {"code": e.code, "status": e.status, "owner": e.owner}
+                    raise CommandError(f"{holder}: --wait SECONDS waits for it", problem=problem) from None
+                report(f"{holder}: waiting")
+                code = _run_locked(make_lock(client, wait), signals, subject, ttl, command, waited=True)
+    except Interrupted as e:
+        code = -e.number
+    if code < 0:
+        die_by(-code)
+    raise typer.Exit(code)
+
+
+def _run_locked(held: Lock, signals: Signals, subject: str, ttl: float, command: list[str], *, waited: bool) -> int:
+    """Returns the command's exit code, or the negated number of a signal. Raises CommandError if the lock was lost."""
+    supervisor = Supervisor(signals, lambda: held.lost, ttl, subject)
+    code = None
     try:
-        yield held
-    finally:
-        with contextlib.suppress(Error):
-            held.__exit__(None, None, None)
+        with held:
+            signals.start_queueing()
+            if waited:
+                report(f"{held.name} is held now")
+            code = supervisor.run(command, {"OARLOCK_TOKEN_HELD": str(held.token)})
+        lost = supervisor.lost
+    except Error as e:
+        if code is None:
+            raise
+        lost = supervisor.lost or isinstance(e, Lost)
+        if not lost:
+            report(f"warning: could not release {subject}, so it will expire within {ttl:g} seconds: {e}")
+    if lost:
+        raise CommandError(
+            f"{subject} was lost, or may have been, before the command finished. "
+            "Another holder may have run at the same time, so check the command's results.",
+            128 - code if code < 0 else code or FAILED,
+            problem={"code": Lost.code, "status": Lost.status},
+            unknown=True,
+        )
+    return code

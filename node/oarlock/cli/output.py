@@ -33,6 +33,7 @@ class CommandError(Exception):
     """Ends the command with a sentence on stderr. `code` is the exit code.
 
     `reason` names the error for a program, in snake case; `problem` is what a member answered, and has its own.
+    `unknown` marks the outcome as unknown for an error whose exit code is not UNKNOWN.
     """
 
     def __init__(
@@ -42,17 +43,19 @@ class CommandError(Exception):
         *,
         reason: str = "",
         problem: Mapping[str, Any] | None = None,
+        unknown: bool = False,
     ) -> None:
         super().__init__(message)
         self.code = code
         self.reason = reason or ("usage" if code == USAGE else "failed")
         self.problem = problem or {}
+        self.unknown = unknown or code == UNKNOWN
 
     def as_json(self) -> str:
         """In the shape of a member's problems, on one line."""
         from oarlock.wire.problem import Outcome  # loaded where it is needed: `serve` has to start quickly
 
-        outcome = Outcome.UNKNOWN if self.code == UNKNOWN else Outcome.NOT_APPLIED
+        outcome = Outcome.UNKNOWN if self.unknown else Outcome.NOT_APPLIED
         body = {"code": self.reason, **self.problem, "outcome": outcome, "detail": str(self)}
         return json.dumps({name: redacted(one) if isinstance(one, str) else one for name, one in body.items()})
 

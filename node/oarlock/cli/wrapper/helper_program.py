@@ -1,0 +1,90 @@
+"""The program of the guardian and the listener. It imports only the standard library, so it starts quickly.
+
+Each helper has a socket to the wrapper as its stdin, and starts with all signals blocked. It reads end of file when the
+wrapper dies, whatever the cause. After a normal run the wrapper kills it.
+"""
+
+import contextlib
+import os
+import select
+import signal
+import sys
+import time
+
+READY = b"r"
+EXPIRED = b"x"
+QUERY = 0
+
+
+def signal_groups(groups: list[int], number: int) -> list[int]:
+    """Signals process groups, and returns the groups that still exist."""
+    existing = []
+    for group in groups:
+        try:
+            os.killpg(group, number)
+        except ProcessLookupError:
+            continue
+        except PermissionError:
+            pass  # the remaining processes belong to another user
+        existing.append(group)
+    return existing
+
+
+def guard(ttl_seconds: float, grace_seconds: float) -> None:
+    """Terminates the command if the wrapper dies, or is suspended until the lock has expired.
+
+    The wrapper sends a heartbeat several times a second: a line with the IDs of the command's process groups.
+    """
+    groups: list[int] = []
+    unread = b""
+    silences = 0
+    with contextlib.suppress(ConnectionError):
+        os.write(0, READY)
+        while True:
+            if select.select([0], [], [], grace_seconds if silences else ttl_seconds)[0]:
+                data = os.read(0, 4096)
+                if not data:
+                    break
+                *lines, unread = (unread + data).split(b"\n")
+                if lines:
+                    groups, silences = [int(word) for word in lines[-1].split()], 0
+            elif silences == 0:
+                silences = 1
+                os.write(0, EXPIRED)
+                groups = signal_groups(groups, signal.SIGTERM)
+            else:
+                # SIGKILL would deny a command that was suspended by Ctrl-Z its cleanup when it is resumed.
+                groups = signal_groups(groups, signal.SIGSTOP)
+    # The lock was renewed at most a third of its TTL ago, so it outlasts this deadline.
+    deadline = time.monotonic() + min(grace_seconds, ttl_seconds / 2)
+    groups = signal_groups(signal_groups(groups, signal.SIGTERM), signal.SIGCONT)
+    while groups and time.monotonic() < deadline:
+        time.sleep(0.05)
+        groups = signal_groups(groups, 0)
+    signal_groups(groups, signal.SIGKILL)
+
+
+def listen(wrapper_group: int) -> None:
+    """Reports the signals that the command's process group has received. This process is a member of that group.
+
+    The wrapper sends QUERY to get the pending signals, or a signal's number to discard a signal that it sent itself.
+    """
+    with contextlib.suppress(ConnectionError):
+        while request := os.read(0, 1):
+            numbers = signal.sigpending() if request[0] == QUERY else set(request)
+            for number in numbers:
+                signal.signal(number, signal.SIG_IGN)  # this discards a pending signal
+                signal.signal(number, signal.SIG_DFL)
+            if request[0] == QUERY:
+                os.write(0, bytes([*numbers, QUERY]))
+    with contextlib.suppress(OSError):  # the wrapper has died, and its caller may need the terminal
+        terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK)
+        if os.tcgetpgrp(terminal) == os.getpgrp():
+            os.tcsetpgrp(terminal, wrapper_group)
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "guardian":
+        guard(float(sys.argv[2]), float(sys.argv[3]))
+    else:
+        listen(int(sys.argv[2]))

@@ -1,0 +1,122 @@
+"""The wrapper's helper processes. The guardian and the listener run `helper_program`, which describes what they do."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+
+from oarlock.cli.wrapper import helper_program
+from oarlock.cli.wrapper.helper_program import EXPIRED, QUERY, READY
+from oarlock.cli.wrapper.signals import CAUGHT, IGNORED_BY_PYTHON, blocking
+
+# This is shorter than the shortest TTL, so that a slow listener cannot make the guardian miss the heartbeat.
+RESPONSE_SECONDS = 0.5
+# A service manager is assumed to signal all processes of a service within this time.
+BROADCAST_SECONDS = 0.5
+
+
+class _Helper:
+    """A helper is a new program and not a fork, so that killing the wrapper by its name does not kill the guardian."""
+
+    def __init__(self, *arguments: object, new_session: bool) -> None:
+        self._socket, theirs = socket.socketpair()
+        with theirs, blocking(CAUGHT | IGNORED_BY_PYTHON):
+            self._process = subprocess.Popen(
+                [sys.executable, "-I", "-S", helper_program.__file__, *map(str, arguments)],
+                stdin=theirs.fileno(),
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                start_new_session=new_session,
+                process_group=None if new_session else 0,
+            )
+        self.pid = self._process.pid
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.wait()
+        self._socket.close()
+
+    def _send(self, data: bytes) -> None:
+        with contextlib.suppress(OSError):  # the command is still supervised if someone has killed a helper
+            self._socket.send(data, socket.MSG_DONTWAIT)
+
+    def _receive(self, seconds: float | None) -> bytes:
+        try:
+            self._socket.settimeout(seconds)
+            return self._socket.recv(4096)
+        except OSError:
+            return b""
+
+
+class Guardian(_Helper):
+    """Runs in its own session, where no signal for the wrapper's or the command's process group reaches it."""
+
+    def __init__(self, ttl_seconds: float, grace_seconds: float) -> None:
+        super().__init__("guardian", ttl_seconds, grace_seconds, new_session=True)
+        if not self._receive(None).startswith(READY):
+            self.close()
+            raise OSError(f"{sys.executable} exited before it was ready")
+
+    def heartbeat(self, groups: list[int]) -> None:
+        self._send(" ".join(map(str, groups)).encode() + b"\n")
+
+    def has_terminated_command(self) -> bool:
+        """Returns True once after the guardian has sent SIGTERM because the wrapper was suspended for too long."""
+        return EXPIRED in self._receive(0)
+
+
+class Listener(_Helper):
+    """Creates the command's process group. The command is not the group's leader, so it can still call setsid()."""
+
+    def __init__(self) -> None:
+        super().__init__("listener", os.getpgrp(), new_session=False)
+
+    def discard(self, number: int) -> None:
+        self._send(bytes([number]))
+
+    def take_signals(self) -> set[int]:
+        """Returns the signals that others have sent to the command's process group since the last call."""
+        self._send(bytes([QUERY]))
+        return set(self._receive(RESPONSE_SECONDS) + self._receive(0)) - {QUERY}
+
+
+class Canary:
+    """Detects a signal that was sent to every process of a service, as systemd does when it stops a unit.
+
+    The command has then received the signal directly, so forwarding it would deliver it twice. The canary is an idle
+    `cat` in its own session. It is not a Python program, because `pkill -f oarlock` must not look like such a signal.
+    """
+
+    def __init__(self) -> None:
+        self._process: subprocess.Popen[bytes] | None = None
+        self._valid_until = math.inf
+        fatal = {signal.SIGHUP, signal.SIGINT, signal.SIGTERM}
+        with blocking(CAUGHT - fatal), contextlib.suppress(OSError):  # without cat, every signal is forwarded
+            null = subprocess.DEVNULL
+            self._process = subprocess.Popen(
+                ["cat"], stdin=subprocess.PIPE, stdout=null, stderr=null, start_new_session=True
+            )
+
+    def record_exit(self, pid: int, exit_code: int) -> None:
+        """The supervisor calls this for every child that it reaps."""
+        if self._process is not None and pid == self._process.pid:
+            self._process.returncode = exit_code
+            self._valid_until = time.monotonic() + BROADCAST_SECONDS
+
+    def was_just_killed_by(self, number: int) -> bool:
+        """Returns True at most once."""
+        if self._process is None or self._process.poll() != -number or time.monotonic() > self._valid_until:
+            return False
+        self._valid_until = -math.inf
+        return True
+
+    def close(self) -> None:
+        if self._process is not None:
+            with self._process:
+                self._process.kill()

@@ -1,0 +1,128 @@
+"""The wrapper's own signals.
+
+While the wrapper waits for the lock, a fatal signal raises `Interrupted`, so that the client leaves the queue. Once the
+lock is held, every signal is queued for the command instead.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+import time
+from collections.abc import Iterable, Iterator
+from typing import NoReturn
+
+from oarlock import system
+
+
+def _named(*names: str) -> frozenset[int]:
+    return frozenset(getattr(signal, f"SIG{name}") for name in names if hasattr(signal, f"SIG{name}"))
+
+
+TERMINATING = _named("HUP", "INT", "QUIT", "TERM")
+IGNORED_BY_PYTHON = _named("PIPE", "XFSZ")
+# The others cannot be caught, or report a fault of the wrapper itself.
+CAUGHT = frozenset(signal.valid_signals()) - IGNORED_BY_PYTHON - _named("KILL", "STOP", "SEGV", "BUS", "ILL", "FPE")
+_NOT_FATAL = _named("CHLD", "CONT", "INFO", "TSTP", "TTIN", "TTOU", "URG", "WINCH")
+
+# `timeout` signals its child and then its process group. Without the wrapper, the kernel merges the two.
+MERGE_SECONDS = 0.05
+# Leaving the queue is not interrupted by a signal that follows the first within this time.
+CLEANUP_SECONDS = 1.0
+
+
+class Interrupted(BaseException):
+    """A fatal signal arrived before the command was started."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+
+
+class Signals:
+    """Takes over the signal handling of the process. `ignored` and `blocked` record the inherited state."""
+
+    def __init__(self) -> None:
+        self.ignored = frozenset(number for number in CAUGHT if signal.getsignal(number) == signal.SIG_IGN)
+        self.blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        self._interrupted_by: int | None = None
+        self._quiet_until = 0.0
+        self._queue, self._wakeup = socket.socketpair()
+        self._wakeup.setblocking(False)
+
+    def interrupt_on_fatal(self) -> None:
+        """Makes every signal that would kill this process raise `Interrupted` instead."""
+        for number in CAUGHT - _NOT_FATAL - self.ignored:
+            signal.signal(number, self._interrupt)
+
+    def _interrupt(self, number: int, frame: object) -> None:
+        if time.monotonic() >= self._quiet_until:
+            self._interrupted_by, self._quiet_until = number, time.monotonic() + CLEANUP_SECONDS
+            raise Interrupted(number)
+
+    def start_queueing(self) -> None:
+        """Queues all signals for `receive`, also ignored and blocked ones: the command may choose to handle them."""
+        signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
+        for number in CAUGHT:
+            signal.signal(number, lambda *_: None)
+        if self._interrupted_by is not None:  # Python discards an exception that is raised inside a finalizer
+            raise Interrupted(self._interrupted_by)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, CAUGHT)
+
+    def receive(self, seconds: float) -> list[int]:
+        """Returns the queued signals, terminating ones first. Waits up to `seconds` if there are none."""
+        received = self._read(seconds)
+        if TERMINATING.intersection(received):
+            time.sleep(MERGE_SECONDS)
+            received += self._read(0)
+        terminating = dict.fromkeys(number for number in received if number in TERMINATING)
+        return [*terminating, *(number for number in received if number not in TERMINATING)]
+
+    def _read(self, seconds: float) -> list[int]:
+        self._queue.settimeout(seconds)
+        try:
+            return list(self._queue.recv(4096))
+        except (TimeoutError, BlockingIOError):
+            return []
+
+
+@contextlib.contextmanager
+def blocking(numbers: Iterable[int]) -> Iterator[None]:
+    """Blocks signals in this thread, and in the processes that it starts meanwhile."""
+    previous = signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous)
+
+
+@contextlib.contextmanager
+def _disposition(number: int, handler: signal.Handlers) -> Iterator[None]:
+    previous = signal.signal(number, handler)
+    try:
+        yield
+    finally:
+        signal.signal(number, previous)
+
+
+def signal_callers(number: int) -> None:
+    """Signals the other processes in the wrapper's process group: the calling script, or the rest of a pipeline."""
+    with _disposition(number, signal.SIG_IGN):
+        os.kill(0, number)
+
+
+def suspend(number: int, *, with_callers: bool) -> None:
+    """Stops the wrapper until SIGCONT. In an orphaned process group the kernel discards the stop signal."""
+    with _disposition(number, signal.SIG_DFL):
+        os.kill(0 if with_callers else os.getpid(), number)
+
+
+def die_by(number: int) -> NoReturn:
+    """Exits by a signal. A shell aborts its loop or script after Ctrl-C only if its child was killed by SIGINT."""
+    system.disable_core_dumps()  # a core file of the wrapper would replace the command's
+    if number != signal.SIGKILL:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [number])
+    signal.raise_signal(number)
+    os._exit(128 + number)  # the first process of a container cannot kill itself
