@@ -2,6 +2,7 @@
 
 Rules of this module:
 * Contexts are made anew when files change; connections that stand go on.
+* Every context is made here, and verifies in the same way on every version of Python.
 * An error names the file; what a certificate is for, and until when, is said where it matters.
 """
 
@@ -13,11 +14,14 @@ import hashlib
 import ipaddress
 import os
 import ssl
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from oarlock import pem as pem_files
+from oarlock.pem import TlsError as TlsError
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -36,16 +40,23 @@ class Mode(StrEnum):
     REQUIRED = "required"
 
 
-class TlsError(Exception):
-    """A sentence, with the file that cannot be used."""
-
-
 class TlsFiles(NamedTuple):
     """PEM. `authority`: one or more, of those who sign the certificates of members."""
 
     certificate: Path
     key: Path
     authority: Path
+
+
+class TlsPem(NamedTuple):
+    """The content of the three files, as canonical PEM."""
+
+    certificate: bytes
+    key: bytes
+    authority: bytes
+
+    def __repr__(self) -> str:
+        return "TlsPem(...)"  # The key must not appear in a log or a traceback.
 
 
 class Shown(NamedTuple):
@@ -67,25 +78,66 @@ class Credentials(NamedTuple):
     to_members: ssl.SSLContext  # as a client of theirs
     shown: Shown
     authorities: tuple[str, ...]  # ids of those whose certificates are trusted
+    problems: tuple[str, ...] = ()  # why clients or members would reject the certificate (tls_checks.py)
 
 
 def read_credentials(files: TlsFiles) -> Credentials:
     """Raises TlsError."""
-    shown = read_shown(files.certificate)
-    to_clients = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    to_openers = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    to_openers.verify_mode = ssl.CERT_OPTIONAL
-    to_members = trusting(files.authority)
+    return credentials_of(files, read_pem(files))
+
+
+def read_pem(files: TlsFiles) -> TlsPem:
+    """Reads each file once, and never waits for a writer or a password. Raises TlsError."""
+    certificate, key, authority = map(pem_files.read, files)
+    if b"PRIVATE KEY-----" in certificate and b"PRIVATE KEY-----" not in key and b"CERTIFICATE-----" in key:
+        raise TlsError(
+            f"the files are swapped: the certificate file {files.certificate} contains a private key, and the key file"
+            f" {files.key} contains a certificate"
+        )
+    return TlsPem(
+        pem_files.certificates(certificate, files.certificate),
+        pem_files.private_key(key, files.key),
+        pem_files.certificates(authority, files.authority),
+    )
+
+
+def credentials_of(files: TlsFiles, pem: TlsPem) -> Credentials:
+    """Makes the contexts from `pem`. `files` only provides the names for errors. Raises TlsError."""
+    shown = _first_shown(pem.certificate, files.certificate)
+    with _loading(files.authority):
+        to_openers, to_members = server_context(pem.authority), client_context(pem.authority)
+    to_clients = server_context()
+    to_members.set_ciphers(CIPHERS)
     for context in (to_clients, to_openers, to_members):
-        context.minimum_version = TLS_1_2
-        context.set_ciphers(CIPHERS)
         try:
-            context.load_cert_chain(files.certificate, files.key)
+            load_pair(context, pem.certificate, pem.key)
         except OSError as e:
-            raise TlsError(_unpaired(files, e)) from None
-    _load_authority(to_openers, files.authority)
+            raise TlsError(_why_not_loaded(files, pem, e)) from None
     trusted = tuple(sorted(map(id_of, to_openers.get_ca_certs(binary_form=True))))
     return Credentials(to_clients, to_openers, to_members, shown, trusted)
+
+
+def server_context(authorities: bytes | None = None) -> ssl.SSLContext:
+    """With `authorities`, in canonical PEM, it verifies the certificate of a client that sends one. Raises OSError."""
+    context = _configured(ssl.create_default_context(ssl.Purpose.CLIENT_AUTH))
+    context.set_ciphers(CIPHERS)
+    if authorities is not None:
+        context.verify_mode = ssl.CERT_OPTIONAL
+        _trust(context, authorities)
+    return context
+
+
+def client_context(authorities: bytes) -> ssl.SSLContext:
+    """Returns a context that trusts only these CAs, given in canonical PEM. Raises OSError."""
+    context = _configured(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    _trust(context, authorities)
+    return context
+
+
+def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
+    """Loads a certificate chain and its key from PEM, without prompting for a password. Raises OSError."""
+    with pem_files.as_file(certificate) as certificate_path, pem_files.as_file(key) as key_path:
+        context.load_cert_chain(certificate_path, key_path, password=b"")
 
 
 class Following(ssl.SSLContext):
@@ -104,24 +156,22 @@ class Following(ssl.SSLContext):
         return super().wrap_socket(*arguments, **named)
 
     def _follow(self) -> None:
-        with contextlib.suppress(OSError):  # an SSLError is one: half of it is written, and the next look tries again
-            status = self.file.stat()
-            stamp = status.st_ino, status.st_mtime_ns, status.st_size
+        with contextlib.suppress(OSError, TlsError):  # The file may be half written; the next connection tries again.
+            stamp = _stamp(self.file)
             if stamp != self.seen:
-                self.load_verify_locations(self.file)
+                _trust(self, pem_files.certificates(pem_files.read(self.file), self.file))
                 self.seen = stamp
 
 
 def trusting(authority: Path | None) -> ssl.SSLContext:
     """For a client. Without a file it trusts whom the system trusts. Raises TlsError."""
     if authority is None:
-        context = ssl.create_default_context()
-    else:
-        context = Following(ssl.PROTOCOL_TLS_CLIENT)
-        _load_authority(context, authority)
-        context.file = authority
-    context.minimum_version = TLS_1_2
-    return context
+        return _configured(ssl.create_default_context())
+    context = Following(ssl.PROTOCOL_TLS_CLIENT)
+    with _loading(authority):
+        context.file, context.seen = authority.absolute(), _stamp(authority)
+        _trust(context, pem_files.certificates(pem_files.read(authority, allow_pipe=True), authority))
+    return _configured(context)
 
 
 def trusted(ca_file: str | None = None) -> ssl.SSLContext:
@@ -133,12 +183,14 @@ def trusted(ca_file: str | None = None) -> ssl.SSLContext:
 
 def read_shown(path: Path) -> Shown:
     """Of the first certificate in a file. Raises TlsError."""
+    return _first_shown(pem_files.certificates(pem_files.read(path), path), path)
+
+
+def _first_shown(pem: bytes, path: Path) -> Shown:
     try:
-        return shown_by(path.read_bytes())[0]
-    except OSError as e:
-        raise TlsError(f"{path} cannot be read: {e.strerror}") from None
-    except ValueError:
-        raise TlsError(f"{path} holds no certificate in PEM") from None
+        return shown_by(pem)[0]
+    except ValueError as e:
+        raise TlsError(f"{path} contains a certificate that is damaged or not valid X.509: {e}") from None
 
 
 def id_of(der: bytes) -> str:
@@ -188,24 +240,68 @@ def names_of(peer_certificate: Mapping[str, Any]) -> tuple[str, ...]:
 
 def is_for(names: tuple[str, ...], host: str) -> bool:
     """A wildcard stands for one label, the first (RFC 6125)."""
-    host = host.lower()
+    host, names = host.lower(), tuple(name.lower() for name in names)
+    with contextlib.suppress(ValueError):
+        return str(ipaddress.ip_address(host)) in names
     first, dot, rest = host.partition(".")
     return host in names or (bool(first and dot) and f"*.{rest}" in names)
 
 
-def _load_authority(context: ssl.SSLContext, path: Path) -> None:
+def _configured(context: ssl.SSLContext) -> ssl.SSLContext:
+    """Sets what differs between versions of Python.
+
+    Since 3.13 the default is strict verification, which rejects a CA made by a plain `openssl req -x509` because it has
+    no key usage extension. Signatures, dates, names and usages are verified without that flag too.
+    """
+    context.minimum_version = TLS_1_2
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # A trusted CA may be an intermediate, without its root.
+    return context
+
+
+def _trust(context: ssl.SSLContext, authorities: bytes) -> None:
+    if b"BEGIN TRUSTED CERTIFICATE" in authorities:  # OpenSSL reads their trust settings only from a file.
+        with pem_files.as_file(authorities) as path:
+            context.load_verify_locations(path)
+    else:
+        context.load_verify_locations(cadata=authorities.decode())
+
+
+@contextlib.contextmanager
+def _loading(authority: Path) -> Iterator[None]:
     try:
-        context.load_verify_locations(path)
+        yield
     except ssl.SSLError:
-        raise TlsError(f"{path} holds no certificate in PEM") from None
+        raise TlsError(f"{authority} contains a certificate that is damaged or not valid X.509") from None
     except OSError as e:
-        raise TlsError(f"{path} cannot be read: {e.strerror}") from None
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # it may be signed by another one, which is not in the file
+        raise TlsError(f"{authority} cannot be read: {e.strerror}") from None
 
 
-def _unpaired(files: TlsFiles, error: OSError) -> str:
-    if not isinstance(error, ssl.SSLError):
-        return f"{files.key} cannot be read: {error.strerror}"
-    if error.reason == "KEY_VALUES_MISMATCH":
-        return f"the key in {files.key} does not belong to the certificate in {files.certificate}"
-    return f"{files.key} holds no key in PEM, or one with a password: {error.reason or error}"
+def _stamp(path: Path) -> object:
+    status = path.stat()
+    return status.st_ino, status.st_mtime_ns, status.st_ctime_ns, status.st_size
+
+
+def _why_not_loaded(files: TlsFiles, pem: TlsPem, error: OSError) -> str:
+    """OpenSSL's error rarely tells which file is at fault, so this examines each of them."""
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+    certificate, *others = loaded(pem.certificate)
+    try:
+        client_context(pem.certificate)
+        expected = certificate.public_key()
+    except (ssl.SSLError, ValueError, UnsupportedAlgorithm):
+        return f"{files.certificate} contains a certificate that is damaged or has an unsupported type of key"
+    try:
+        key = load_pem_private_key(pem.key, None, unsafe_skip_rsa_key_validation=True)  # It is only compared.
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return f"{files.key} contains a private key that is damaged or of an unsupported type"
+    if key.public_key() != expected:
+        order = "; the member's own certificate must be the first in that file" if others else ""
+        return f"the key in {files.key} does not belong to the certificate in {files.certificate}{order}"
+    reason = error.reason if isinstance(error, ssl.SSLError) else error.strerror
+    if reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):
+        weak = "is signed with a weak hash" if reason == "CA_MD_TOO_WEAK" else "has a key that is too small"
+        return f"a certificate in {files.certificate} {weak}; use SHA-256, and an EC key or RSA with 2048 bits or more"
+    return f"OpenSSL cannot load {files.certificate} with {files.key}: {reason or error}"

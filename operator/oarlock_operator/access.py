@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import os
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from aiohttp import ClientHandlerType, ClientRequest, ClientResponse, ClientSession, TCPConnector
 from kubernetes.aio import client as aio_client
 from kubernetes.aio.config import load_incluster_config
 from kubernetes.aio.config.kube_config import KUBE_CONFIG_DEFAULT_LOCATION, KubeConfigLoader, KubeConfigMerger
+
+from oarlock import pem
 
 from . import plugin
 from .proxies import proxy_for
@@ -43,6 +46,9 @@ async def load() -> aio_client.Configuration:
             else:
                 await _load_kubeconfig(file, configuration)
         configuration.proxy = _proxy(configuration)
+        if key_file := configuration.key_file or configuration.cert_file:
+            # The library would prompt for the password of an encrypted key, and block the event loop meanwhile.
+            pem.private_key(pem.read(Path(key_file)), "the client key")
     except Exception as error:  # of many kinds: the library walks through the file as it finds it
         where = "the pod's service account" if in_pod else file or "~/.kube/config"
         why = str(error) or f"it took more than {LOAD_SECONDS:.0f} s"

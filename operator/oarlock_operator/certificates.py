@@ -15,8 +15,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
+from oarlock import pem as pem_files
 from oarlock.issuing import Pair, vouched_for
-from oarlock.tls import Shown, is_for, shown_by
+from oarlock.tls import Shown, TlsError, is_for, loaded, shown_by
+from oarlock.tls_checks import missing_usages
 
 from . import names
 from .encryption import needed, wanted
@@ -28,6 +30,7 @@ DAYS, ENDS = 90, timedelta(days=30)  # how long one lasts, and how long before i
 MISSING = "CertificateMissing"
 SOON = timedelta(days=14)  # then something is wrong
 LAST_MOMENT = timedelta(days=2)
+CLOCK_SKEW = timedelta(minutes=5)  # An issuer's clock may be ahead by this much; members wait until the start.
 PUBLISHED = timedelta(hours=24)
 
 AUTHORITY_KEY = "ca.crt"
@@ -204,9 +207,14 @@ def _unfit(world: World) -> str:
     if secret is None:
         return "does not exist yet: it needs tls.crt, tls.key and ca.crt"
     pair = pair_of(secret)
-    if pair is None:
-        return "has no tls.crt and tls.key in PEM that belong together"
+    if (why := _unreadable(secret, "tls.crt", "tls.key")) or pair is None:
+        why = why or "the key does not match the first certificate, or one of them is damaged"
+        return f"has no tls.crt and tls.key in PEM that belong together: {why}"
+    if _authorities(secret) and (why := _unreadable(secret, AUTHORITY_KEY)):
+        return f"has an unusable CA file: {why}"
     if not (authorities := _given_authorities(world)):
+        if _authorities(secret):
+            return "has a ca.crt whose certificates have all expired or are damaged"
         return "has no ca.crt, by which members know each other: issue it from an authority that cert-manager has"
     shown = _shown(pair.certificate)[0]
     needed = f"*.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
@@ -214,13 +222,32 @@ def _unfit(world: World) -> str:
         return f"holds a certificate {shown}; members need {needed} in it"
     if shown.until.timestamp() <= world.now:
         return f"holds a certificate that has expired: it is {shown}"
+    start = loaded(pair.certificate)[0].not_valid_before_utc
+    if (start - CLOCK_SKEW).timestamp() > world.now:
+        return f"holds a certificate that is not yet valid: it starts at {start:%Y-%m-%d %H:%M} UTC"
+    missing = missing_usages(pair.certificate)
+    if "serverAuth" in missing or (missing and cluster.spec.replicas > 1):
+        return f"holds a certificate without the usage {' and '.join(missing)}; members need serverAuth and clientAuth"
     return "" if vouched_for(pair.certificate, authorities) else "has a ca.crt that has not signed its tls.crt"
+
+
+def _unreadable(secret: Manifest, *keys: str) -> str:
+    """Returns why a member could not read one of these files of the Secret, or an empty string."""
+    try:
+        for key in keys:
+            (pem_files.private_key if key == "tls.key" else pem_files.certificates)(_data(secret, key), key)
+    except TlsError as e:
+        return str(e)
+    return ""
 
 
 def _given_authorities(world: World) -> bytes:
     """Without those that have expired: no member ever says that it trusts them."""
     now = datetime.fromtimestamp(world.now, UTC)
-    return _together(_data(world.given_certificate, AUTHORITY_KEY), b"", now)
+    try:
+        return _together(pem_files.certificates(_authorities(world.given_certificate), AUTHORITY_KEY), b"", now)
+    except TlsError:
+        return b""
 
 
 def _trusted(world: World, issuer: _Issuer, before: Shown, now: datetime) -> bool:

@@ -7,7 +7,6 @@ name does not exist); each call is made once; an error keeps the member's own se
 from __future__ import annotations
 
 import ssl
-import tempfile
 from collections import OrderedDict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -18,7 +17,9 @@ from urllib.parse import quote
 import httpx
 from pydantic import BaseModel, ValidationError
 
-from oarlock.issuing import Pair, issue
+from oarlock import pem
+from oarlock.issuing import issue
+from oarlock.tls import TlsError, client_context, load_pair
 from oarlock.wire import access, admin
 from oarlock.wire.problem import Problem
 from oarlock.wire.recovering import Call
@@ -177,7 +178,8 @@ class Members:
         if cluster not in self._secure:
             context = _trusting(endpoint.authorities)
             if endpoint.signer is not None:
-                _show(context, issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, OWN_DAYS))
+                # With this certificate, members can log that it was the operator that changed something.
+                load_pair(context, *issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, OWN_DAYS))
             self._secure[cluster] = httpx.AsyncClient(verify=context, trust_env=False)
         self._secure.move_to_end(cluster)
         if len(self._secure) > MOST_SECURE:
@@ -206,21 +208,9 @@ def _refusal(response: httpx.Response) -> MemberError:
     return MemberError(problem.detail, problem.code, response.status_code)
 
 
-def _show(context: ssl.SSLContext, own: Pair) -> None:
-    """Members write into their logs who has changed something."""
-    with tempfile.NamedTemporaryFile() as file:  # nothing else can be loaded
-        file.write(own.key + own.certificate)
-        file.flush()
-        context.load_cert_chain(file.name)
-
-
 def _trusting(authorities: str) -> ssl.SSLContext:
     """Raises MemberError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
     try:
-        context.load_verify_locations(cadata=authorities)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as members do
-    except (ssl.SSLError, ValueError):
+        return client_context(pem.certificates(authorities.encode(), "ca.crt"))
+    except (ssl.SSLError, TlsError):
         raise MemberError("the authority that signs the members' certificates is not known", "no_authority") from None
-    return context

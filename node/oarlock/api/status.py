@@ -151,7 +151,12 @@ def _certificate(credentials: Credentials | None) -> CertificateModel | None:
     if credentials is None:
         return None
     shown = credentials.shown
-    return CertificateModel(id=shown.id, expires_at=shown.until.isoformat(), authorities=list(credentials.authorities))
+    return CertificateModel(
+        id=shown.id,
+        expires_at=shown.until.isoformat(),
+        authorities=list(credentials.authorities),
+        problems=list(credentials.problems),
+    )
 
 
 def frozen_answer(node_id: NodeId, cluster_id: str | None, frozen: Frozen) -> FrozenAnswer:

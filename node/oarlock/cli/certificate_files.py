@@ -1,4 +1,10 @@
-"""The files of a member's certificate, read again while it runs: so a certificate is replaced without a restart."""
+"""Reloads a member's certificate, key and CA files while it runs, so that they can be replaced without a restart.
+
+Rules of this module:
+* The files are read once per attempt, and the bytes that were checked are the bytes that are used.
+* New files are rejected if they have a kind of problem that the files in use do not have, unless those have expired.
+* Rejected files are checked again at every interval, because a certificate can become valid without changing.
+"""
 
 from __future__ import annotations
 
@@ -7,54 +13,66 @@ import datetime
 from collections.abc import Callable
 from typing import Final
 
-from oarlock.tls import Credentials, TlsError, TlsFiles, read_credentials
+from oarlock.tls import Credentials, TlsError, TlsFiles, TlsPem, credentials_of, read_pem
 
 EVERY_SECONDS: Final = 5.0
 SOON: Final = datetime.timedelta(days=14)
 
 
 class Certificates:
-    """`now` are the present ones. `changed` is called with new ones."""
+    """`now` holds the credentials in use. `changed` is called with new credentials."""
 
-    def __init__(self, files: TlsFiles) -> None:
-        """Raises TlsError."""
-        self._files = files
-        self._seen = self._stamps()
-        self.now = read_credentials(files)
+    def __init__(self, files: TlsFiles, peer_host: str | None = "", client_host: str | None = "") -> None:
+        """The hosts are those of the member's URLs, or None for a port without TLS. Raises TlsError."""
+        self._files, self._hosts = files, (peer_host, client_host)
+        self._pem = read_pem(files)
+        self.now = credentials_of(files, self._pem)._replace(problems=tuple(self._problems(self._pem).values()))
         self.changed: Callable[[Credentials], None] = lambda _: None
+        self.has_peers: Callable[[], bool] = lambda: False  # It is called in a thread.
 
     async def follow(self) -> None:
-        """For ever."""
+        """Runs until it is cancelled."""
         from oarlock.logs import log
 
-        said, warned = "", None
+        reported, warned = "", None
         while True:
-            until = self.now.shown.until
-            if until - datetime.datetime.now(datetime.UTC) < SOON and warned != until:
-                warned = until
+            if warned is not self.now:
+                for problem in self.now.problems:
+                    log.warning("certificate_unusable", why=problem)
+                warned, expiry_reported = self.now, False
+            if self.now.shown.until - datetime.datetime.now(datetime.UTC) < SOON and not expiry_reported:
+                expiry_reported = True
                 log.warning("certificate_expires", certificate=str(self._files.certificate), shown=str(self.now.shown))
             await asyncio.sleep(EVERY_SECONDS)
-            stamps = self._stamps()
-            if stamps == self._seen:
-                continue
             try:
-                found = await asyncio.to_thread(read_credentials, self._files)
-            except TlsError as e:  # perhaps half of them are written: the next look tries again
-                if str(e) != said:
-                    log.warning("certificates_not_reloaded", why=str(e))
-                said = str(e)
+                reloaded = await asyncio.to_thread(self.reload)
+            except Exception as e:  # No error may end this loop, or a later good certificate would never be loaded.
+                why = str(e) if isinstance(e, TlsError) else repr(e)
+                if why != reported:
+                    log.warning("certificates_not_reloaded", why=why)
+                reported = why
                 continue
-            said, self._seen, self.now = "", stamps, found
-            self.changed(found)
-            log.info("certificates_reloaded", shown=str(found.shown))
+            reported = ""
+            if reloaded:
+                self.changed(self.now)
+                log.info("certificates_reloaded", shown=str(self.now.shown))
 
-    def _stamps(self) -> tuple[object, ...]:
-        found: list[object] = []
-        for path in self._files:
-            try:
-                status = path.stat()
-            except OSError:
-                found.append(None)
-            else:
-                found.append((status.st_ino, status.st_mtime_ns, status.st_size))
-        return tuple(found)
+    def reload(self) -> bool:
+        """Returns True if the files have changed and are now in use. Raises TlsError if it rejects them."""
+        pem = read_pem(self._files)
+        if pem == self._pem:
+            return False
+        from oarlock.tls_checks import EXPIRED, SELF_RENEWED
+
+        credentials = credentials_of(self._files, pem)
+        before, after = self._problems(self._pem), self._problems(pem)
+        tolerated = {*before} if self.has_peers() else {*before, SELF_RENEWED}  # Only members use the CA file.
+        if EXPIRED not in before and (new := [why for kind, why in after.items() if kind not in tolerated]):
+            raise TlsError(". Also, ".join(new))
+        self._pem, self.now = pem, credentials._replace(problems=tuple(after.values()))
+        return True
+
+    def _problems(self, pem: TlsPem) -> dict[str, str]:
+        from oarlock.tls_checks import Hosts, problems  # A member without TLS does not wait for `cryptography` to load.
+
+        return problems(self._files, pem, Hosts(*self._hosts))

@@ -175,6 +175,8 @@ def _newcomer(admin: Admin, url: str) -> StatusAnswer:
         _, leading = admin.leader()
         if leading.cluster_id != status.cluster_id:
             raise CommandError(f"{status.node_id} belongs to another cluster, {status.cluster_id}")
+    for problem in status.certificate.problems if status.certificate is not None else ():
+        say(f"warning: {status.node_id} may be unable to join: {problem}")
     return status
 
 

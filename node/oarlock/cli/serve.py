@@ -15,6 +15,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
+from urllib.parse import urlsplit
 
 import typer
 
@@ -252,15 +253,17 @@ def serve(
         if heartbeat_ms * 3 > election_timeout_ms:
             raise CommandError("--heartbeat-ms is at most a third of --election-timeout-ms", USAGE)
         modes = _modes(tls_cert, tls_client, tls_peer, tls_ops)
-        certificates = _certificates(modes, tls_cert, tls_key, tls_ca)
+        peer_url = _checked_url(peer_url or listen[1].url(modes[1]), "--peer-url")
+        client_url = _checked_url(client_url or listen[0].url(modes[0]), "--client-url")
+        certificates = _certificates(modes, client_url, peer_url, tls_cert, tls_key, tls_ca)
         token, *further_tokens = read_tokens(cluster_token_file, accept_token_file or [])
         from oarlock.runtime.settings import NodeSettings
 
         settings = NodeSettings(
             name=own_name,
             data_dir=data_dir,
-            peer_url=_checked_url(peer_url or listen[1].url(modes[1]), "--peer-url"),
-            client_url=_checked_url(client_url or listen[0].url(modes[0]), "--client-url"),
+            peer_url=peer_url,
+            client_url=client_url,
             token=token,
             accepted_tokens=tuple(further_tokens),
             advertise_ip=advertise_ip,
@@ -366,8 +369,14 @@ async def _run(
             node.credentials = found
             node.transport.client.show(found.to_members)
 
+        def has_peers() -> bool:
+            if (driver := node.driver) is None:
+                return bool(node.cluster_id)
+            known = driver.core.placed.configuration
+            return any(one.id != node.node_id for one in (*known.voters, *known.learners, *known.outgoing))
+
         node.credentials = certificates.now
-        certificates.changed = changed
+        certificates.changed, certificates.has_peers = changed, has_peers
         following.append(asyncio.create_task(certificates.follow()))
     await stopping.wait()
     for task in following:
@@ -396,7 +405,7 @@ def _modes(cert: Path | None, client: Mode | None, peer: Mode | None, ops: Mode)
     return [client or usual, peer or usual, ops]
 
 
-def _certificates(modes: list[Mode], *files: Path | None) -> Certificates | None:
+def _certificates(modes: list[Mode], client_url: str, peer_url: str, *files: Path | None) -> Certificates | None:
     """Raises CommandError."""
     if all(mode is Mode.OFF for mode in modes) and not any(files):
         return None
@@ -404,9 +413,20 @@ def _certificates(modes: list[Mode], *files: Path | None) -> Certificates | None
     if certificate is None or key is None or authority is None:
         raise CommandError("TLS takes --tls-cert, --tls-key and --tls-ca together", USAGE)
     try:
-        return Certificates(TlsFiles(certificate, key, authority))
+        files_used = TlsFiles(certificate, key, authority)
+        return Certificates(files_used, _tls_host(peer_url, modes[1]), _tls_host(client_url, modes[0]))
     except TlsError as e:
         raise CommandError(str(e), reason="file_error") from None
+
+
+def _tls_host(url: str, mode: Mode) -> str | None:
+    """Returns the host that the certificate must name, or None if the port does not use TLS."""
+    if mode is Mode.OFF:
+        return None
+    try:
+        return urlsplit(url).hostname or ""
+    except ValueError:
+        return ""
 
 
 def _checked_name(name: str, data_dir: Path) -> str:

@@ -19,6 +19,7 @@ from oarlock.peers.hello import HEADER_NAME, BadHello, Hello, Verdict, decode_he
 from oarlock.peers.stream_client import StreamBroken, StreamConnection, connect
 from oarlock.peers.tokens import Tokens
 from oarlock.raft.types import NodeId
+from oarlock.tls import trusting
 
 _MAX_REFUSAL_BYTES = 8192
 _CODES = frozenset(
@@ -35,6 +36,10 @@ class PeerUnreachable(Exception):
 
 class PeerGone(PeerUnreachable):
     """Its machine answers that nobody listens there: the process has ended."""
+
+
+class PeerDisconnected(PeerUnreachable):
+    """The peer accepted the connection, and closed it without a response."""
 
 
 class OpeningRefused(Exception):
@@ -83,7 +88,7 @@ class PeerClient:
 
     def __init__(self, tokens: Tokens, tls: ssl.SSLContext | None = None) -> None:
         self._tokens = tokens
-        self._tls = tls if tls is not None else ssl.create_default_context()
+        self._tls = tls if tls is not None else trusting(None)
         self._http = _http(self._tls)
         self._before: httpx.AsyncClient | None = None  # what is under way goes on there
 
@@ -156,7 +161,9 @@ class PeerClient:
         try:
             response = await self._http.send(request, stream=True)
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-            raise PeerUnreachable(f"{address.base_url}: {type(error).__name__} {error}".rstrip()) from error
+            closed = isinstance(error, (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError, ssl.SSLError))
+            kind = PeerDisconnected if closed else PeerUnreachable
+            raise kind(f"{address.base_url}: {type(error).__name__} {error}".rstrip()) from error
         try:
             answer = _decode_answer(response.headers.get(HEADER_NAME, "").encode("utf-8", "replace"))
             if response.status_code not in (200, 206):

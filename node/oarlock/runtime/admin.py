@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from oarlock.logs import log
-from oarlock.peers.client import OpeningRefused, PeerUnreachable
+from oarlock.peers.client import OpeningRefused, PeerDisconnected, PeerUnreachable
 from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, ConfigurationRefused, NotLeader, TransferRefused
 from oarlock.raft.state import Role
@@ -195,8 +195,19 @@ async def _dial(node: Shared, newcomer: Member) -> None:
         # With 503 the newcomer is starting or busy, and its message asks for a retry.
         raise Refused("member_refused", why, status=409, retryable=e.status == 503) from None
     except PeerUnreachable as e:
-        why = f"{newcomer.id} at {newcomer.peer_url} does not answer: {e}"
+        why = f"{newcomer.id} at {newcomer.peer_url} does not answer: {e}{_certificate_hint(node, newcomer, e)}"
         raise Refused("member_unreachable", why, status=409) from None
+
+
+def _certificate_hint(node: Shared, newcomer: Member, error: PeerUnreachable) -> str:
+    """A member that rejects a client certificate closes the connection without sending the reason."""
+    if not newcomer.peer_url.startswith("https:") or not isinstance(error, PeerDisconnected):
+        return ""
+    period = "" if str(error).endswith(".") else "."
+    hint = f"{period} It may have rejected the certificate of the leader {node.node_id}"
+    if node.credentials is not None and node.credentials.problems:
+        return f"{hint}: {'. Also, '.join(node.credentials.problems)}"
+    return f"{hint}: check that its --tls-ca contains the leader's CA, and look for handshake_failed in its log"
 
 
 async def _until(node: Shared, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25) -> bool:

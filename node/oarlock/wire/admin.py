@@ -244,6 +244,7 @@ class CertificateModel(_Answer):
     id: str
     expires_at: str  # RFC 3339
     authorities: list[str]
+    problems: list[str] = []  # why clients or other members may reject the certificate
 
 
 class StatusAnswer(_Answer):

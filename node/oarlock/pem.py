@@ -1,0 +1,152 @@
+"""Reads certificates and private keys from PEM files, and explains why a file cannot be used.
+
+Rules of this module:
+* Layout does not matter: indentation, line ends, byte order marks and text between the blocks are ignored.
+* An incomplete or damaged block is an error. It is never skipped, because the file may be half written.
+* An error names the file and the cause, and never quotes the content.
+"""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import contextlib
+import os
+import re
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+MAX_BYTES: Final = 8 << 20
+"""An operating system's whole CA bundle has about 250 kB."""
+
+_BEGIN: Final = re.compile(r"^[^\S\n]*-----BEGIN ([A-Z0-9 ]+)-----", re.MULTILINE)
+_CERTIFICATES: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
+_KEYS: Final = tuple(f"{kind}PRIVATE KEY" for kind in ("", "RSA ", "EC ", "DSA ", "ENCRYPTED "))
+_OTHER_CONTENT: Final = {
+    "CERTIFICATE REQUEST": "a certificate signing request",
+    "OPENSSH PRIVATE KEY": "a key in OpenSSH's format",
+    "PRIVATE KEY": "a private key",
+    "PUBLIC KEY": "a public key",
+    "CERTIFICATE": "a certificate",
+    "PKCS7": "a PKCS #7 bundle; convert it with `openssl pkcs7 -print_certs`",
+}
+"""By the end of a block's label. The first match counts."""
+
+
+class TlsError(Exception):
+    """A certificate, key or CA file cannot be used. The message names the file and the cause."""
+
+
+class _Block(NamedTuple):
+    label: str
+    body: str
+
+
+def read(path: Path, *, allow_pipe: bool = False) -> bytes:
+    """Returns a file's content. Only with `allow_pipe` may it wait for a writer. Raises TlsError."""
+    flags = 0 if allow_pipe else os.O_NONBLOCK
+    try:
+        with open(path, "rb", opener=lambda name, mode: os.open(name, mode | flags | os.O_NOCTTY)) as file:
+            kind = os.fstat(file.fileno()).st_mode
+            if not stat.S_ISREG(kind) and not (allow_pipe and stat.S_ISFIFO(kind)):
+                what = "a pipe" if stat.S_ISFIFO(kind) else "a device"
+                raise TlsError(f"{path} is {what}; use a regular file, which can be read again when it changes")
+            data = file.read(MAX_BYTES + 1)
+    except OSError as e:
+        raise TlsError(f"{path} cannot be read: {e.strerror}") from None
+    if len(data) > MAX_BYTES:
+        raise TlsError(f"{path} is larger than {MAX_BYTES >> 20} MiB, so it is not a certificate or key file")
+    return data
+
+
+def certificates(data: bytes, name: object) -> bytes:
+    """Returns the certificates in `data` as canonical PEM. `name` is the file's, for errors. Raises TlsError."""
+    blocks = _blocks(data, name)
+    found = [block for block in blocks if block.label in _CERTIFICATES]
+    if not found:
+        raise TlsError(f"{name} holds no certificate in PEM: {_content(data, blocks, 'x509')}")
+    return b"".join(_canonical(block, name) for block in found)
+
+
+def private_key(data: bytes, name: object) -> bytes:
+    """Returns the first private key in `data` as canonical PEM. Raises TlsError, also for an encrypted key."""
+    blocks = _blocks(data, name)
+    key = next((block for block in blocks if block.label in _KEYS), None)
+    if key is None:
+        raise TlsError(f"{name} holds no key in PEM: {_content(data, blocks, 'pkey')}")
+    if key.label.startswith("ENCRYPTED") or "Proc-Type:" in key.body:
+        raise TlsError(
+            f"{name} is encrypted with a password, which is not supported; decrypt it with `openssl pkey -in FILE`"
+        )
+    return _canonical(key, name)
+
+
+@contextlib.contextmanager
+def as_file(data: bytes) -> Iterator[str]:
+    """Yields a path from which `data` can be read once, because `ssl` loads keys only by path. Raises OSError.
+
+    A pipe keeps the key off the disk, and works on a read-only file system. A temporary file is the fallback.
+    """
+    reader, writer = os.pipe()
+    try:
+        try:
+            os.set_blocking(writer, False)
+            fits = os.write(writer, data) == len(data)
+        finally:
+            os.close(writer)
+        if fits and os.access(path := f"/dev/fd/{reader}", os.R_OK):
+            yield path
+            return
+    finally:
+        os.close(reader)
+    import tempfile  # Rarely needed, and every command imports this module.
+
+    with tempfile.NamedTemporaryFile() as file:
+        file.write(data)
+        file.flush()
+        yield file.name
+
+
+def _blocks(data: bytes, name: object) -> list[_Block]:
+    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = data.decode("utf-16" if wide else "utf-8", "replace").replace("\ufeff", "").replace("\r", "\n")
+    text = re.sub(r"-----[^\S\n]?-----BEGIN ", "-----\n-----BEGIN ", text)  # `cat` of files without a last line end
+    _, *parts = _BEGIN.split(text)
+    blocks = []
+    for label, rest in zip(parts[::2], parts[1::2], strict=True):
+        body, end, _ = rest.partition(f"-----END {label}-----")
+        if not end:
+            raise TlsError(f"{name} is incomplete: its {label} block has no END line; it may be half written")
+        blocks.append(_Block(label, body))
+    last_line = text.rpartition("\n")[2]
+    if last_line and "-----BEGIN ".startswith(last_line[:11]) and "-----END " not in last_line:
+        raise TlsError(f"{name} is incomplete: it ends within a BEGIN line; it may be half written")
+    return blocks
+
+
+def _canonical(block: _Block, name: object) -> bytes:
+    if "\\n" in block.body:
+        raise TlsError(f"{name} has the two characters \\n in place of line ends; replace them with real line ends")
+    try:
+        der = base64.b64decode("".join(block.body.split()), validate=True)
+    except ValueError:
+        raise TlsError(f"{name} is damaged: its {block.label} block is not valid base64") from None
+    lines = re.findall(".{1,64}", base64.b64encode(der).decode())
+    return "\n".join([f"-----BEGIN {block.label}-----", *lines, f"-----END {block.label}-----\n"]).encode()
+
+
+def _content(data: bytes, blocks: list[_Block], converter: str) -> str:
+    """Describes what a file contains in place of the expected block."""
+    if blocks:
+        label = blocks[0].label
+        known = (what for end, what in _OTHER_CONTENT.items() if label.endswith(end))
+        return f"it contains {next(known, f'a block labelled {label}')}"
+    if not data.strip():
+        return "the file is empty"
+    if re.match(rb"\x30([\x80-\x83]|.\x02\x01)", data, re.DOTALL):
+        return f"it is binary (DER or PKCS #12); convert it with `openssl {converter} -inform DER` or `openssl pkcs12`"
+    if data.lstrip().startswith(b"LS0tLS1CRUdJT"):
+        return "it is PEM encoded in base64, as in a Kubernetes Secret; decode it with `base64 -d`"
+    return "no line starts with -----BEGIN"

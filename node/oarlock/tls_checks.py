@@ -1,0 +1,135 @@
+"""Finds the reasons why clients or other members would reject a certificate that loads without an error.
+
+Rule of this module: OpenSSL decides whether a chain is trusted, in a handshake in memory, so the result is the same as
+on a real connection.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import ssl
+from typing import Final, NamedTuple
+
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from oarlock.issuing import vouched_for
+from oarlock.tls import TlsFiles, TlsPem, client_context, is_for, load_pair, loaded, server_context, shown_by
+
+EXPIRED: Final = "expired"
+SELF_RENEWED: Final = "self-renewed"
+"""A self-signed certificate was renewed with the same key, and the CA file still contains only its predecessor."""
+
+_NO_CHECK_TIME: Final = 0x200000  # X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name
+_HAS_EXPIRED: Final = 10  # X509_V_ERR_CERT_HAS_EXPIRED
+_SELF_SIGNED: Final = 18  # X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT
+_INVALID_PURPOSE: Final = 26  # X509_V_ERR_INVALID_PURPOSE
+_HANDSHAKE_ROUNDS: Final = 4
+
+
+class Hosts(NamedTuple):
+    """The hosts in a member's URLs. None stands for a port without TLS. An empty host is not checked."""
+
+    peer: str | None
+    client: str | None
+
+
+def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
+    """Returns a message for each kind of problem, so that two certificates can be compared kind by kind."""
+    certificate = loaded(pem.certificate)[0]
+    subject, now = f"the certificate in {files.certificate}", datetime.datetime.now(datetime.UTC)
+    found = {}
+    if certificate.not_valid_after_utc <= now:
+        found[EXPIRED] = f"{subject} expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M:%S} UTC; renew it"
+    elif certificate.not_valid_before_utc > now:
+        start = f"{certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC"
+        found["early"] = f"{subject} is not yet valid: it starts at {start}; wait, or check this host's clock"
+    dates_valid = not found
+    missing = missing_usages(pem.certificate)
+    if "serverAuth" in missing:
+        found["server usage"] = f"{subject} lacks the extended key usage serverAuth; issue it with that usage"
+    if "clientAuth" in missing and hosts.peer is not None:
+        found["client usage"] = (
+            f"{subject} lacks the extended key usage clientAuth, which members need to connect to each other;"
+            " issue it with both serverAuth and clientAuth"
+        )
+    found |= _name_problems(subject, certificate, shown_by(pem.certificate)[0].names, hosts)
+    if "serverAuth" in missing:
+        return found
+    if error := _rejection(pem, check_dates=False):
+        found |= _trust_problem(files, pem, error)
+    elif dates_valid and (error := _rejection(pem)):
+        expired = isinstance(error, ssl.SSLCertVerificationError) and error.verify_code == _HAS_EXPIRED
+        state = "has expired" if expired else "is not yet valid"
+        found[EXPIRED if expired else "early"] = (
+            f"the CA in {files.authority}, or an intermediate certificate in {files.certificate}, {state}; replace it"
+        )
+    elif hosts.peer is not None and not missing and (error := _rejection(pem, check_dates=False, as_client=True)):
+        found["client usage"] = (
+            f"members that trust {files.authority} reject {subject} as a client certificate ({_reason(error)});"
+            " it and its CAs must allow clientAuth"
+        )
+    return found
+
+
+def missing_usages(certificate: bytes) -> list[str]:
+    """Returns which of serverAuth and clientAuth the first certificate excludes. Without the extension, it has both."""
+    try:
+        allowed = loaded(certificate)[0].extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:
+        return []
+    needed = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH, "clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
+    return [name for name, usage in needed.items() if usage not in allowed]
+
+
+def _trust_problem(files: TlsFiles, pem: TlsPem, error: ssl.SSLError) -> dict[str, str]:
+    failed = f"the certificate in {files.certificate} cannot be verified with the CAs in {files.authority}"
+    failed += f" ({_reason(error)})"
+    code = getattr(error, "verify_code", None)
+    if code == _INVALID_PURPOSE:
+        return {"trust": f"{failed}; it must allow the key usage digitalSignature, and its CAs must allow serverAuth"}
+    if code == _SELF_SIGNED:
+        renewed = False
+        with contextlib.suppress(ValueError):
+            renewed = vouched_for(pem.certificate, pem.authority)
+        return {SELF_RENEWED if renewed else "trust": f"{failed}; add the certificate itself to the CA file"}
+    remedy = "the CA file must contain its CA, and the certificate file must contain any intermediate certificates"
+    return {"trust": f"{failed}; {remedy}"}
+
+
+def _name_problems(subject: str, certificate: x509.Certificate, names: tuple[str, ...], hosts: Hosts) -> dict[str, str]:
+    """Clients fall back to the common name if there is no subjectAltName. Members never do."""
+    common = tuple(str(one.value) for one in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME))
+    has = f"is for {', '.join(names)}" if names else "has no subjectAltName"
+    return {
+        option: f"{subject} {has}, but the host of {option} is {host}; add {host} to its subjectAltName"
+        for option, host, accepted in (
+            ("--peer-url", hosts.peer, names),
+            ("--client-url", hosts.client, names or common),
+        )
+        if host and not is_for(accepted, host)
+    }
+
+
+def _rejection(pem: TlsPem, *, check_dates: bool = True, as_client: bool = False) -> ssl.SSLError | None:
+    """Returns the error of a handshake that verifies the certificate as the server's, or also as the client's."""
+    client, server = client_context(pem.authority), server_context(pem.authority if as_client else None)
+    client.check_hostname = False
+    for context in (client, server):
+        load_pair(context, pem.certificate, pem.key)
+        if not check_dates:
+            context.verify_flags |= _NO_CHECK_TIME
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)
+    try:
+        for end in ends * _HANDSHAKE_ROUNDS:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLError as e:
+        return e
+    return None
+
+
+def _reason(error: ssl.SSLError) -> str:
+    return error.verify_message if isinstance(error, ssl.SSLCertVerificationError) else error.reason or str(error)
