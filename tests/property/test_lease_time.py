@@ -161,6 +161,7 @@ class Model:
         if lease in self.renewing:
             if self.leaders.ask(Renew(lease)) is None:
                 self.seen["a keepalive waited"] += 1
+                left.most = max(left.most, left.ttl)  # the lease does not expire meanwhile, but nothing is promised yet
             else:
                 self.renewing.remove(lease)
                 left.least = left.most = left.ttl

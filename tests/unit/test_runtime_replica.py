@@ -15,7 +15,7 @@ from oarlock.raft.types import EntryKind
 from oarlock.runtime.divergence import WITNESS_SECONDS
 from oarlock.runtime.errors import Refused, leader_changed
 from oarlock.runtime.forwarding import to_wire, unpack
-from oarlock.runtime.replica import Asked
+from oarlock.runtime.reads import Asked
 from oarlock.runtime.turn import Limits
 
 UNDECIDED = Limits().undecided_seconds

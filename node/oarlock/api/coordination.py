@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.api import store
-from oarlock.api.asgi import Client, Receive, Scope, Send
+from oarlock.api.asgi import Client, Receive, Scope, Send, Turns
 from oarlock.api.callers import RequestHeaders, note
 from oarlock.api.conditions import parse_lease, parse_seconds, said_seconds
 from oarlock.api.deadlines import DeadlineExceeded
@@ -28,7 +28,7 @@ from oarlock.api.parsing import MAX_REVISION, idempotency_key, parse_query, unes
 from oarlock.api.plain_app import Found, check_origin, decoded
 from oarlock.api.problems import ApiError, bad_request, body_of, from_refused, timed_out
 from oarlock.api.store_app import StoreApp
-from oarlock.api.txn import Body, If, Results, Step, Then, parse
+from oarlock.api.txn import Body, GetPrefix, If, Results, Step, Then, parse
 from oarlock.api.watches import Watches
 from oarlock.api.watching import Watching
 from oarlock.kv import RevisionUnavailable, encode_compact, encode_delete, encode_put, result_number
@@ -81,6 +81,7 @@ class CompactBody(Struct, forbid_unknown_fields=True):
 class Coordination:
     def __init__(self, app: StoreApp, watching: Watching) -> None:
         self._app, self._node = app, app.node
+        self._turns = Turns()
         watches, locks = Watches(app, watching), Locks(app, watching)
         elections = Elections(app, watching, locks)
         self._handlers: dict[str, Named] = {
@@ -213,14 +214,17 @@ class Coordination:
             results = Results(asked, numbers, result.revision, self._app.limits.max_body_bytes)
             headers.took_effect = results.changes > 0
             await self._app.reached(result.revision if results.reads else None)
-        with Client(receive) as client:
+        with Client(receive, self._turns) as client:
             for read in results.reads:
+                if isinstance(read.step, GetPrefix):  # one page of all transactions in each loop iteration
+                    await client.turn()
+                else:
+                    await asyncio.sleep(0)
                 try:
                     with self._node.environment.reader() as trees:
                         results.read(trees, read)
                 except RevisionUnavailable as e:
                     raise store.unavailable(e) from None
-                await client.turn()
         return 200, UNCACHED_JSON, msgspec.json.encode(results.body), results.revision
 
     async def _batch(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:

@@ -22,7 +22,7 @@ from oarlock.api.conditions import parse_lease, parse_seconds, said_seconds
 from oarlock.api.deadlines import DeadlineExceeded
 from oarlock.api.direct import Answer
 from oarlock.api.lines import ETAG_LINE, UNCACHED_JSON
-from oarlock.api.parsing import parse_query
+from oarlock.api.parsing import MAX_REVISION, parse_query
 from oarlock.api.plain_app import check_origin, decoded
 from oarlock.api.problems import ApiError, bad_request, from_refused
 from oarlock.api.protocol import UNTIL_CLOSED
@@ -240,22 +240,32 @@ class Locks:
         headers.caller.locks(name)
         token = decoded(await self._app.body(headers, receive), TokenBody).token
         self._app.coordinates()
-        await self._app.deadlines.wait(self._node.read())
-        with self._node.environment.reader() as trees:
-            holder = next(iter(queue_of(trees, name)), None)
-        if holder is None or holder.token != token:
-            raise store.refusal(NOT_HELD)
-        result = await self._app.ask(Renew(holder.lease), headers.caller.number)
-        if result.status != Status.OK:
-            raise store.refusal(NOT_HELD)
-        (ttl_ms,) = numbers_of(result.body)
+        ttl_ms, lease = await self._renew_holder(name, token, headers)
         body = {
             **_name("lock", name),
             "token": token,
-            "lease": f"{holder.lease:x}",
+            "lease": f"{lease:x}",
             "ttl_seconds": said_seconds(ttl_ms),
         }
         return 200, UNCACHED_JSON, msgspec.json.encode(body), 0
+
+    async def _renew_holder(self, name: bytes, token: int, headers: RequestHeaders) -> tuple[int, ...]:
+        """Returns the holder's TTL in milliseconds and its lease. Raises 412. The leader looks the holder up, because a
+        read on this member would wait until every committed entry is applied."""
+        if not 0 < token <= MAX_REVISION or len(name) > MAX_KEY_BYTES:
+            raise store.refusal(NOT_HELD)
+        result = await self._app.renew(Renew(0, name, token), headers)
+        if result.status == Status.OK:
+            return numbers_of(result.body)
+        if result.status == Status.LEASE_NOT_FOUND:  # the leader runs an older version, which needs the lease
+            await self._app.deadlines.wait(self._node.read())
+            with self._node.environment.reader() as trees:
+                holder = next(iter(queue_of(trees, name)), None)
+            if holder is not None and holder.token == token:
+                result = await self._app.renew(Renew(holder.lease), headers)
+                if result.status == Status.OK:
+                    return *numbers_of(result.body), holder.lease
+        raise store.refusal(NOT_HELD)
 
     async def release(self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:
         headers.caller.locks(name)

@@ -38,10 +38,12 @@ class StoreApp(PlainApp):
     async def renew(self, renew: Renew, headers: RequestHeaders) -> Result:
         """Sends a client's keepalive to the leader. One that times out may still renew the lease."""
         try:
-            return await self.ask(renew, headers.caller.number)
+            result = await self.ask(renew, headers.caller.number)
         except DeadlineExceeded:
             headers.took_effect = True
             raise
+        headers.took_effect = result.status == Status.OK
+        return result
 
     async def ask(self, question: Question, by: int = MEMBER) -> Result:
         """Of the leader's memory: how long a lease still lasts. `by`: the client's token."""

@@ -7,7 +7,7 @@ Rules of this module:
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from oarlock.kv import query
@@ -20,7 +20,6 @@ from oarlock.kv.commands import (
     Hold,
     Leave,
     Operation,
-    Operator,
     PutKey,
     Remain,
     Revoke,
@@ -31,6 +30,7 @@ from oarlock.kv.commands import (
     pack_numbers,
     queue_key,
 )
+from oarlock.kv.comparing import Column, column, grouped, holds_for_absent, holds_for_all
 from oarlock.kv.layout import (
     AFTER_KEY,
     BURIED,
@@ -47,11 +47,11 @@ from oarlock.kv.layout import (
     pack_revisions,
     pack_tombs,
     prefix_end,
+    revision_of,
     unescape,
     version_digest,
 )
-from oarlock.kv.leases import MOST_LEASES, belongs_to
-from oarlock.kv.query import KeyValue
+from oarlock.kv.leases import MOST_LEASES, belongs_to, token_of
 from oarlock.kv.session import PlainSession, Work
 from oarlock.machine import ApplyContext, Result, Status
 
@@ -59,14 +59,15 @@ Step: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
 """Of a transaction; a bool: whether the comparisons of one within it held."""
 
 PART: Final = 256  # keys between two places where a slice may end
-ABSENT = KeyValue(b"", b"", 0, 0, 0)
+PART_BYTES: Final = 256 << 10  # of compared values, likewise
 
-_TARGETS = {
-    Target.VERSION: lambda item: item.version,
-    Target.CREATE_REVISION: lambda item: item.create_revision,
-    Target.MOD_REVISION: lambda item: item.mod_revision,
-    Target.LEASE: lambda item: item.lease,
+_NUMBERS: Final[dict[int, Callable[[bytes, bytes], int]]] = {  # from a record in the tree `keys`
+    Target.VERSION: lambda found, meta: META.unpack_from(meta)[2],
+    Target.CREATE_REVISION: lambda found, meta: META.unpack_from(meta)[1],
+    Target.MOD_REVISION: lambda found, meta: revision_of(found),
+    Target.LEASE: lambda found, meta: lease_of(meta) if meta[0] else 0,
 }
+_TARGETS: Final = frozenset({*_NUMBERS, Target.VALUE})
 
 
 class KvSession(PlainSession):
@@ -143,14 +144,15 @@ class KvSession(PlainSession):
                 numbers.append(self._current(escape(step.key))[0])
             else:
                 numbers.append(int(step))
-        self.leases.settle()
+        while self.leases.settle(PART):  # a deleted prefix can have a lease for each key
+            yield
         return self._says(Status.OK, pack_numbers(numbers))
 
     def _choose(self, txn: Txn, steps: list[Step]) -> Generator[None, None, None]:
         """What will be done, in order: comparisons see the store as it is before any of it."""
         holds = True
-        for compare in txn.compares:
-            holds = yield from self._compare(compare)
+        for compares in grouped(txn.compares):
+            holds = yield from self._compare(compares)
             if not holds:
                 break
         steps.append(holds)
@@ -160,41 +162,56 @@ class KvSession(PlainSession):
             else:
                 steps.append(operation)
 
-    def _compare(self, compare: Compare) -> Generator[None, None, bool]:
-        if not compare.prefix:
-            yield
-            return self._holds(compare, escape(compare.key))
-        found = False
-        for part in self.living(DeleteKeys(compare.key, prefix=True)):
-            for escaped, _, _ in part:
-                found = True
-                if not self._holds(compare, escaped):
-                    return False
-                if compare.target == Target.VALUE:
+    def _compare(self, compares: list[Compare]) -> Generator[None, None, bool]:
+        """Returns True if all comparisons hold. They name the same key or the same prefix."""
+        targets = {compare.target for compare in compares}
+        if not targets <= _TARGETS:
+            return False
+        exists = False
+        for part in self._newest(compares[0].key, prefix=compares[0].prefix):
+            exists = exists or bool(part)
+            for target in sorted(targets) if part else ():
+                for found in self._columns(part, target):
+                    if not all(holds_for_all(compare, found) for compare in compares if compare.target == target):
+                        return False
                     yield
             yield
-        return found or _holds(compare, None)
+        return exists or all(map(holds_for_absent, compares))
 
-    def _holds(self, compare: Compare, escaped: bytes) -> bool:
-        """Of one key; its value is read only if that is compared."""
-        if compare.target == Target.VALUE:
-            return _holds(compare, query.get(self._trees, unescape(escaped)))
-        mod_revision, create_revision, version, _, lease = self._current(escaped)
-        return _holds(compare, KeyValue(b"", b"", create_revision, mod_revision, version, lease))
+    def _columns(self, part: list[tuple[bytes, bytes]], target: int) -> Iterator[Column]:
+        """Reads one field of the keys in `part`. Values can be large, so they come in several columns."""
+        if target != Target.VALUE:
+            yield column([_NUMBERS[target](found, meta) for found, meta in part])
+            return
+        values: list[bytes] = []
+        size = 0
+        for found, _ in part:
+            if size > PART_BYTES:
+                yield column(values)
+                values, size = [], 0
+            values.append(query.value_at(self._trees, found, unescape(found[:-REVISION_BYTES])))
+            size += len(values[-1])
+        yield column(values)
 
     def living(self, keys: DeleteKeys) -> Iterator[list[tuple[bytes, bytes, int]]]:
         """(escaped key, digest, lease) of those that exist, in parts. Each may be deleted before the next one comes."""
-        if not keys.prefix:
-            escaped = escape(keys.key)
-            current, _, _, digest, lease = self._current(escaped)
-            if current:
-                yield [(escaped, digest, lease)]
+        for part in self._newest(keys.key, prefix=keys.prefix):
+            yield [
+                (found[:-REVISION_BYTES], META.unpack_from(meta)[3], lease_of(meta) if meta[0] else 0)
+                for found, meta in part
+            ]
+
+    def _newest(self, key: bytes, *, prefix: bool) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yields, in parts, the newest record in the tree `keys` of each key that exists. A part can be empty."""
+        where, cursor = escape(key), self._cursor
+        if not prefix:
+            found, meta = cursor.item() if cursor.set_range(where) else (b"", b"")
+            yield [(found, meta)] if found[:-REVISION_BYTES] == where and not meta[0] & TOMBSTONE else []
             return
-        end_key = prefix_end(keys.key)
+        end_key = prefix_end(key)
         end = None if end_key is None else escape(end_key)
-        where, cursor = escape(keys.key), self._cursor
         while True:
-            part: list[tuple[bytes, bytes, int]] = []
+            part: list[tuple[bytes, bytes]] = []
             valid = cursor.set_range(where)
             for _ in range(PART):
                 if not valid:
@@ -204,9 +221,8 @@ class KvSession(PlainSession):
                     valid = False
                     break
                 escaped = found[:-REVISION_BYTES]
-                flags, _, _, digest = META.unpack_from(meta)
-                if not flags & TOMBSTONE:
-                    part.append((escaped, digest, lease_of(meta) if flags else 0))
+                if not meta[0] & TOMBSTONE:
+                    part.append((found, meta))
                 where = escaped + AFTER_KEY
                 valid = cursor.next()
                 if valid and cursor.key().startswith(escaped):
@@ -241,7 +257,7 @@ class KvSession(PlainSession):
             self.leases.grant(enter.lease, enter.ttl_ms if holder is None else enter.place_ms, alone=True)
         Change(self, time_ms).put(key, enter.value, enter.lease)
         self.leases.settle()
-        token = self.leases.token_of(enter.lease, escape(key))
+        token = token_of(self._trees, enter.lease, key)
         first = self.leases.first(enter.name)
         holds = first is not None and first.lease == enter.lease
         return self._says(Status.CREATED if holds else Status.OK, pack_numbers((token, enter.lease)))
@@ -328,31 +344,3 @@ class Change:
             self._revision = self._session._advance(self._time_ms)
         sub, self._sub = self._sub, self._sub + count
         return self._revision, sub
-
-
-def _holds(compare: Compare, item: KeyValue | None) -> bool:
-    """`item`: None if there is no such key."""
-    operand = compare.operand
-    if compare.target == Target.VALUE:
-        if item is None:
-            return False
-        found: int | bytes = item.value
-    elif compare.target in _TARGETS:
-        found = _TARGETS[Target(compare.target)](item or ABSENT)
-    else:
-        return False
-    if compare.operator == Operator.IN:
-        return isinstance(operand, tuple) and found in operand
-    if type(found) is not type(operand):
-        return False
-    assert not isinstance(operand, tuple)
-    match compare.operator:
-        case Operator.EQ:
-            return found == operand
-        case Operator.NE:
-            return found != operand
-        case Operator.GT:
-            return found > operand  # type: ignore[operator]  # they are of one type
-        case Operator.LT:
-            return found < operand  # type: ignore[operator]
-    return False

@@ -120,6 +120,11 @@ def keys_of(trees: Trees, lease: int, limit: int, after: bytes = b"") -> list[by
     return found
 
 
+def token_of(trees: Trees, lease: int, key: bytes) -> int:
+    """Returns the fencing token of a key of the lease, or 0 if the key is not in a queue."""
+    return unpack(trees.txn.get(pack(lease) + escape(key), b"", db=trees.named[LEASE_KEYS])[DIGEST_BYTES:])
+
+
 def queue_of(trees: Trees, name: bytes, limit: int = 1, token: int = 0) -> list[Place]:
     """Who holds the lock, and who waits for it. `token`: from that one on."""
     start = escape(name)
@@ -203,17 +208,15 @@ class Leases:
         self.leave_queue(lease, escaped, record)
         self._left.add(lease)
 
-    def settle(self) -> None:
-        """Ends the leases that were made with a key, and have none any more."""
-        while self._left:
+    def settle(self, most: int = MOST_LEASES) -> bool:
+        """Ends the leases that were made with a key, and have none any more. It checks at most `most` leases, and
+        returns True if others remain to be checked."""
+        for _ in range(min(most, len(self._left))):
             lease = self._left.pop()
             found = self.get(lease)
             if found is not None and found.alone and not keys_of(self._trees, lease, 1):
                 self.end(lease)
-
-    def token_of(self, lease: int, escaped: bytes) -> int:
-        """Of a key that is in a queue."""
-        return unpack(self._txn.get(pack(lease) + escaped, b"", db=self._keys)[DIGEST_BYTES:])
+        return bool(self._left)
 
     def leave_queue(self, lease: int, escaped: bytes, record: bytes) -> None:
         if token := record[DIGEST_BYTES:]:

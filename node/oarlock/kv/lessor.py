@@ -4,6 +4,7 @@ Rules of this module:
 * A lease never ends early. Every doubt (a new leader, a pause of this process, a command under way) gives it time.
 * The log says which leases there are; here is only when each would end, in seconds of the leader's monotonic clock.
 * While a command for a lease is under way, nothing is answered about it: what is answered must still hold afterwards.
+* A keepalive does not wait until unrelated commands are applied (backlog.py). A lease does not expire while one waits.
 
 The remainder of a lease longer than a minute is written to the log every minute, and a new leader grants that: or daily
 restarts would keep a key for ever. A keepalive takes it back, before it is answered.
@@ -17,8 +18,9 @@ from typing import Final, NamedTuple, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from oarlock.kv.commands import Remain, Revoke, decode_operation, encode, pack_numbers
-from oarlock.kv.leases import begun_after, belongs_to, get_lease, read_lease_head
+from oarlock.kv.backlog import Backlog
+from oarlock.kv.commands import Remain, Revoke, decode_operation, encode, pack_numbers, queue_key
+from oarlock.kv.leases import begun_after, belongs_to, get_lease, queue_of, read_lease_head
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.rights import Rights
 
@@ -31,9 +33,14 @@ LATE_SECONDS: Final = 0.5  # two looks further apart than this: the process stoo
 
 
 class Renew(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """A keepalive. OK, with the lease's whole time in milliseconds, or LEASE_NOT_FOUND."""
+    """A keepalive. OK, with the lease's whole time in milliseconds, or LEASE_NOT_FOUND.
+
+    With `name`, it renews the lease of that lock's holder, if the holder has `token`: OK, with the TTL and the lease,
+    or STALE_FENCE. `lease` is then 0, so a leader that does not know these fields responds with LEASE_NOT_FOUND."""
 
     lease: int
+    name: bytes = b""
+    token: int = 0
 
 
 class TimeLeft(Struct, frozen=True, array_like=True, tag=2, gc=False):
@@ -69,14 +76,13 @@ class Lessor:
         self._seen = 0  # the order of the last lease that is known here
         self._ends: dict[int, End] = {}
         self._due: list[tuple[float, int]] = []  # heap; an entry may be early: what `_ends` says counts
-        self._busy: set[int] = set()  # a command for it is under way
+        self._busy: dict[int, bytes] = {}  # the command for it that is under way
+        self._backlog = Backlog()
         self._shortened: dict[int, int] = {}  # renewed while the log says that less is left; with their orders
         self._round: list[int] = []  # that are still to be visited
 
     def look(self, trees: Trees, now: float) -> list[bytes]:
-        self._stood_still += max(0.0, now - self._looked_at - LATE_SECONDS)
-        self._looked_at = now
-        time = now - self._stood_still
+        time = self._time(now)
         self._learn(trees, time)
         if not self._ends:
             return []
@@ -88,39 +94,74 @@ class Lessor:
             commands.append(self._propose(Remain(self._term, tuple(remaining)), [lease for lease, *_ in remaining]))
         return commands
 
-    def answer(self, payload: bytes, trees: Trees, now: float, rights: Rights | None = None) -> Result | None:
+    def answer(
+        self, payload: bytes, trees: Trees, now: float, rights: Rights | None = None, *, behind: bool = False
+    ) -> Result | None:
         question = _decoder.decode(payload)
-        lease = question.lease
+        lease, name = question.lease, b""
+        if isinstance(question, Renew) and question.name:
+            name = question.name
+            holder = next(iter(queue_of(trees, name)), None)
+            if holder is None or holder.token != question.token:
+                return None if behind else Result(Status.STALE_FENCE, 0)
+            lease = holder.lease
         found = get_lease(trees, lease)
         if found is None:
-            return Result(Status.LEASE_NOT_FOUND, 0)
+            return None if behind else Result(Status.LEASE_NOT_FOUND, 0)
+        time = self._time(now)
+        if isinstance(question, Renew):
+            if not belongs_to(trees, lease, rights):
+                return None if behind else Result(Status.FORBIDDEN, 0)
+            self._set(lease, End(time + found.ttl_ms / 1000, found.order, found.ttl_ms))  # also if it has to wait
         if lease in self._busy:
             return None
-        time = now - self._stood_still
+        if behind and self._backlog.may_end(trees, lease, found):
+            return None
+        if behind and name and self._backlog.may_remove(trees, lease, queue_key(name, lease)):
+            return None
+        remaining_ms = self._backlog.remaining_ms(lease, found)
         if isinstance(question, TimeLeft):
             end = self._ends.get(lease)
-            whole_ms = found.remaining_ms or found.ttl_ms
+            whole_ms = remaining_ms or found.ttl_ms
             left_ms = int((end.at - time) * 1000) if end is not None and end.order == found.order else whole_ms
             return Result(Status.OK, 0, pack_numbers((found.ttl_ms, max(0, left_ms))))
-        if not belongs_to(trees, lease, rights):
-            return Result(Status.FORBIDDEN, 0)
-        if found.remaining_ms:
+        if remaining_ms:
             self._shortened[lease] = found.order
             return None
-        self._set(lease, End(time + found.ttl_ms / 1000, found.order, found.ttl_ms))
-        return Result(Status.OK, 0, pack_numbers((found.ttl_ms,)))
+        return Result(Status.OK, 0, pack_numbers((found.ttl_ms, lease) if name else (found.ttl_ms,)))
+
+    def committed(self, payload: bytes, index: int, term: int) -> None:
+        try:
+            command = decode_operation(payload)
+            self._backlog.add(command, index, term, own_term=term == self._term)
+        except (msgspec.DecodeError, RecursionError):  # applying it changes nothing
+            return
+        if isinstance(command, Remain) and command.term == term:  # from now on the backlog knows the checkpoint
+            for lease, *_ in command.remaining:
+                if self._busy.get(lease) == payload:
+                    del self._busy[lease]
+
+    def applied(self, index: int) -> None:
+        self._backlog.applied(index)
 
     def settled(self, payload: bytes) -> None:
         command = decode_operation(payload)
         assert isinstance(command, (Revoke, Remain))
-        if command.term != self._term:  # it was proposed when this member led before
-            return
         leases = [command.lease] if isinstance(command, Revoke) else [lease for lease, *_ in command.remaining]
-        self._busy.difference_update(leases)
+        for lease in leases:
+            if self._busy.get(lease) is payload:  # a later command for the lease can have equal bytes
+                del self._busy[lease]
+
+    def _time(self, now: float) -> float:
+        """Returns the time by which leases are counted. It leaves out the pauses of this process."""
+        self._stood_still += max(0.0, now - self._looked_at - LATE_SECONDS)
+        self._looked_at = now
+        return now - self._stood_still
 
     def _propose(self, command: Revoke | Remain, leases: list[int]) -> bytes:
-        self._busy.update(leases)
-        return encode(command)
+        payload = encode(command)
+        self._busy.update(dict.fromkeys(leases, payload))
+        return payload
 
     def _set(self, lease: int, end: End) -> None:
         """A renewal leaves the entry in the heap where it is: it is moved when it comes up."""

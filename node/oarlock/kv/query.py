@@ -87,7 +87,7 @@ def version_from(trees: Trees, key: bytes, place: bytes) -> KeyValue | None:
     flags, create_revision, version, _ = META.unpack_from(meta)
     if flags & TOMBSTONE:
         return None
-    value = _value(trees, found, key)
+    value = value_at(trees, found, key)
     if flags:
         return KeyValue(key, value, create_revision, revision_of(found), version, lease_of(meta))
     return KeyValue(key, value, create_revision, revision_of(found), version)
@@ -142,7 +142,7 @@ def list_page(
                 count += 1
             else:
                 key = unescape(escaped)
-                value = b"" if keys_only else _value(trees, found, key)
+                value = b"" if keys_only else value_at(trees, found, key)
                 page_bytes += len(key) + len(value)
                 if count and (count == limit or page_bytes > PAGE_BYTES):
                     break
@@ -157,7 +157,7 @@ def list_page(
     return Page(tuple(items), count, True, unescape(passed), revision)
 
 
-def _value(trees: Trees, found: bytes, key: bytes) -> bytes:
+def value_at(trees: Trees, found: bytes, key: bytes) -> bytes:
     record = trees.txn.get(found[-REVISION_BYTES:].translate(INVERSE), None, trees.named[REVISIONS])
     assert record is not None, "a version without its value"
     return record_value(record, key)

@@ -101,14 +101,23 @@ class Keeper(Protocol):
     Commands that it proposes name their term, so that they change nothing in an entry of another one."""
 
     def lead(self, term: int, now: float) -> None:
-        """This member leads from now on, and has applied an entry of its own term: what was remembered is void."""
+        """This member leads from now on, and has committed an entry of its own term: what was remembered is void."""
 
     def look(self, trees: Trees, now: float) -> list[bytes]:
-        """Commands to propose. Called about ten times a second."""
+        """Commands to propose. Called about ten times a second, once an entry of the leader's term is applied."""
 
-    def answer(self, payload: bytes, trees: Trees, now: float, rights: Rights | None = None) -> Result | None:
-        """What a client asks of the leader, who was in office when it arrived. None: ask again when more is applied.
-        `rights`: what the client may do; None: everything."""
+    def answer(
+        self, payload: bytes, trees: Trees, now: float, rights: Rights | None = None, *, behind: bool = False
+    ) -> Result | None:
+        """What a client asks of the leader, who was in office when it arrived. None: ask again in a moment.
+        `rights`: what the client may do; None: everything. `behind`: `trees` lacks commands that were committed before
+        the question arrived. All of them have been passed to `committed`."""
+
+    def committed(self, payload: bytes, index: int, term: int) -> None:
+        """Announces a command that is committed and not applied yet. Commands come in the order of the log."""
+
+    def applied(self, index: int) -> None:
+        """The state includes all entries up to `index`. Called before `answer` and `look`."""
 
     def settled(self, payload: bytes) -> None:
         """A command of `look` was applied, or never will be."""

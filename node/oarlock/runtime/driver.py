@@ -33,8 +33,9 @@ from oarlock.runtime.forwarding import Pending, Slot, questions_of
 from oarlock.runtime.host import Host
 from oarlock.runtime.keeping import Keeping
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.reads import Asked
 from oarlock.runtime.recovery import Recovered, drop_states, newest_state, next_state, sync_state
-from oarlock.runtime.replica import Asked, Replica
+from oarlock.runtime.replica import Replica
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshotting import Snapshotter
 from oarlock.runtime.state_transfer import StateTransfer
@@ -428,7 +429,7 @@ class Driver:
         self.state_transfer.applied()
         self._deliver(replica.answers.take())
         if self._keeping.held:
-            self._keeping.applied()
+            self._keeping.retry()
         for told in self._events.applied:
             told()
         if [e for e in entries if e.kind != EntryKind.COMMANDS]:
@@ -487,7 +488,7 @@ class Driver:
         self.state_transfer.over()
         self._note_state(self.replica)
         log.info("snapshot_installed", index=meta.index, term=meta.term, bytes=meta.size_bytes)
-        self._keeping.applied()
+        self._keeping.retry()
         for told in self._events.applied:
             told()
         self._events.changed()

@@ -3,25 +3,34 @@
 Rules of this module:
 * A question is answered after a read round that began after it arrived (rule 9), in the term that the keeper knows: a
   leader that was deposed without knowing it answers nothing.
-* What cannot be answered yet is asked again whenever more has been applied.
+* A question does not wait until the committed entries are applied, because that can take longer than a lease lasts.
+  The keeper is shown those entries, and decides whether the question depends on them.
+* What cannot be answered yet is asked again at every tick, and whenever more has been applied.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Final, Protocol
+
+import msgspec
 
 from oarlock.logs import log
-from oarlock.machine.command import MEMBER, Command, Result
+from oarlock.machine.command import MEMBER, Command, Result, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.machine.protocol import Keeper, Trees
 from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
+from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.errors import Refused, leader_changed
-from oarlock.runtime.forwarding import Pending, questions_of
+from oarlock.runtime.forwarding import Pending, Slot, questions_of
 from oarlock.runtime.host import Host
 from oarlock.runtime.turn import ResultWaiter
+
+PREVIEW_BYTES: Final = 64 << 10  # of entries that the keeper is shown in one iteration of the event loop
+ENTRY_BYTES: Final = 64  # what an entry counts for, in addition to its data
 
 
 class Owner(Protocol):
@@ -29,6 +38,7 @@ class Owner(Protocol):
 
     now: Callable[[], float]
     host: Host
+    loop: asyncio.AbstractEventLoop
 
     @property
     def core(self) -> Core: ...
@@ -63,14 +73,23 @@ class Keeping:
     def __init__(self, driver: Owner, keeper: Keeper | None) -> None:
         self._driver, self._keeper = driver, keeper
         self._term = 0  # that the keeper knows
-        self.held: list[Pending] = []
+        self._shown = 0  # the keeper knows every entry up to this index, from the state or from `_preview`
+        self._barrier = 0  # no question is answered early before this index is applied
+        self._retry_due = False
+        self.held: list[tuple[int, Pending]] = []  # each with the commit index at the end of its read round
 
     def tick(self, now: float) -> None:
         keeper, driver = self._keeper, self._driver
+        if self.held:
+            self.retry()
         if keeper is None or not self._leads(keeper, now):
             return
+        applied = driver.environment.applied
+        keeper.applied(applied.index)
+        if applied.term != self._term:
+            return
         with driver.environment.reader() as trees:
-            payloads = keeper.look(trees, now)
+            payloads = keeper.look(trees, driver.now())
         access = driver.environment.access
         for payload in payloads:
             try:
@@ -80,55 +99,102 @@ class Keeping:
 
     def _leads(self, keeper: Keeper, now: float) -> bool:
         core = self._driver.core
-        if core.role is not Role.LEADER or self._driver.environment.applied.term != core.term:
-            return False
-        if core.term != self._term:
-            self._term = core.term
+        leads = core.role is Role.LEADER and core.noop_committed
+        if self.held and (not leads or core.term != self._term):
+            self.stop(leader_changed())
+        if leads and core.term != self._term:
+            self._term, self._shown, self._barrier = core.term, 0, 0
             keeper.lead(core.term, now)
-        return True
+        return leads
 
     def answer(self, questions: Sequence[Pending | Forward]) -> None:
-        """Their read round is over, and this member has applied what was committed by then."""
+        """Their read round is over. Entries that were committed by then may not be applied yet."""
         keeper, driver = self._keeper, self._driver
-        now = driver.now()
+        now, index = driver.now(), driver.core.commit_index
         if keeper is None or not self._leads(keeper, now):
             for asked in questions:
                 driver.refuse(asked, leader_changed())
             return
+        self._preview(keeper)
         with driver.environment.reader() as trees:
             for asked in questions:
                 if isinstance(asked, Pending):
-                    self._say(asked, self._answer(keeper, asked.command, trees, now))
+                    self._say(asked, index, self._answer(keeper, asked.command, index, trees, now))
                     continue
-                results = [self._answer(keeper, command, trees, now) for command in asked.commands]
-                if None in results:
-                    for pending, result in zip(questions_of(asked), results, strict=True):
-                        self._say(pending, result)
-                else:
+                results = [self._answer(keeper, command, index, trees, now) for command in asked.commands]
+                if None not in results:
                     said = tuple([ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if r])
                     driver.reply(ForwardReply(asked.to, asked.sender, asked.request, said))
+                    continue
+                for pending, result in zip(questions_of(asked), results, strict=True):
+                    self._say(pending, index, result)
 
-    def _answer(self, keeper: Keeper, asked: Command | ForwardedCommand, trees: Trees, now: float) -> Result | None:
+    def retry(self) -> None:
+        """Asks the held questions again."""
+        keeper, driver = self._keeper, self._driver
+        now = driver.now()
+        if keeper is None or not self.held or not self._leads(keeper, now):
+            return
+        self._preview(keeper)
+        held, self.held = self.held, []
+        with driver.environment.reader() as trees:
+            for index, pending in held:
+                if isinstance(pending.waiter, Slot) or not pending.waiter.done():
+                    self._say(pending, index, self._answer(keeper, pending.command, index, trees, now))
+
+    def _retry_next_iteration(self) -> None:
+        self._retry_due = False
+        self.retry()
+
+    def _preview(self, keeper: Keeper) -> None:
+        """Shows the keeper the next entries that are committed and not applied."""
+        core, applied = self._driver.core, self._driver.environment.applied.index
+        keeper.applied(applied)
+        self._shown = max(self._shown, applied)
+        room = PREVIEW_BYTES
+        while core.first_index <= self._shown + 1 <= core.commit_index:  # a pending snapshot has no entries to show
+            if room <= 0:
+                if not self._retry_due:
+                    self._retry_due = True
+                    self._driver.loop.call_soon(self._retry_next_iteration)
+                return
+            self._shown += 1
+            (entry,) = core.entries(self._shown, self._shown)
+            room -= len(entry.data) + ENTRY_BYTES
+            if entry.kind == EntryKind.COMMANDS:
+                self._show(keeper, entry)
+
+    def _show(self, keeper: Keeper, entry: Entry) -> None:
+        try:
+            commands = decode_batch(entry.data).commands
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # the member will stop at this entry
+            self._barrier = entry.index
+            return
+        for command in commands:
+            if not command.of_access:
+                keeper.committed(command.payload, entry.index, entry.term)
+            elif entry.term != self._term:  # an earlier leader may have acknowledged this change of permissions
+                self._barrier = entry.index
+
+    def _answer(
+        self, keeper: Keeper, asked: Command | ForwardedCommand, index: int, trees: Trees, now: float
+    ) -> Result | None:
         driver = self._driver
-        access = driver.environment.access
-        if not access.on:
-            return keeper.answer(asked.payload, trees, now)
-        if access.refuses(asked.by, driver.host.wall_ms()):
-            return Result(access.refusal(asked.by), 0)
-        return keeper.answer(asked.payload, trees, now, access.rights_of(asked.by))
+        access, applied = driver.environment.access, driver.environment.applied.index
+        behind = applied < index
+        if behind and (self._shown < index or applied < self._barrier):
+            return None
+        if access.on and access.refuses(asked.by, driver.host.wall_ms()):
+            return None if behind else Result(access.refusal(asked.by), 0)
+        return keeper.answer(asked.payload, trees, now, access.rights_of(asked.by), behind=behind)
 
-    def _say(self, pending: Pending, result: Result | None) -> None:
+    def _say(self, pending: Pending, index: int, result: Result | None) -> None:
         if result is None:
-            self.held.append(pending)
+            self.held.append((index, pending))
         else:
             self._driver.answer(pending, result)
 
-    def applied(self) -> None:
-        held, self.held = self.held, []
-        if held:
-            self.answer(held)
-
     def stop(self, refused: Refused) -> None:
         held, self.held = self.held, []
-        for pending in held:
+        for _, pending in held:
             self._driver.answer(pending, refused)

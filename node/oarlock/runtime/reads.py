@@ -8,15 +8,36 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
+from collections.abc import Callable
 from typing import Any
 
+from oarlock.peers.messages import Forward
 from oarlock.raft.core import Core
 from oarlock.raft.errors import LocalError
 from oarlock.raft.types import NOBODY, NodeId
-from oarlock.runtime.errors import overloaded
+from oarlock.runtime.errors import Refused, overloaded
+from oarlock.runtime.forwarding import Pending
 
-Asked = list[tuple[Any, float]]  # (waiter, when it came)
+Group = list[tuple[Any, float]]  # (waiter, when it came)
 NO_ONE_YET = "\0"  # no member has this id
+RESERVED_QUESTIONS = 8192  # beyond the limit, so that reads that wait for the machine cannot crowd out keepalives
+
+
+class Asked:
+    """A question to the leader's memory, which waits for a read round like a read (rule 29). The driver answers those
+    of a turn together. It does not wait here for the machine: `keeping.py` decides whether it has to."""
+
+    __slots__ = ("_refuse", "asked")
+
+    def __init__(self, asked: Pending | Forward, refuse: Callable[[Pending | Forward, Refused], None]) -> None:
+        """`asked`: one of a client of this member, or all that another member has sent at once."""
+        self.asked, self._refuse = asked, refuse
+
+    def done(self) -> bool:
+        return False
+
+    def set_exception(self, refused: Refused) -> None:
+        self._refuse(self.asked, refused)
 
 
 class Reads:
@@ -26,9 +47,9 @@ class Reads:
         self._core = core
         self._most = most
         self.queued: deque[tuple[Any, float]] = deque()
-        self._asked: dict[int, tuple[Asked, float, NodeId]] = {}  # with when, and the leader then
+        self._asked: dict[int, tuple[Group, float, NodeId]] = {}  # with when, and the leader then
         self._refused_by: NodeId = NO_ONE_YET
-        self._waiting: list[tuple[int, int, Asked]] = []  # heap by the index to be applied
+        self._waiting: list[tuple[int, int, Group]] = []  # heap by the index to be applied
         self._next_context = first_context
         self._count = 0
 
@@ -42,7 +63,7 @@ class Reads:
 
     def add(self, waiter: Any, now: float) -> None:
         """Raises Refused (`overloaded`) when too many wait already (rule 33)."""
-        if self._count >= self._most:
+        if self._count >= self._most + (RESERVED_QUESTIONS if waiter.__class__ is Asked else 0):
             raise overloaded("too many reads wait for confirmation at this member: slow down")
         self._count += 1
         self.queued.append((waiter, now))
@@ -69,9 +90,9 @@ class Reads:
             self.queued.extendleft(reversed(asked))
             return []
         if index > applied_index:
-            if asked:
-                heapq.heappush(self._waiting, (index, context, asked))
-            return []
+            if reads := [one for one in asked if one[0].__class__ is not Asked]:
+                heapq.heappush(self._waiting, (index, context, reads))
+            return self._done([one for one in asked if one[0].__class__ is Asked])
         return self._done(asked)
 
     def applied(self, applied_index: int) -> list[Any]:
@@ -91,14 +112,14 @@ class Reads:
 
     def give_up(self, now: float, patience_seconds: float) -> list[Any]:
         """Those in the queue that have waited for too long."""
-        late: Asked = []
+        late: Group = []
         while self.queued and now - self.queued[0][1] > patience_seconds:
             late.append(self.queued.popleft())
         return self._done(late)
 
     def drain(self) -> list[Any]:
         """Everything, wherever it stands."""
-        everything: Asked = list(self.queued)
+        everything: Group = list(self.queued)
         for asked, _, _ in self._asked.values():
             everything.extend(asked)
         for _, _, asked in self._waiting:
@@ -108,6 +129,6 @@ class Reads:
         self._waiting.clear()
         return self._done(everything)
 
-    def _done(self, asked: Asked) -> list[Any]:
+    def _done(self, asked: Group) -> list[Any]:
         self._count -= len(asked)
         return [waiter for waiter, _ in asked]

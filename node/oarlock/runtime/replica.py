@@ -20,29 +20,12 @@ from oarlock.raft.types import Entry, EntryKind, NodeId, SnapshotMeta
 from oarlock.runtime.answers import Answers
 from oarlock.runtime.errors import Refused, no_leader, stopping
 from oarlock.runtime.forwarding import Pending, unpack
-from oarlock.runtime.reads import Reads
+from oarlock.runtime.reads import Asked, Reads
 from oarlock.runtime.reports import Reports, remember
 from oarlock.runtime.turn import Limits, Turn, Waiter
 from oarlock.runtime.writes import Writes
 
 _OURS = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState})
-
-
-class Asked:
-    """A question to the leader's memory, which waits for a read round like a read (rule 29). The driver answers those
-    of a turn together."""
-
-    __slots__ = ("_refuse", "asked")
-
-    def __init__(self, asked: Pending | Forward, refuse: Callable[[Pending | Forward, Refused], None]) -> None:
-        """`asked`: one of a client of this member, or all that another member has sent at once."""
-        self.asked, self._refuse = asked, refuse
-
-    def done(self) -> bool:
-        return False
-
-    def set_exception(self, refused: Refused) -> None:
-        self._refuse(self.asked, refused)
 
 
 class Replica:

@@ -44,6 +44,7 @@ class Limits:
     question_seconds: float = 0.05  # ... or what came so long after the last: a message and a round cost more than they
     batch_bytes: int = 1 << 20
     in_flight_bytes: int = 64 << 20
+    question_bytes: int = 4 << 20  # in addition, so that writes that wait for the machine cannot crowd out keepalives
     waiting_reads: int = 65_536
     chores_seconds: float = 0.05  # between two looks at what has waited too long, at least
     report_seconds: float = 1.0  # how often a follower tells its leader about its disk

@@ -65,7 +65,7 @@ class Writes:
         if self.draining:
             raise stopping()
         size = len(command.payload) + COMMAND_OVERHEAD_BYTES
-        if self.in_flight_bytes + size > self._limits.in_flight_bytes:
+        if self.in_flight_bytes + size > self._limits.in_flight_bytes + (self._limits.question_bytes if asks else 0):
             raise overloaded(f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member: slow down")
         self.in_flight_bytes += size
         (self.questions if asks else self.queue).append(Pending(command, waiter, grows, now, size, asks))

@@ -1,0 +1,152 @@
+"""Rule 29 (leases): which committed, unapplied commands delay a keepalive, and which do not."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.state_driver import Driver
+
+from oarlock.kv import KvMachine
+from oarlock.kv.commands import (
+    Compare,
+    Delete,
+    DeleteKeys,
+    Enter,
+    Fenced,
+    Grant,
+    Hold,
+    Leave,
+    Operation,
+    Operator,
+    Put,
+    PutKey,
+    Remain,
+    Revoke,
+    Target,
+    Txn,
+    decode_operation,
+    encode,
+    numbers_of,
+    queue_key,
+)
+from oarlock.kv.lessor import Lessor, Renew, encode_question
+from oarlock.machine import Result, Status
+
+TERM = 2
+PLAIN, LOCK, LONG = 7, 8, 9  # leases
+KEY = queue_key(b"lock", LOCK)
+ABSENT = (Compare(KEY, Target.VERSION, Operator.EQ, 0),)
+TOKEN = 2
+
+
+class Leader:
+    """A leader that applies nothing more. PLAIN holds the lock `shared`, and LOCK was made for the lock `lock`."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.driver, self.lessor, self.now = driver, Lessor(), 0.0
+        driver.version(2)
+        driver.commands(encode(Put(b"first", b"")), encode(Grant(PLAIN, 3000)), encode(Grant(LONG, 300_000)))
+        entered = driver.command(encode(Enter(b"lock", b"", LOCK, ttl_ms=3000)))
+        assert numbers_of(entered.body) == (TOKEN, LOCK)
+        driver.command(encode(Enter(b"shared", b"", PLAIN)))
+        self.index = driver.environment.applied.index
+        self.lessor.lead(TERM, self.now)
+
+    def commit(self, command: Operation, term: int = TERM) -> None:
+        self.index += 1
+        self.lessor.committed(encode(command), self.index, term)
+
+    def ask(self, renew: Renew) -> Result | None:
+        with self.driver.environment.reader() as trees:
+            return self.lessor.answer(encode_question(renew), trees, self.now, behind=True)
+
+    def look(self) -> list[bytes]:
+        self.now += 0.25
+        with self.driver.environment.reader() as trees:
+            return self.lessor.look(trees, self.now)
+
+
+@pytest.fixture
+def leader(tmp_path: Path) -> Iterator[Leader]:
+    driver = Driver(tmp_path / "state.mdb", KvMachine())
+    yield Leader(driver)
+    driver.close()
+
+
+@pytest.mark.parametrize(
+    ("command", "term", "waits"),
+    [
+        (Revoke(LOCK), TERM, True),
+        (Revoke(LOCK, 1, 3), 1, True),
+        (Revoke(LOCK, 1, 3), TERM, False),  # the expiry of an earlier leader changes nothing in this term
+        (Revoke(PLAIN), TERM, False),
+        (Put(KEY, b""), TERM, True),
+        (Put(KEY + b"0", b""), TERM, False),
+        (Delete(KEY), TERM, True),
+        (Txn((), (DeleteKeys(b"lo", prefix=True),)), TERM, True),
+        (Txn((), (DeleteKeys(b"", prefix=True),)), TERM, True),
+        (Txn((), (DeleteKeys(b"other", prefix=True),)), TERM, False),
+        (Txn((), (PutKey(KEY, b"new", LOCK),)), TERM, False),
+        (Txn(ABSENT, (PutKey(KEY, b"", 99, 1000),)), TERM, False),  # a competitor for the key
+        (Txn(ABSENT, (), (DeleteKeys(KEY),)), 1, True),
+        (Fenced(b"lock", TOKEN, encode(Leave(b"lock", TOKEN))), TERM, True),
+        (Leave(b"lock", TOKEN + 5), TERM, False),
+        (Enter(b"lock", b"", 99, waits=True, ttl_ms=1000), TERM, False),
+        (Hold(b"lock", TOKEN, 1000), TERM, True),
+        (Hold(b"lock", TOKEN, 3000), TERM, False),
+    ],
+)
+def test_only_a_command_that_may_end_the_lease_delays_its_keepalive(
+    leader: Leader, command: Operation, term: int, waits: bool
+) -> None:
+    leader.commit(command, term)
+    for renew in (Renew(LOCK), Renew(0, b"lock", TOKEN)):
+        result = leader.ask(renew)
+        assert result is None if waits else result is not None and result.status == Status.OK
+    leader.lessor.applied(leader.index)
+    assert leader.ask(Renew(LOCK)) is not None, "the applied command is forgotten"
+
+
+def test_a_released_lock_delays_the_keepalive_of_the_lock_but_not_of_its_shared_lease(leader: Leader) -> None:
+    leader.commit(Leave(b"shared", TOKEN + 1))
+    assert leader.ask(Renew(0, b"shared", TOKEN + 1)) is None
+    assert leader.ask(Renew(PLAIN)) is not None
+
+
+def test_a_rejection_waits_because_the_backlog_may_grant_the_lease(leader: Leader) -> None:
+    assert leader.ask(Renew(99)) is None
+    assert leader.ask(Renew(0, b"lock", 99)) is None
+
+
+def test_a_lease_does_not_expire_while_its_keepalive_waits(leader: Leader) -> None:
+    leader.commit(Delete(KEY))
+    proposed = []
+    for _ in range(40):
+        assert leader.ask(Renew(LOCK)) is None
+        proposed += leader.look()
+    assert [decode_operation(payload) for payload in proposed] == [Revoke(PLAIN, TERM, 1)]
+
+
+def test_a_checkpoint_must_be_cleared_in_the_log_but_need_not_be_applied(leader: Leader) -> None:
+    def next_checkpoint() -> bytes:
+        for _ in range(300):
+            for payload in leader.look():
+                if isinstance(decode_operation(payload), Remain):
+                    return payload
+        raise AssertionError("no checkpoint was proposed")
+
+    checkpoint = next_checkpoint()
+    assert leader.ask(Renew(LONG)) is None, "the checkpoint is proposed"
+    leader.commit(decode_operation(checkpoint))
+    assert leader.ask(Renew(LONG)) is None, "the checkpoint is committed"
+    clearing = next_checkpoint()
+    assert decode_operation(clearing) == Remain(TERM, ((LONG, 2, 0),))
+    assert leader.ask(Renew(LONG)) is None, "its removal is proposed"
+    leader.commit(decode_operation(clearing))
+    assert leader.ask(Renew(LONG)) is not None
+    next_checkpoint()
+    for payload in (checkpoint, clearing):
+        leader.lessor.settled(payload)
+    assert leader.ask(Renew(LONG)) is None, "the second checkpoint is still under way"

@@ -1,0 +1,80 @@
+"""Rule 24 (applying in slices): the cost of heavy transactions, counted in operations, and their results."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.state_driver import Driver, TickingClock
+
+from oarlock.kv import KvMachine, encode_delete, encode_put
+from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target, Txn, encode, numbers_of
+from oarlock.kv.coordination import PART, PART_BYTES, KvSession
+from oarlock.kv.leases import Leases, list_leases
+
+KEYS = 3 * PART + 1
+
+
+@pytest.fixture
+def driver(tmp_path: Path) -> Iterator[Driver]:
+    driver = Driver(tmp_path / "state.mdb", KvMachine())
+    driver.version(2)
+    yield driver
+    driver.close()
+
+
+def holds(driver: Driver, *compares: Compare) -> bool:
+    return bool(numbers_of(driver.command(encode(Txn(compares))).body)[0])
+
+
+def test_comparisons_over_one_prefix_share_one_scan(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    driver.commands(*[encode_put(b"p/%04d" % number, b"v") for number in range(KEYS)])
+    scans, newest = [], KvSession._newest
+
+    def counted(session: KvSession, key: bytes, *, prefix: bool) -> Iterator[list[tuple[bytes, bytes]]]:
+        scans.append(key)
+        return newest(session, key, prefix=prefix)
+
+    monkeypatch.setattr(KvSession, "_newest", counted)
+    versions = [Compare(b"p/", Target.VERSION, Operator.LT, 2 + number, True) for number in range(64)]
+    values = [Compare(b"p/", Target.VALUE, Operator.NE, b"%d" % number, True) for number in range(64)]
+    assert holds(driver, *versions, *values)
+    assert scans == [b"p/"]
+
+
+@pytest.mark.parametrize("odd", [0, PART - 1, PART, KEYS - 1])
+def test_one_key_anywhere_in_a_large_prefix_decides_a_comparison(driver: Driver, odd: int) -> None:
+    value, key = b"v" * (PART_BYTES // 100), b"p/%04d" % odd
+    driver.commands(*[encode_put(b"p/%04d" % number, value) for number in range(KEYS)])
+    always = Compare(b"p/", Target.LEASE, Operator.EQ, 0, True)
+    compares = [
+        Compare(b"p/", Target.VALUE, Operator.EQ, value, True),
+        Compare(b"p/", Target.VALUE, Operator.GT, b"a", True),
+        Compare(b"p/", Target.VERSION, Operator.NE, 2, True),
+        Compare(b"p/", Target.VERSION, Operator.IN, (1, 3), True),
+        Compare(b"p/", Target.MOD_REVISION, Operator.LT, KEYS + 1, True),
+    ]
+    assert holds(driver, always, *compares)
+    driver.command(encode_put(key, b"a"))
+    assert not any(holds(driver, always, compare) for compare in compares)
+    driver.command(encode_delete(key))
+    assert holds(driver, always, *compares)
+
+
+def test_the_leases_of_a_deleted_prefix_end_in_slices(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    driver.commands(*[encode(Txn((), (PutKey(b"p/%d" % lease, b"", lease, 1000),))) for lease in range(1, KEYS + 1)])
+    ended, end = [0], Leases.end
+
+    def counted(leases: Leases, lease: int) -> None:
+        ended[-1] += 1
+        end(leases, lease)
+
+    monkeypatch.setattr(Leases, "end", counted)
+    job = driver.environment.begin([driver.batch(encode(Txn((), (DeleteKeys(b"p/", prefix=True),))))])
+    while not job.run(0.5, TickingClock()):
+        ended.append(0)
+    job.commit()
+    assert (sum(ended), max(ended)) == (KEYS, PART)
+    with driver.environment.reader() as trees:
+        assert list_leases(trees, 0, 1) == []
