@@ -34,7 +34,6 @@ _RWF_DSYNC: int = getattr(os, "RWF_DSYNC", 0)
 
 _ZEROS_BYTES = 1 << 20
 _SYNC_FILE_RANGE_WRITE = 2
-_PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 
 
@@ -248,13 +247,6 @@ def raise_open_file_limit(goal: int) -> int:
         else:
             return goal
     return soft
-
-
-def parent_death_signal(number: int) -> Callable[[], object]:
-    """Returns a function for a forked child that requests this signal when its parent exits. Only Linux can do that;
-    elsewhere the function does nothing."""
-    prctl = _libc_function("prctl")
-    return (lambda: None) if prctl is None else functools.partial(prctl, _PR_SET_PDEATHSIG, number, 0, 0, 0)
 
 
 def adopt_orphans() -> None:

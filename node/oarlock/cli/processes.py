@@ -6,10 +6,8 @@ import os
 import signal
 import subprocess
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import BinaryIO
-
-from oarlock import system
 
 _PIPE_VARIABLE = "_OARLOCK_PARENT_PIPE"
 
@@ -46,15 +44,3 @@ def stop_with_parent() -> None:
         os.kill(os.getpid(), signal.SIGTERM)
 
     threading.Thread(target=wait, name="parent watcher", daemon=True).start()
-
-
-def die_with_parent(parent_pid: int) -> Callable[[], None]:
-    """Returns a `preexec_fn` for any program. On Linux, the program receives SIGTERM when its parent exits."""
-    request_signal = system.parent_death_signal(signal.SIGTERM)
-
-    def arrange() -> None:
-        request_signal()
-        if os.getppid() != parent_pid:  # The parent exited before the request.
-            os._exit(1)
-
-    return arrange
