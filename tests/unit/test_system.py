@@ -232,7 +232,7 @@ def platform_dependent(source: str) -> list[int]:
             case ast.Constant(value=str(text)):
                 return text in ("/proc", "/sys") or text.startswith(("/proc/", "/sys/"))
             case ast.Call(func=ast.Name(id="getattr" | "hasattr"), args=[ast.Name(id=module), *_]):
-                return module in ("os", "select", "signal", "socket")
+                return module in ("os", "select", "socket")  # Looking up a signal by its name is portable.
             case ast.Attribute(value=ast.Name(id="sys"), attr="platform"):
                 return True
         return False
