@@ -32,6 +32,15 @@ RECORDED = (404, 409, 412)  # A repeated write gets these errors only if its fir
 PASSING = (429, *GATEWAY)  # statuses that another member, or a later moment, may not give
 PAUSE_SECONDS = 0.5
 
+NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG")
+"""The reasons that versions of OpenSSL give when the server responds in plain text."""
+REMEDIES = {
+    **dict.fromkeys((9, 10), "Renew the certificate or its CA, or check this host's clock"),
+    **dict.fromkeys((62, 64), "Use one of the certificate's names in the URL, or add this host to its subjectAltName"),
+    26: "The member needs a certificate that allows the usage serverAuth",
+}
+"""By OpenSSL's verification code (dates, names, usage), for the errors that a different CA file does not fix."""
+
 UNKNOWN_SENTENCE = "The write may have been applied: read before you repeat it."
 NOT_APPLIED_SENTENCE = "Nothing was changed."
 
@@ -171,8 +180,8 @@ def unreachable(url: str, error: httpx.HTTPError, *, write: bool = False) -> Com
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return Mistake(f"{text}. {_not_trusted(url)}{end}", reason="wrong_certificate")
-        if isinstance(cause, ssl.SSLError):
+            return Mistake(f"{text}. {_not_trusted(url, cause)}{end}", reason="wrong_certificate")
+        if isinstance(cause, ssl.SSLError) and cause.reason in NOT_TLS:
             return Mistake(f"{text}. This member speaks http://, not https://{end}", reason="wrong_url")
         cause = cause.__context__
     return CommandError(text + end, reason="unreachable")
@@ -187,10 +196,10 @@ def no_answer(url: str, error: httpx.HTTPError, *, write: bool = False) -> Comma
     return CommandError(text + end, code, reason="no_answer")
 
 
-def _not_trusted(url: str) -> str:
+def _not_trusted(url: str, error: ssl.SSLCertVerificationError) -> str:
     """What is there instead, and what to do."""
     place = httpx.URL(url)
-    remedy = "--ca-file, or OARLOCK_CA_FILE, names the authority's certificate"
+    remedy = REMEDIES.get(error.verify_code, "--ca-file, or OARLOCK_CA_FILE, names the authority's certificate")
     try:
         pem = ssl.get_server_certificate((place.host, place.port or 443), timeout=CONNECT_SECONDS)
         return f"Its certificate is {shown_by(pem.encode())[0]}. {remedy}"
