@@ -255,6 +255,7 @@ def test_get_does_not_drive_a_terminal(shell: Shell) -> None:
         (("snapshot", "inspect", "-"), "<&-", FAILED),
         (("list", "--count"), ">&-", FAILED),
         (("put", "k", "v"), ">&-", UNKNOWN),
+        (("get", "--help"), ">/dev/full", FAILED),
         (("snapshot", "save", os.devnull), "2>/dev/full", 0),
     ],
 )
@@ -262,6 +263,22 @@ def test_closed_or_full_stream_keeps_the_exit_code_true(
     shell: Shell, arguments: tuple[str, ...], redirect: str, code: int
 ) -> None:
     assert in_new_interpreter(shell, *arguments, redirect=redirect).returncode == code
+
+
+def test_backup_can_have_any_file_name(shell: Shell, tmp_path: pathlib.Path) -> None:
+    file = tmp_path / os.fsdecode(b"caf\xe9 [b].snapshot")
+    shell.output("snapshot", "save", file)
+    assert json.loads(shell.output("snapshot", "inspect", file, "--json"))["size_bytes"] == file.stat().st_size
+
+
+@pytest.mark.parametrize(
+    "option", [b"--listen-ops=a..b:0", b"--data-dir=caf\xe9", b"--pod-uid=\xe9", b"--peer-url=http://127.0.0.1:1\xe9"]
+)
+def test_member_rejects_a_setting_that_it_cannot_encode(shell: Shell, tmp_path: pathlib.Path, option: bytes) -> None:
+    settings = [f"--listen-{port}=127.0.0.1:0" for port in ("client", "peer", "ops")]
+    settings += ["--name=m9", f"--data-dir={tmp_path}", f"--cluster-token-file={shell.variables['OARLOCK_TOKEN_FILE']}"]
+    option = option.replace(b"=caf", b"=%s/caf" % bytes(tmp_path))
+    assert shell.run("serve", *settings, option).returncode == USAGE
 
 
 def test_ascii_locale_changes_no_bytes(shell: Shell) -> None:

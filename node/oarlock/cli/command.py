@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 import re
+import sys
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -27,7 +28,7 @@ class Root(TyperGroup):
     """The top of a tree of commands. Every usage error passes through it, and loses the tokens that it repeats."""
 
     def make_context(self, *args: Any, **kwargs: Any) -> Any:
-        with _redacting():
+        with _redacting(), _printing_help():
             return super().make_context(*args, **kwargs)
 
     def invoke(self, ctx: Any) -> Any:
@@ -42,6 +43,18 @@ def _redacting() -> Iterator[None]:
     except typer.TyperException as e:
         e.message = redacted_usage(e.message)
         raise
+
+
+@contextlib.contextmanager
+def _printing_help() -> Iterator[None]:
+    """`--help` and `--version` print while the arguments are parsed, and stdout may be a file on a full disk."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise  # Typer ends the command silently.
+    except OSError as e:
+        sys.stdout = None  # Python would otherwise flush it again at exit.
+        fail(CommandError(f"stdout cannot be written: {e.strerror}"))
 
 
 class Command(TyperCommand):
@@ -62,7 +75,8 @@ class Command(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         try:
-            return super().parse_args(ctx, list(args))
+            with _printing_help():
+                return super().parse_args(ctx, list(args))
         except typer.TyperException as e:
             if e.message.startswith("No such option") and any(isinstance(p, TyperArgument) for p in self.params):
                 e.message += "; to pass it as a value, put -- before it"

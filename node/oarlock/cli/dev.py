@@ -10,6 +10,7 @@ import contextlib
 import inspect
 import os
 import secrets
+import shlex
 import shutil
 import signal
 import subprocess
@@ -131,6 +132,8 @@ def dev(
             _Cluster(home, members, port, machine, runs, reload, _certificates(home) if tls else None).run()
     except CommandError as e:
         fail(e)
+    except OSError as e:
+        fail(CommandError(f"the cluster cannot run: {e}", reason="file_error"))
 
 
 @contextlib.contextmanager
@@ -292,16 +295,15 @@ class _Cluster:
         typer.echo("")
         typer.echo("Try:")
         if first.tls is not None:
-            ca = first.tls.authority
+            ca = shlex.quote(str(first.tls.authority))
             typer.echo(f"  export CURL_CA_BUNDLE={ca} OARLOCK_CA_FILE={ca} OARLOCK_ENDPOINTS={first.client_url}")
         urls = first.client_url, last.client_url
         for line in examples.of_store(*urls) if self._runs is None else examples.of_machine(*urls, self._runs):
             typer.echo(f"  {line}")
         typer.echo(f"  curl {first.client_url}/v1/cluster          # or {first.client_url}/docs in a browser")
         program = "oarlock" if shutil.which("oarlock") else Path(sys.executable).with_name("oarlock")
-        typer.echo(
-            f"  {program} auth enable --token-file {self._token_file} --peer {first.peer_url}   # tokens for clients"
-        )
+        enable = [str(program), "auth", "enable", "--token-file", str(self._token_file), "--peer", first.peer_url]
+        typer.echo(f"  {shlex.join(enable)}   # tokens for clients")
         typer.echo("  kill -9 PID                                  # of the leader: watch the election here,")
         if first is not last:
             typer.echo("  #   and write on the URL of a member that lives")

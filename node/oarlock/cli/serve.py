@@ -22,6 +22,7 @@ import typer
 from oarlock import stdio
 from oarlock.cli.allowances import check_addresses, check_directory, share_files, start_threads
 from oarlock.cli.certificate_files import Certificates
+from oarlock.cli.inputs import argument_text
 from oarlock.cli.logs import LogFormat, LogLevel, configure
 from oarlock.cli.machine import machine_of, watch_commands
 from oarlock.cli.output import USAGE, CommandError, fail
@@ -53,6 +54,10 @@ class Address:
         host, colon, port = text.strip().rpartition(":")
         if not colon or "/" in host or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
             raise CommandError(f"{option} takes HOST:PORT, not {text!r}", USAGE)
+        try:
+            host.encode("idna")  # The resolver does this.
+        except UnicodeError:
+            raise CommandError(f"{option} takes HOST:PORT, and {host!r} is not a valid host name", USAGE) from None
         return cls(host.removeprefix("[").removesuffix("]"), int(port))
 
     def url(self, mode: Mode) -> str:
@@ -261,17 +266,17 @@ def serve(
 
         settings = NodeSettings(
             name=own_name,
-            data_dir=data_dir,
+            data_dir=_checked_directory(data_dir),
             peer_url=peer_url,
             client_url=client_url,
             token=token,
             accepted_tokens=tuple(further_tokens),
-            advertise_ip=advertise_ip,
+            advertise_ip=argument_text(advertise_ip, "--advertise-ip"),
             election_timeout_seconds=election_timeout_ms / 1000,
             heartbeat_seconds=heartbeat_ms / 1000,
             snapshot_entries=snapshot_entries,
             snapshot_wal_bytes=snapshot_wal_mib << 20,
-            pod_uid=pod_uid,
+            pod_uid=argument_text(pod_uid, "--pod-uid"),
             further_peers=_further(peers),
         )
         runs = machine_of(machine, frozenset(skip or ()))
@@ -439,8 +444,15 @@ def _checked_name(name: str, data_dir: Path) -> str:
     return name
 
 
+def _checked_directory(path: Path) -> Path:
+    """LMDB encodes paths as UTF-8, and would otherwise look in a different directory. Raises CommandError."""
+    if argument_text(str(path), "--data-dir") != str(path):
+        raise CommandError(f"--data-dir {path} is not ASCII: rename it, or run the member in a UTF-8 locale", USAGE)
+    return path
+
+
 def _checked_url(url: str, option: str) -> str:
-    url = url.rstrip("/")
+    url = argument_text(url, option).rstrip("/")
     if not URL.fullmatch(url):
         raise CommandError(f"{option} takes http://HOST:PORT, not {url!r}", USAGE)
     return url

@@ -9,6 +9,7 @@ Rules of this module:
 
 from __future__ import annotations
 
+import os
 import struct
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -106,7 +107,7 @@ def _opened(path: Path) -> Iterator[lmdb.Environment]:
         with (
             wanting_room,
             lmdb.open(
-                str(path),
+                os.fsencode(path),  # LMDB would encode text as UTF-8, whatever the name of the file is.
                 map_size=_LEAST_MAP_BYTES,
                 subdir=False,
                 readonly=True,
