@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta
+from pathlib import Path
 
 import pytest
 from tests.operator.backupland import Land
 from tests.operator.test_backups import BACKUP, live
 from tests.operator.test_final_backup import CLUSTER, last, settled, whole
 from tests.operator.test_recovery import ask, founded, frozen, latch, running, voters
+from tests.operator.test_taking import DATA, PLACE, Members, taken
 from tests.operator.test_volumes import told
 
 from oarlock_operator import names
+from oarlock_operator.backups import stores
 
 
 def backup_names(land: Land) -> list[str]:
@@ -111,3 +114,14 @@ async def test_a_final_backup_succeeds_after_several_failures() -> None:
     land.trouble = 0.0
     await live(land, 200, step=2, until=lambda: CLUSTER not in land.objects)
     assert (whole(land), CLUSTER in land.objects) == (True, False)
+
+
+@pytest.mark.parametrize("part", [len(DATA) - 1, len(DATA), len(DATA) // 2, 777])
+async def test_a_backup_of_several_parts_is_read_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, part: int
+) -> None:
+    monkeypatch.setattr(stores, "PART_BYTES", part)
+    folder = stores.store(PLACE, "d", {}, str(tmp_path))
+    first = await taken(Members(), folder)
+    assert b"".join([chunk async for chunk in folder.read(first.file, first.size_bytes)]) == DATA
+    assert await taken(Members(), folder) == first, "a second attempt must find the complete backup"

@@ -134,6 +134,29 @@ def test_a_comparison_over_a_prefix_sees_every_key(store: Store, size: int) -> N
         store.put(key(position))
 
 
+@pytest.mark.parametrize(("size", "value_bytes"), [(2 * PART + 1, 1), (9, 100_000)])
+def test_every_operator_finds_the_one_key_that_differs(store: Store, size: int, value_bytes: int) -> None:
+    low, middle, high = (letter * value_bytes for letter in (b"a", b"m", b"z"))
+    store.put(*map(key, range(size)), value=middle)
+    for position in range(0, size, 1 if size < PART else PART):
+        for value in (low, high, middle):
+            store.put(key(position), value=value)
+            for operator, operand in (
+                (Operator.EQ, middle),
+                (Operator.NE, high),
+                (Operator.GT, low),
+                (Operator.LT, high),
+            ):
+                store.apply(Txn((Compare(PREFIX, Target.VALUE, operator, operand, prefix=True),)))
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_deleting_a_prefix_ends_the_lease_of_each_key(store: Store, size: int) -> None:
+    store.apply(Txn((), tuple(PutKey(key(number), b"", 1 + number, 5000) for number in range(size))))
+    store.apply(Txn((), (DeleteKeys(PREFIX, prefix=True),)))
+    store.check()
+
+
 @pytest.mark.parametrize("dead", SIZES)
 def test_commands_look_past_whole_parts_of_deleted_keys(store: Store, dead: int) -> None:
     is_empty = Txn((Compare(PREFIX, Target.VERSION, Operator.EQ, 0, prefix=True),))

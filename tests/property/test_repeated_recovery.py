@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import random
+from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from oarlock.api.snapshot_file import CHUNK_BYTES
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine.restoring import restore
 from oarlock.raft.types import Configuration
+from oarlock.runtime.divergence import CHECKPOINT_ENTRIES
 from oarlock.runtime.node import Node
 from oarlock.runtime.snapshotting import MOST_READERS
 
@@ -36,6 +38,11 @@ async def put(member: RunningMember, key: str, value: bytes) -> int:
     assert response.is_success, response.text
     revision: int = response.json()["revision"]
     return revision
+
+
+async def in_parts(data: bytes) -> AsyncIterator[bytes]:
+    for start in range(0, len(data), 100_003):
+        yield data[start : start + 100_003]
 
 
 async def test_each_backup_has_the_writes_before_it(tmp_path: Path) -> None:
@@ -60,12 +67,15 @@ async def test_each_backup_has_the_writes_before_it(tmp_path: Path) -> None:
 
 
 async def test_a_backup_of_a_restored_cluster_is_restored_in_turn(tmp_path: Path) -> None:
+    """Each backup is larger than the previous one, and the member writes the later ones to disk in several chunks."""
     backup, wanted, revision, token = b"", {}, 0, 0
     for generation in range(4):
         async with running_member(tmp_path / str(generation), bootstrap=not backup) as member:
             if backup:
                 digest = hashlib.sha256(backup).hexdigest()
-                assert (await member.peer.put(f"/admin/backups/{digest}", content=backup)).status_code == 200
+                length = {"content-length": str(len(backup))}
+                sent = await member.peer.put(f"/admin/backups/{digest}", content=in_parts(backup), headers=length)
+                assert sent.status_code == 200, sent.text
                 request = {"request_id": "same", "cluster_id": "prod", "restore": {"digest": digest}}
                 assert (await member.peer.post("/admin/bootstrap", json=request)).json()["restored"][
                     "revision"
@@ -73,9 +83,9 @@ async def test_a_backup_of_a_restored_cluster_is_restored_in_turn(tmp_path: Path
                 await until(member.node, lambda member=member: member.node.ready)
                 assert (await member.client.get(f"/v1/kv/key0?revision={revision}")).status_code == 410
                 assert (await member.client.delete("/v1/locks/job", headers={"if-match": f'"{token}"'})).is_success
-            assert {key: (await member.client.get(f"/v1/kv/{key}")).content for key in wanted} == wanted
-            wanted[f"key{generation}"] = b"%d" % generation
-            await put(member, f"key{generation}", b"%d" % generation)
+            assert [key for key in wanted if (await member.client.get(f"/v1/kv/{key}")).content != wanted[key]] == []
+            wanted[f"key{generation}"] = random.Random(generation).randbytes(900_000)
+            await put(member, f"key{generation}", wanted[f"key{generation}"])
             await until(member.node, lambda member=member: member.node.status().cluster_version == KvMachine.version)
             token = (await member.client.post("/v1/locks/job", json={"ttl_seconds": 600})).json()["token"]
             backup = (await member.peer.get("/admin/snapshot")).content
@@ -131,3 +141,17 @@ def test_one_member_recovers_its_cluster_eleven_times(seed: int) -> None:
         assert member.node is not None
         assert len(set(clusters)) == len(set(quarantines)) == 11
         assert [one.name for one in member.node.directory.quarantines()] == quarantines
+
+
+async def test_a_recovery_applies_a_log_that_is_longer_than_one_job(tmp_path: Path) -> None:
+    entries = CHECKPOINT_ENTRIES + 50
+    async with running_member(tmp_path / "data") as member:
+        node = member.node
+        for recovery in (1, 2):
+            for _ in range(entries):
+                await node.propose(encode_put(b"key", b""))
+            for survivor in (None, node.node_id):
+                await node.freeze(f"request-{recovery}", node.cluster_id or "", survivor)
+            await node.recover_cluster(f"request-{recovery}", "test", 1)
+            await until(node, lambda: node.ready)
+            assert (await member.client.get("/v1/kv/key")).headers["oarlock-version"] == str(recovery * entries)

@@ -1,0 +1,118 @@
+"""Bounded tables and caches: they fill, reject or evict at the limit, and accept entries again afterwards."""
+
+from __future__ import annotations
+
+import random
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.member import running_member
+from tests.state_driver import Driver
+
+from oarlock.api import conditions, locks, repeats
+from oarlock.kv import KvMachine, coordination
+from oarlock.kv.commands import DeleteKeys, Enter, Grant, PutKey, Revoke, Txn, encode
+from oarlock.machine import Command, Status, records
+from oarlock.raft.types import EntryKind
+from oarlock.runtime.recovery import copy_state
+from oarlock.typed import Machine, TypedMachine, command
+from oarlock.typed.calling import call_of, payload_of, value_of
+from oarlock.typed.session import KEPT_RESULT_BYTES
+from oarlock.typed.values import pack
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    """A grant, a key with a TTL and a lock each take one slot, and every way to end them frees it."""
+    monkeypatch.setattr(coordination, "MOST_LEASES", 5)
+    rng, living, rejected = random.Random(seed), {}, 0
+    with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
+        driver.version(2)
+        for lease in range(1, 150):
+            name = b"key%03d" % lease
+            start = rng.choice(
+                (Grant(lease, 5000), Txn((), (PutKey(name, b"", lease, 5000),)), Enter(name, b"", lease, ttl_ms=5000))
+            )
+            is_rejected = driver.command(encode(start)).status == Status.TOO_MANY_LEASES
+            assert is_rejected == (len(living) == 5)
+            rejected += is_rejected
+            if not is_rejected:
+                deletion = Txn((), (DeleteKeys(name, prefix=True),))
+                living[lease] = rng.choice([Revoke(lease)] if isinstance(start, Grant) else [Revoke(lease), deletion])
+            if rng.random() < 0.6:
+                driver.command(encode(living.pop(rng.choice(list(living)))))
+            if rng.random() < 0.1:
+                driver.reopen()
+    assert rejected > 10
+
+
+class Texts(Machine):
+    @command
+    def text(self, size: int) -> str:
+        return "x" * size
+
+
+def test_stored_results_count_against_their_limit_until_they_expire(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(records, "MAX_KEPT_BYTES", 3 * KEPT_RESULT_BYTES)
+    machine, call = TypedMachine(Texts), call_of(Texts, Texts.text)
+    largest = KEPT_RESULT_BYTES - (len(pack("x" * 1000)) - 1000)
+
+    def keyed(key: str, size: int = largest) -> Command:
+        return Command(payload_of(call, (size,), {}, keyed=True), key, b"fingerprint")
+
+    with closing(Driver(tmp_path / "state.mdb", machine)) as driver:
+        driver.apply([driver.entry(EntryKind.MACHINE, machine.declaration(1))])
+        for turn in range(3):
+            for number in range(3):
+                assert driver.command(keyed(f"{turn}.{number}")).status == Status.OK
+                if turn == number:
+                    driver.reopen()
+            assert driver.command(keyed("one more")).status == Status.KEYS_FULL
+            assert value_of(call, driver.command(keyed(f"{turn}.0"))) == "x" * largest, "a retry gets the whole result"
+            driver.time_ms += records.LIFETIME_MS
+            driver.commands()
+        assert driver.command(keyed("too large", largest + 1)).status == Status.REJECTED
+
+
+def test_more_request_heads_than_the_cache_holds_are_never_confused() -> None:
+    heads, rng, hits = repeats.Heads(), random.Random(0), 0
+    for _ in range(8 * repeats.MOST_HEADS):
+        header = (b"authorization", b"Bearer %d" % rng.randrange(2 * repeats.MOST_HEADS))
+        request = b"GET /v1/kv/a HTTP/1.1\r\n%s: %s\r\n\r\n" % header
+        if heads.find(request) is None:
+            heads.remember(request, {"headers": [header]})
+        else:
+            hits += 1
+        assert heads.find(request) == ({"headers": [header], "raw_path": b"/v1/kv/a"}, b"")
+    assert repeats.MOST_HEADS < hits < 4 * repeats.MOST_HEADS, "the cache must be used, and must evict"
+
+
+async def test_the_last_of_the_most_etags_counts(tmp_path: Path) -> None:
+    async with running_member(tmp_path / "data") as member:
+        for count, status in ((conditions.MOST_ETAGS, 200), (conditions.MOST_ETAGS + 1, 400)):
+            etag = (await member.client.put("/v1/kv/a", content=b"")).headers["etag"]
+            etags = ",".join([*(f'"{1000 + number}"' for number in range(count - 1)), etag])
+            assert (await member.client.put("/v1/kv/a", headers={"if-match": etags})).status_code == status
+
+
+async def test_a_lock_queue_of_large_values_is_cut_after_whole_entries(tmp_path: Path) -> None:
+    values = [letter * (locks.MOST_SHOWN_BYTES * 2 // 5) for letter in "abcde"]
+    async with running_member(tmp_path / "data") as member:
+        for lease, value in enumerate(values, 1):
+            await member.node.propose(encode(Enter(b"job", value.encode(), lease, True, 600_000, 600_000)))
+        shown = (await member.client.get("/v1/locks/job")).json()
+        assert [values.index(one["owner"]) for one in (shown["holder"], *shown["queue"])] == [0, 1, 2]
+
+
+@pytest.mark.parametrize("size", [16 << 20, (32 << 20) + 1])
+def test_a_state_file_of_several_chunks_is_copied_completely(tmp_path: Path, size: int) -> None:
+    content = (random.Random(0).randbytes(1_000_003) * 34)[:size]
+    (tmp_path / "source").write_bytes(content)
+    copy_state(tmp_path / "source", tmp_path / "copy")
+    is_equal = (tmp_path / "copy").read_bytes() == content
+    assert is_equal
+    for path in tmp_path.iterdir():
+        path.unlink()
