@@ -55,9 +55,9 @@ async def test_backups_that_reuse_a_name_are_stored_separately() -> None:
         await live(land, 40, until=lambda: land.condition("nightly").get("status") == "True")
         assert land.condition("nightly")["status"] == "True"
         assert len(stored(land)) == count
-        (job,) = land.of("Job")
+        children = {key: one for key, one in land.objects.items() if key[1].startswith("nightly-take")}
         land.remove((names.BACKUP_KIND, "nightly"))
-        land.objects["Job", job["metadata"]["name"]] = job  # the garbage collector is late
+        land.objects |= children  # the garbage collector is late
 
 
 async def test_deleting_one_of_several_backups_leaves_the_others() -> None:

@@ -10,6 +10,7 @@ from tests.simulation.scripted import Call, Cluster, running_cluster
 
 from oarlock.api import locks
 from oarlock.kv import lessor
+from oarlock.runtime import keeping
 
 LATE = 0.75  # seconds by which a lease may outlive its TTL on an undisturbed leader
 
@@ -155,6 +156,14 @@ def test_a_lagging_follower_does_not_renew_a_revoked_lease(cluster: Cluster, lag
     assert [cluster.finish(call).status for call in calls] == [404, 404]
 
 
+@pytest.fixture(params=["current leader", "older leader"])
+def leader_version(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An older leader ignores the lock's name and token in a keepalive, so the follower has to find the lease."""
+    if request.param == "older leader":
+        monkeypatch.setattr(locks, "Renew", lambda lease, *_: lessor.Renew(lease))
+
+
+@pytest.mark.usefixtures("leader_version")
 @pytest.mark.parametrize("lag", [0.0, 1.2])
 def test_a_lagging_follower_renews_a_lock_only_for_its_current_holder(cluster: Cluster, lag: float) -> None:
     """The previous holder's lease still exists, so only the lock's queue shows that it has lost the lock."""
@@ -196,6 +205,23 @@ def test_a_lagging_follower_does_not_grant_a_lock_that_another_client_holds(clus
     assert (waiter.status, impatient.status, impatient.json.get("owner")) == (None, 409, "first")
     release(cluster, holder)
     assert cluster.finish(waiter).status == 201
+
+
+@pytest.mark.parametrize("entries", [1, 4, 9])
+def test_a_lagging_leader_sees_a_revocation_behind_many_unapplied_entries(cluster: Cluster, entries: int) -> None:
+    """The leader reads its unapplied entries in parts. The keepalive of an unrelated lease does not wait for them."""
+    leader, revoked, kept = cluster.leader, cluster.lease_key("revoked", 30), cluster.lease_key("kept", 30)
+    cluster.lagging = {leader}
+    for _ in range(entries):
+        cluster.send(leader, "PUT", "/v1/kv/large", bytes(keeping.PREVIEW_BYTES // 4))
+        cluster.sleep(0.02)
+    cluster.send(leader, "DELETE", f"/v1/leases/{revoked}")
+    cluster.sleep(0.1)
+    calls = [keepalive(cluster, leader, lease) for lease in (revoked, kept)]
+    cluster.sleep(0.2)
+    assert [call.status for call in calls] == [None, 200]
+    cluster.lagging = set()
+    assert cluster.finish(calls[0]).status == 404
 
 
 # -- when the time of a lease starts

@@ -182,16 +182,17 @@ def test_remaining_time_follows_the_model(leaders: Leaders, seed: int) -> None:
     assert all(model.seen[what] for what in ("expired", "resumed from a checkpoint", "a keepalive waited")), model.seen
 
 
-@pytest.mark.parametrize("failover", [False, True])
-def test_a_keepalive_for_a_lease_that_the_leader_has_not_loaded_counts(leaders: Leaders, failover: bool) -> None:
+@pytest.mark.parametrize("state", ["loaded", "not loaded", "new leader"])
+def test_a_keepalive_between_two_ticks_gives_the_full_ttl(leaders: Leaders, state: str) -> None:
     leaders.run(2)
     leaders.apply(Grant(1, 2000))
-    if failover:
+    if state == "loaded":
+        leaders.run(1)
+    elif state == "new leader":
         leaders.elect(1)
     leaders.elapsed += STEP / 2
     assert leaders.ask(Renew(1)) is not None
-    leaders.run(2)
-    assert leaders.stored()
+    assert [leaders.tick() for _ in range(7)] + [leaders.tick(STEP - ROUNDING)] == [[]] * 8, "the lease expires early"
     leaders.run(1)
     assert not leaders.stored()
 

@@ -7,6 +7,7 @@ import hashlib
 import random
 from collections.abc import AsyncIterator
 from contextlib import closing
+from operator import methodcaller
 from pathlib import Path
 
 import pytest
@@ -155,3 +156,27 @@ async def test_a_recovery_applies_a_log_that_is_longer_than_one_job(tmp_path: Pa
             await node.recover_cluster(f"request-{recovery}", "test", 1)
             await until(node, lambda: node.ready)
             assert (await member.client.get("/v1/kv/key")).headers["oarlock-version"] == str(recovery * entries)
+
+
+@pytest.mark.parametrize("survivors", [(0, 0, 0), (1, 2, 1)])
+def test_three_members_are_recovered_three_times(survivors: tuple[int, ...]) -> None:
+    """The other members are reset and join again. A lock keeps its holder through all recoveries."""
+    with running_cluster(0) as cluster:
+        token = cluster.call(cluster.leader, "POST", "/v1/locks/job", {"ttl_seconds": 600}).json["token"]
+        for number, survivor in enumerate(cluster.members[at] for at in survivors):
+            assert cluster.call(survivor, "PUT", f"/v1/kv/key{number}", b"value").status == 201
+            cluster.sleep(0.5)
+            assert survivor.node is not None
+            request, lost, chosen = f"request-{number}", survivor.node.cluster_id or "", survivor.node.node_id
+            for member in cluster.members * 2:
+                cluster.on(member, methodcaller("freeze", request, lost, chosen))
+            recovered = cluster.on(survivor, methodcaller("recover_cluster", request, "simulated", 1)).cluster_id
+            for member in cluster.members:
+                if member is not survivor and member.node is not None:
+                    cluster.on(member, methodcaller("reset", request, member.node.node_id, recovered))
+            cluster.assemble()
+            for member in cluster.members:
+                assert member.node is not None
+                assert (member.node.cluster_id, len(member.node.directory.quarantines())) == (recovered, number + 1)
+                assert cluster.call(member, "GET", "/v1/kv?prefix=key&count_only=true").json["count"] == number + 1
+                assert cluster.call(member, "POST", "/v1/locks/job/keepalive", {"token": token}).status == 200

@@ -16,6 +16,7 @@ from oarlock.api.callers import OURSELVES
 from oarlock.api.limits import Limits
 from oarlock.api.tokens import Tokens
 from oarlock.machine import access
+from oarlock.runtime.guarding import ALONE_SECONDS
 from oarlock.wire.access import AccessRequest, TokenRequest
 
 NDJSON = "application/x-ndjson"
@@ -139,3 +140,23 @@ def test_each_replacement_of_a_cached_token_takes_effect(cluster: Cluster) -> No
             assert [call.status for call in calls] in ([200, 403], [201, 403])
     cluster.sleep(1)
     assert cluster.call(cluster.leader, "PUT", f"/v1/kv/{turn}/x", b"", authorization=token).status == 401
+
+
+def test_the_leader_decides_the_expiry_for_writes_through_a_follower_with_a_late_clock(cluster: Cluster) -> None:
+    follower, token = cluster.followers[0], issue(cluster, "short", ttl_seconds=2)
+    follower.wall_offset_ms = -60_000
+    held = cluster.call(follower, "POST", "/v1/locks/job", {"ttl_seconds": 60}, authorization=token).json
+    cluster.sleep(2)
+    for request in (("PUT", "/v1/kv/key", b"new"), ("POST", f"/v1/leases/{held['lease']}/keepalive")):
+        assert cluster.call(follower, *request, authorization=token).status == 401
+
+
+def test_continuous_use_does_not_keep_a_token_cached_on_an_isolated_member(cluster: Cluster) -> None:
+    """Such a member cannot learn of a revocation, so it must stop serving stale reads."""
+    follower, token = cluster.followers[0], issue(cluster, "lasting")
+    cluster.isolate(follower)
+    start = cluster.now
+    while cluster.call(follower, "GET", "/v1/kv/key?consistency=stale", authorization=token).status == 200:
+        assert cluster.now < start + ALONE_SECONDS + callers.KNOWN_SECONDS + MARGIN < start + 32
+        cluster.sleep(0.4)
+    assert cluster.now > start + ALONE_SECONDS - 1

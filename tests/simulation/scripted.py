@@ -78,8 +78,13 @@ class Cluster:
     def bootstrap(self) -> None:
         for member in self.members:
             member.start()
+        self.assemble()
+
+    def assemble(self) -> None:
+        """Bootstraps the cluster if there is none, and adds members until all of them are voters."""
+        deadline = self.now + 60
         while not all(map(self._is_ready, self.members)):
-            assert self.now < 60, "the cluster did not form"
+            assert self.now < deadline, "the cluster did not form"
             self._admin.round()
             self.sleep(0.2)
 
