@@ -102,7 +102,7 @@ def test_storage_unit_tests_pass(tmp_path: Path) -> None:
     command = [*macos.python(), "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", *files]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr
-    assert re.search(r"^\d{3,} passed in ", done.stdout, re.M), done.stdout[-2000:]
+    assert re.search(r"^\d{3,} passed(, \d+ warnings?)? in ", done.stdout, re.M), done.stdout[-2000:]
 
 
 @pytest.mark.slow
