@@ -17,7 +17,7 @@ from oarlock.cli.command import Command
 from oarlock.cli.formats import json_field, number, text_field
 from oarlock.cli.http import checked_token, split_endpoints
 from oarlock.cli.inputs import read_body
-from oarlock.cli.keys import LIMITS, key_bytes
+from oarlock.cli.keys import LIMITS, key_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, show, show_change
 from oarlock.client import Change, Client, Error
@@ -65,7 +65,7 @@ def watch(
     """
     if not key and not prefix:
         raise CommandError("name a key; or watch all of them with --prefix", USAGE)
-    key = key_bytes(key).decode("utf-8", "surrogateescape")
+    key = key_text(key)
     with _client(endpoint, client_token) as client:
         changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
         for change in changes:

@@ -52,6 +52,11 @@ def key_bytes(argument: str, what: str = "the key") -> bytes:
     return raw
 
 
+def key_text(argument: str, what: str = "the key") -> str:
+    """Returns the text that the Python client encodes to the bytes of the argument. Raises CommandError."""
+    return key_bytes(argument, what).decode("utf-8", "surrogateescape")
+
+
 def _path(key: str) -> str:
     raw = key_bytes(key)
     if not raw:

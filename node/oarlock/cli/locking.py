@@ -10,6 +10,8 @@ import typer
 
 from oarlock.cli.command import Command
 from oarlock.cli.coordination import _client
+from oarlock.cli.inputs import argument_text
+from oarlock.cli.keys import key_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, CommandError, Output
 from oarlock.cli.wrapper.launch import reserve_standard_descriptors
@@ -81,6 +83,7 @@ def lock(
 
       oarlock lock nightly --wait 0 -- ./backup.sh   # fail if it is held
     """
+    name = key_text(name, "the name")
     connection = _client(endpoint, client_token)
     _run(connection, lambda client, seconds: client.lock(name, ttl, seconds), f"the lock {name}", ttl, wait, command)
 
@@ -107,6 +110,7 @@ def elect(
 
       oarlock elect scheduler host-1 -- ./scheduler
     """
+    name, value = key_text(name, "the name"), argument_text(value, "the value")
     connection, subject = _client(endpoint, client_token), f"the leadership of {name}"
     _run(connection, lambda client, seconds: client.election(name, value, ttl, seconds), subject, ttl, wait, command)
 
