@@ -220,6 +220,16 @@ def test_every_long_lease_is_checkpointed_in_each_round(leaders: Leaders, count:
         assert 600 - leaders.elapsed <= min(remaining) <= max(remaining) <= 600 - minutes * MINUTE + STEP
 
 
+def test_a_checkpoint_of_the_previous_ttl_does_not_shorten_the_new_one(leaders: Leaders) -> None:
+    (entered,) = leaders.apply(Enter(b"lock", b"", 1, ttl_ms=90_000))
+    assert any(leaders.tick() for _ in range(round(2 * MINUTE / STEP))), "no checkpoint was proposed"
+    leaders.apply(Hold(b"lock", numbers_of(entered.body)[0], 200_000))
+    leaders.tick()
+    leaders.elect(1)
+    leaders.run(199)
+    assert leaders.stored()
+
+
 def test_leases_still_expire_after_many_others_were_revoked(leaders: Leaders) -> None:
     """The leader rebuilds its queue of deadlines when most entries belong to revoked leases."""
     others = range(2, lessor.MOST_LEARNED + 100)

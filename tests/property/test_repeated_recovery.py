@@ -7,6 +7,7 @@ import hashlib
 import random
 from collections.abc import AsyncIterator
 from contextlib import closing
+from functools import partial
 from operator import methodcaller
 from pathlib import Path
 
@@ -15,13 +16,16 @@ from tests.member import RunningMember, running_member, until
 from tests.simulation.scripted import running_cluster
 from tests.state_driver import Driver
 
+from oarlock.api.limits import Limits
 from oarlock.api.snapshot_file import CHUNK_BYTES
+from oarlock.api.tokens import Tokens
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine.restoring import restore
 from oarlock.raft.types import Configuration
 from oarlock.runtime.divergence import CHECKPOINT_ENTRIES
 from oarlock.runtime.node import Node
 from oarlock.runtime.snapshotting import MOST_READERS
+from oarlock.wire.access import AccessRequest
 
 
 def keys_in(path: Path) -> dict[str, bytes]:
@@ -160,11 +164,14 @@ async def test_a_recovery_applies_a_log_that_is_longer_than_one_job(tmp_path: Pa
 
 @pytest.mark.parametrize("survivors", [(0, 0, 0), (1, 2, 1)])
 def test_three_members_are_recovered_three_times(survivors: tuple[int, ...]) -> None:
-    """The other members are reset and join again. A lock keeps its holder through all recoveries."""
+    """The other members are reset and join again. A lock and an access token outlast all recoveries."""
     with running_cluster(0) as cluster:
         token = cluster.call(cluster.leader, "POST", "/v1/locks/job", {"ttl_seconds": 600}).json["token"]
+        admin = cluster.on(cluster.leader, lambda node: Tokens(node, Limits()).switch(AccessRequest(enabled=True)))
+        call = partial(cluster.call, authorization=f"Bearer {admin.token}")
+        cluster.sleep(0.3)
         for number, survivor in enumerate(cluster.members[at] for at in survivors):
-            assert cluster.call(survivor, "PUT", f"/v1/kv/key{number}", b"value").status == 201
+            assert call(survivor, "PUT", f"/v1/kv/key{number}", b"value").status == 201
             cluster.sleep(0.5)
             assert survivor.node is not None
             request, lost, chosen = f"request-{number}", survivor.node.cluster_id or "", survivor.node.node_id
@@ -178,5 +185,6 @@ def test_three_members_are_recovered_three_times(survivors: tuple[int, ...]) -> 
             for member in cluster.members:
                 assert member.node is not None
                 assert (member.node.cluster_id, len(member.node.directory.quarantines())) == (recovered, number + 1)
-                assert cluster.call(member, "GET", "/v1/kv?prefix=key&count_only=true").json["count"] == number + 1
-                assert cluster.call(member, "POST", "/v1/locks/job/keepalive", {"token": token}).status == 200
+                assert call(member, "GET", "/v1/kv?prefix=key&count_only=true").json["count"] == number + 1
+                assert call(member, "POST", "/v1/locks/job/keepalive", {"token": token}).status == 200
+                assert cluster.call(member, "GET", "/v1/kv/key0").status == 401

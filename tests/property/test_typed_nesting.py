@@ -153,6 +153,8 @@ def test_equal_nested_values_have_equal_bytes(declared: Any, make: Callable[[lis
         assert codec.decode(codec.encode(layer.wrap(one))) == layer.wrap(one), shape
         if declared == frozenset[int] and "dict" not in shape:
             assert pack(frozenset({layer.wrap(one)})) == pack(frozenset({layer.wrap(other)})), shape
+    if declared == frozenset[int]:
+        assert pack({(7, one): 1}) == pack({(7, other): 1}), "the keys of a dict are nested values too"
 
 
 class Old(msgspec.Struct, frozen=True):

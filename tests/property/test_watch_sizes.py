@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.kv_model import Model
-from tests.member import RunningMember, running_member
+from tests.member import RunningMember, running_member, until
 from tests.unit.test_api_watching import Client
 
 from oarlock.api import watching
@@ -199,3 +199,17 @@ async def test_small_revisions_are_not_split_at_the_edge_of_a_part(watches: Watc
     await watches.write(*(puts("a/", 3, str(number)) for number in range(revisions)))
     watches.watch(begin=1)
     await watches.check()
+
+
+@pytest.mark.parametrize(("count", "size"), [(1, 2 * PIECE_BYTES), (watching.PART + 1, 1)])
+async def test_a_watcher_that_times_out_before_a_large_message_resumes_with_it(
+    watches: Watches, monkeypatch: pytest.MonkeyPatch, count: int, size: int
+) -> None:
+    client = watches.watch()
+    await watches.write(puts("a/", 1, "small"))
+    await watches.check()
+    monkeypatch.setattr(watching, "SLOW_SECONDS", 0.0)
+    client.paused = True
+    await watches.write(puts("a/", count, "x" * size), puts("a/", 1, "later"))
+    await until(watches.member.node, lambda: client.ended)
+    assert (client.messages[-1]["code"], client.messages[-1]["from"]) == ("too_slow", 2)
