@@ -50,7 +50,7 @@ async def test_openapi_describes_every_route_of_the_client_port(tmp_path: Path) 
             assert reference.removeprefix("#/components/schemas/") in schema["components"]["schemas"]
         page = await member.client.get("/docs")
         assert page.status_code == 200
-        assert "/openapi.json" in page.text
+        assert "url: 'openapi.json'" in page.text
 
 
 @pytest.mark.parametrize("path", ["/docs", "/openapi.json"])

@@ -170,7 +170,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     @app.post("/admin/access", response_model=AccessAnswer, dependencies=[no_parameters])
     async def access(request: AccessRequest) -> Response:
         """Turns access rights on or off. On: also issues an administrator's token."""
-        return json_response(await tokens.switch(request), {"cache-control": "no-store"})
+        return json_response(await tokens.switch(request))
 
     return app
 

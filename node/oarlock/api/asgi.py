@@ -27,7 +27,9 @@ LINGER_BYTES = 16 << 20
 LINGER_SECONDS = 2.0
 """How much, and for how long, of a body that was refused is thrown away before the connection closes."""
 
-NO_STORE = (b"cache-control", b"no-store")
+CACHE_CONTROL = "no-store, no-transform"  # compression would delay streams and make ETags weak
+NO_STORE = (b"cache-control", CACHE_CONTROL.encode())
+UNBUFFERED = (b"x-accel-buffering", b"no")  # nginx passes each part of such a response on immediately
 JSON = (b"content-type", b"application/json")
 
 

@@ -79,6 +79,7 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
     def openapi() -> dict[str, Any]:
         if app.openapi_schema is None:
             schema = get_openapi(title=app.title, version=app.version, description=app.description, routes=app.routes)
+            schema["servers"] = [{"url": "./"}]  # relative to this document, which may be behind a path prefix
             schema["security"] = [{}, {"token": []}]
             schema.setdefault("components", {})["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
             app.openapi_schema = add_machine_paths(schema, typed.cls) if typed else add_kv_paths(schema)

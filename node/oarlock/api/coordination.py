@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, TypeAlias
+from urllib.parse import quote, urlencode
 
 import msgspec
 from msgspec import Struct
@@ -24,7 +25,7 @@ from oarlock.api.direct import Answer, DirectAnswer
 from oarlock.api.elections import Elections
 from oarlock.api.lines import UNCACHED_JSON
 from oarlock.api.locks import Locks
-from oarlock.api.parsing import MAX_REVISION, idempotency_key, parse_query, unescape
+from oarlock.api.parsing import MAX_REVISION, decode_base64, idempotency_key, parse_query, unescape
 from oarlock.api.plain_app import Found, check_origin, decoded
 from oarlock.api.problems import ApiError, bad_request, body_of, from_refused, timed_out
 from oarlock.api.store_app import StoreApp
@@ -104,12 +105,15 @@ class Coordination:
             "observe": elections.observe,
         }
 
-    def find(self, method: str, path: bytes) -> Found:
-        _, _, resource, *names = path.split(b"/")
+    def find(self, scope: Scope) -> Found:
+        method = scope["method"]
+        _, _, resource, *names = scope["raw_path"].split(b"/")
+        if resource in (b"locks", b"elections") and b"name_b64=" in scope["query_string"]:
+            names.insert(0, take_name(scope))
         shape = resource, len(names), names[1] if len(names) == 2 else b""
         methods = ROUTES.get(shape)
         if methods is None:
-            why = "there is no such route; GET /docs lists them. A slash in a name is written %2F"
+            why = "there is no such route; GET /docs lists them. Write a slash in a name as %2F, or use ?name_b64="
             if resource == b"elections" and names[-1:] == [b"keepalive"]:
                 why = "an election is kept alive through its lease: POST /v1/leases/{lease}/keepalive"
             raise ApiError(404, "no_such_route", why)
@@ -298,6 +302,14 @@ def key_within(key: str, position: int) -> bytes:
     if uuid7_ms(key) is None:
         return digest.encode()
     return f"{key[:15]}{digest[:3]}-8{digest[3:6]}-{digest[6:18]}".encode()
+
+
+def take_name(scope: Scope) -> bytes:
+    """Removes `name_b64` from the query, and returns the name as a path segment. Proxies decode %2F in a path."""
+    given = dict(parse_query(scope["query_string"], frozenset({"name_b64", "consistency"})))
+    name = decode_base64(given.pop("name_b64"), "name_b64")
+    scope["query_string"] = urlencode(given).encode()
+    return quote(name, safe="").encode()
 
 
 def template(shape: tuple[bytes, int, bytes]) -> str:

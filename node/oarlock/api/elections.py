@@ -13,6 +13,7 @@ from oarlock.api.callers import RequestHeaders, check_still
 from oarlock.api.deadlines import DeadlineExceeded
 from oarlock.api.direct import Answer
 from oarlock.api.events import Form, problem
+from oarlock.api.heartbeats import heartbeat_of
 from oarlock.api.kv_list import NDJSON
 from oarlock.api.lines import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.locks import Locks, token_of, wanted
@@ -50,9 +51,9 @@ class Elections:
         check_origin(headers)
         asked = decoded(await self._app.body(headers, receive), CampaignBody)
         want = wanted(name, asked.value.encode(), asked)
-        place, revision = await self._locks.enter(want, scope, headers, receive, "value")
+        status, place, revision = await self._locks.enter(want, scope, headers, receive, "value")
         body = {"value": asked.value, "token": place.token, "lease": f"{place.lease:x}"}
-        return 201, UNCACHED_JSON + ETAG_LINE % place.token, msgspec.json.encode(body), revision
+        return status, UNCACHED_JSON + ETAG_LINE % place.token, msgspec.json.encode(body), revision
 
     async def leader(self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Answer:
         headers.caller.sees_lock(name)
@@ -88,9 +89,11 @@ class Elections:
         parse_query(scope["query_string"], frozenset())
         self._app.coordinates()
         form = Form(lines=NDJSON in headers.get(b"accept", b""), before=False)
+        heartbeat = heartbeat_of(headers)
+        interval = min(heartbeat or PROGRESS_SECONDS, PROGRESS_SECONDS)
         await self._app.deadlines.wait(self._node.read())
         stream = stream_of(scope)
-        stream.begin(stream_headers(self._app.common(headers), lines=form.lines))
+        stream.begin(stream_headers(self._app.common_with_cluster(headers), form, heartbeat))
         told: Any = self  # nothing yet
         speak_at = 0.0
         with Client(receive) as client:
@@ -100,8 +103,8 @@ class Elections:
                         found, now = next(iter(self._locks.places(name, "value", 1)), None), self._node.loop.time()
                         if (found != told or now >= speak_at) and not stream.paused:
                             stream.write(message(form, self._node.revision, found, is_news=found != told))
-                            told, speak_at = found, now + PROGRESS_SECONDS
-                        rung = await client.waits(ringing, speak_at if speak_at > now else now + PROGRESS_SECONDS)
+                            told, speak_at = found, now + interval
+                        rung = await client.waits(ringing, speak_at if speak_at > now else now + interval)
                     if not rung:  # does anybody still hear this member?
                         await self._app.deadlines.wait(self._node.read())
                     check_still(self._node, headers.caller)

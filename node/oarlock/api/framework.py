@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any, TypeVar
 
 from fastapi import FastAPI, Request
 from fastapi.exceptions import RequestValidationError
+from fastapi.openapi.docs import get_swagger_ui_html
 from fastapi.responses import Response
 from fastapi.routing import APIRoute
 from fastapi_offline import FastAPIOffline
@@ -16,7 +18,7 @@ from pydantic import BaseModel
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 
-from oarlock.api.asgi import CLIENT_CLOSED
+from oarlock.api.asgi import CACHE_CONTROL, CLIENT_CLOSED
 from oarlock.api.json_body import NamedTwice, loads
 from oarlock.api.problems import ApiError, bad_request, body_of, from_refused
 from oarlock.runtime.errors import Refused
@@ -31,13 +33,15 @@ PROBLEMS: dict[int | str, dict[str, Any]] = {
     "default": {"model": Problem, "description": "Every error is a problem (RFC 9457)", "content": {PROBLEM: {}}}
 }
 
+_ASSETS = "static-offline-docs"
 _CODES = {404: "no_such_route", 405: "method_not_allowed"}
 
 
 def make_app(title: str, description: str, *, docs: bool) -> FastAPI:
     about: dict[str, Any] = {"title": title, "description": description, "version": __version__, "responses": PROBLEMS}
     if docs:  # the page brings its scripts along: a browser without the internet shows it too
-        app = FastAPIOffline(docs_url="/docs", redoc_url=None, openapi_url="/openapi.json", **about)
+        app = FastAPIOffline(None, None, openapi_url="/openapi.json", static_url=f"/{_ASSETS}", **about)
+        app.add_api_route("/docs", partial(_docs_page, title), include_in_schema=False)
     else:
         app = FastAPI(docs_url=None, redoc_url=None, openapi_url=None, **about)
     app.router.route_class = _Route
@@ -48,13 +52,26 @@ def make_app(title: str, description: str, *, docs: bool) -> FastAPI:
     return app
 
 
+async def _docs_page(title: str) -> Response:
+    """All its URLs are relative, so that it also works behind a proxy with a path prefix."""
+    return get_swagger_ui_html(
+        openapi_url="openapi.json",
+        title=f"{title} - Swagger UI",
+        swagger_js_url=f"{_ASSETS}/swagger-ui-bundle.js",
+        swagger_css_url=f"{_ASSETS}/swagger-ui.css",
+        swagger_favicon_url=f"{_ASSETS}/favicon.png",
+    )
+
+
 def problem_response(error: ApiError) -> Response:
     headers = {name.decode(): value.decode("latin-1") for name, value in error.headers}
-    return Response(body_of(error), error.status, {**headers, "cache-control": "no-store"}, PROBLEM)
+    return Response(body_of(error), error.status, {**headers, "cache-control": CACHE_CONTROL}, PROBLEM)
 
 
 def json_response(model: BaseModel, headers: dict[str, str] | None = None) -> Response:
-    return Response(model.model_dump_json(), 200, headers, "application/json")
+    return Response(
+        model.model_dump_json(), 200, {**(headers or {}), "cache-control": CACHE_CONTROL}, "application/json"
+    )
 
 
 def known_parameters(*names: str) -> Any:

@@ -21,7 +21,7 @@ from oarlock.api.direct import Answer, DirectAnswer, has_no_body, is_small
 from oarlock.api.http_counts import HttpCounts
 from oarlock.api.kv_list import ListPages
 from oarlock.api.limits import Limits
-from oarlock.api.lines import ETAG_LINE, JSON_LINE, NO_STORE_LINE
+from oarlock.api.lines import ETAG_LINE, JSON_LINE, NO_STORE_LINE, UNCACHED_JSON
 from oarlock.api.parsing import (
     MAX_REVISION,
     NO_PARAMETERS,
@@ -89,7 +89,7 @@ class KvApp(StoreApp):
     def find(self, scope: Scope) -> Found:
         method, path = scope["method"], scope["raw_path"]
         if not path.startswith(PREFIX):
-            return self._coordination.find(method, path)
+            return self._coordination.find(scope)
         found = self._found.get(method)
         if found is None:
             allow = [(b"allow", b"GET, HEAD, PUT, DELETE")]
@@ -102,7 +102,7 @@ class KvApp(StoreApp):
         return found
 
     async def _list_keys(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> int:
-        common = partial(self.common, headers)
+        common = partial(self.common_with_cluster, headers)
         return await self._list.answer(scope, headers, common, receive, send)
 
     # -- writes -----------------------------------------------------------------------------------------------------
@@ -228,7 +228,7 @@ class KvApp(StoreApp):
         if result.status != Status.OK:
             raise store.refusal(result)
         _, count = numbers_of(result.body)
-        return 200, JSON_LINE, b'{"deleted":%d,"revision":%d}' % (count, result.revision), result.revision
+        return 200, UNCACHED_JSON, b'{"deleted":%d,"revision":%d}' % (count, result.revision), result.revision
 
     # -- reads ------------------------------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from urllib.parse import quote_from_bytes
 import msgspec
 
 from oarlock.api import store
-from oarlock.api.asgi import JSON, NO_STORE, Client, Receive, Scope, Send, Turns, respond
+from oarlock.api.asgi import JSON, NO_STORE, UNBUFFERED, Client, Receive, Scope, Send, Turns, respond
 from oarlock.api.callers import RequestHeaders, check_still
 from oarlock.api.limits import Limits
 from oarlock.api.parsing import MAX_REVISION, flag, number, parse_query
@@ -29,7 +29,7 @@ PARAMETERS = frozenset(
 )
 
 NDJSON = b"application/x-ndjson"
-LINES = (b"content-type", NDJSON)
+STREAMED = ((b"content-type", NDJSON), NO_STORE, UNBUFFERED)
 
 
 class _Listing(NamedTuple):
@@ -85,7 +85,7 @@ class ListPages:
         if head_only and (stream or listing.count_only):  # no header tells what is there
             if revision is not None:
                 store.check_revision(self._node, revision)
-            return await _respond_head(send, [*common(), LINES if stream else JSON, NO_STORE])
+            return await _respond_head(send, [*common(), *(STREAMED if stream else (JSON, NO_STORE))])
         with Client(receive, self._turns) as client:
             if self._turns.busy:
                 await client.turn()  # the first part is as long as any other
@@ -109,7 +109,7 @@ class ListPages:
         self, send: Send, headers: Headers, listing: _Listing, page: Page, limit: int | None, client: Client
     ) -> int:
         """One item a line. A problem met on the way is the last line, with the member `code` that no item has."""
-        headers += [LINES, NO_STORE]
+        headers += STREAMED
         await send({"type": "http.response.start", "status": 200, "headers": headers})
         left = limit
         while True:

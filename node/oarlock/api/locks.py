@@ -5,11 +5,15 @@ Rules of this module:
 * While a request waits, this member keeps its place alive. If the client has gone, the place is given up at once. With
   an Idempotency-Key a repeat may come for it, and it ends by itself, as it does if this member has gone.
 * Several requests may wait at one place. What one of them gives up must not be held by another.
+* With `Oarlock-Heartbeat`, a request that is still waiting after that interval returns 202 and keeps its queue entry.
+  The client resumes with `Oarlock-Queue-Entry`, on any member. That renews the entry and writes nothing to the log.
 """
 
 from __future__ import annotations
 
 import asyncio
+from enum import Enum, auto
+from math import inf
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -21,6 +25,7 @@ from oarlock.api.callers import Caller, RequestHeaders
 from oarlock.api.conditions import parse_lease, parse_seconds, said_seconds
 from oarlock.api.deadlines import DeadlineExceeded
 from oarlock.api.direct import Answer
+from oarlock.api.heartbeats import heartbeat_of
 from oarlock.api.lines import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.parsing import MAX_REVISION, parse_query
 from oarlock.api.plain_app import check_origin, decoded
@@ -71,6 +76,13 @@ class Wanted(NamedTuple):
     wait_seconds: float
 
 
+class Unheld(Enum):
+    """Why a request stopped waiting without the lock."""
+
+    TIMED_OUT = auto()  # the queue entry has been removed
+    STILL_QUEUED = auto()  # the heartbeat interval has passed
+
+
 def wanted(name: bytes, value: bytes, asked: Any) -> Wanted:
     """Raises 400."""
     if len(name) > MOST_NAME_BYTES:
@@ -94,54 +106,76 @@ class Locks:
         owner = asked.owner.encode()
         if len(owner) > MOST_OWNER_BYTES:
             raise bad_request(f"owner has at most {MOST_OWNER_BYTES} bytes")
-        place, revision = await self.enter(wanted(name, owner, asked), scope, headers, receive, "owner")
+        status, place, revision = await self.enter(wanted(name, owner, asked), scope, headers, receive, "owner")
         body = {**_name("lock", name), "token": place.token, "lease": f"{place.lease:x}", "owner": asked.owner}
-        return 201, UNCACHED_JSON + ETAG_LINE % place.token, msgspec.json.encode(body), revision
+        return status, UNCACHED_JSON + ETAG_LINE % place.token, msgspec.json.encode(body), revision
 
     async def enter(
         self, want: Wanted, scope: Scope, headers: RequestHeaders, receive: Receive, shown: str
-    ) -> tuple[Place, int]:
-        """Its place, once it holds the lock, and the store's revision. Raises 409, with who holds it as `shown`."""
+    ) -> tuple[int, Place, int]:
+        """Returns the status (201 if the lock is held, 202 if still queued), the queue entry and the store's revision.
+
+        Raises 409, with the holder's value in the field `shown`.
+        """
         headers.caller.locks(want.name)
         self._app.coordinates()
-        waits = want.wait_seconds > 0
-        if waits:
+        if want.wait_seconds > 0:
             scope[UNTIL_CLOSED] = True
-        made = (want.ttl_ms, int(PLACE_SECONDS * 1000) if want.ttl_ms else 0)
-        lease = want.lease or self._app.draw_lease()
-        command, said = (encode(Enter(want.name, want.value, one, waits, *made)) for one in (lease, want.lease))
-        end = self._node.loop.time() + want.wait_seconds
-        result = await self._app.propose(command, headers, grows=True, said=said)
-        if result.status not in (Status.CREATED, Status.OK, Status.HELD):
-            raise store.refusal(result)
-        place = Place(*numbers_of(result.body))
-        if result.status == Status.HELD:
-            await self._app.reached(result.revision)
-            raise self._held(want.name, shown)
-        may_come_back = b"idempotency-key" in headers
+        now = self._node.loop.time()
+        end, respond_at = now + want.wait_seconds, now + (heartbeat_of(headers) or inf)
+        resumed = queue_entry_of(headers)
+        place, entered, holds = (resumed, 0, False) if resumed else await self._queue_up(want, headers, shown)
+        may_come_back = resumed is not None or b"idempotency-key" in headers
         with Client(receive) as client:
             try:
-                if result.status == Status.CREATED and not may_come_back:
+                if holds and not may_come_back:
                     await client.turn()
-                    return place, result.revision
-                held_at = await self._wait(want, place, result.revision, client, end, headers.caller)
+                    return 201, place, entered
+                if resumed:
+                    headers.took_effect = True  # the queue entry of an earlier request may still get the lock
+                    await self._resume(want, place)
+                held_at = await self._wait(want, place, entered, client, end, respond_at, headers.caller)
             except (Disconnected, ApiError, Refused, DeadlineExceeded) as e:
                 if not may_come_back:
-                    await self._give_up(Leave(want.name, place.token, result.revision))
+                    await self._give_up(Leave(want.name, place.token, entered))
                 if isinstance(e, Refused):
                     error = from_refused(e)
                     error.outcome = "unknown"  # the first of its commands has been applied
                     raise error from None
                 raise
-        if held_at is None:
+        if held_at is Unheld.TIMED_OUT:
             headers.took_effect = False  # its queue entry has been removed
             raise self._held(want.name, shown)
-        return place, held_at
+        return (202, place, entered) if held_at is Unheld.STILL_QUEUED else (201, place, held_at)
+
+    async def _queue_up(self, want: Wanted, headers: RequestHeaders, shown: str) -> tuple[Place, int, bool]:
+        """Returns the queue entry, the revision at which it was written, and whether it is the first one."""
+        waits = want.wait_seconds > 0
+        made = (want.ttl_ms, int(PLACE_SECONDS * 1000) if want.ttl_ms else 0)
+        lease = want.lease or self._app.draw_lease()
+        command, said = (encode(Enter(want.name, want.value, one, waits, *made)) for one in (lease, want.lease))
+        result = await self._app.propose(command, headers, grows=True, said=said)
+        if result.status not in (Status.CREATED, Status.OK, Status.HELD):
+            raise store.refusal(result)
+        if result.status == Status.HELD:
+            await self._app.reached(result.revision)
+            raise self._held(want.name, shown)
+        return Place(*numbers_of(result.body)), result.revision, result.status == Status.CREATED
+
+    async def _resume(self, want: Wanted, place: Place) -> None:
+        """Renews a queue entry. Raises 409 if it no longer exists."""
+        result = await self._app.ask(_keepalive(want, place.lease))
+        if result.status != Status.OK:
+            raise _place_lost()
+        await self._app.reached(place.token)
+        with self._node.environment.reader() as trees:
+            if queue_of(trees, want.name, 1, place.token) != [place]:
+                raise _place_lost()
 
     async def _wait(
-        self, want: Wanted, place: Place, entered: int, client: Client, end: float, caller: Caller
-    ) -> int | None:
-        """The revision at which it holds the lock. None: the time is over, and the place given up."""
+        self, want: Wanted, place: Place, entered: int, client: Client, end: float, respond_at: float, caller: Caller
+    ) -> int | Unheld:
+        """Returns the revision at which the queue entry holds the lock, or the reason why it does not."""
         node, loop = self._node, self._node.loop
         heard_at = loop.time()
         keep_at = heard_at + KEEP_SECONDS
@@ -155,8 +189,7 @@ class Locks:
                 if result.status in (Status.UNAUTHORIZED, Status.REPLACED):
                     raise store.refusal(result)
                 if result.status == Status.STALE_FENCE:
-                    why = "the place in the queue has ended: ask again, with another Idempotency-Key if you use one"
-                    raise ApiError(409, "place_lost", why, outcome="unknown")
+                    raise _place_lost()
                 await client.turn()
                 return result.revision
             with self._watching.bell(queue_key(want.name, before.lease)) as ringing:
@@ -165,9 +198,11 @@ class Locks:
                     if now >= end:
                         result = await self._decide(Leave(want.name, place.token, entered, waits=True))
                         if result.status != Status.HELD:
-                            return None
+                            return Unheld.TIMED_OUT
                         await self._app.reached(result.revision)  # its turn has come just now
                         break
+                    if now >= respond_at:
+                        return Unheld.STILL_QUEUED
                     if now >= keep_at:
                         kept = await self._keep(want, place.lease)
                         if kept is not None:
@@ -179,17 +214,16 @@ class Locks:
                             raise ApiError(503, "no_leader", why, retryable=True, outcome="unknown")
                         else:
                             keep_at = now + AGAIN_SECONDS
-                    await client.waits(ringing, min(end, keep_at))
+                    await client.waits(ringing, min(end, keep_at, respond_at))
 
     async def _decide(self, command: Hold | Leave, by: int = MEMBER) -> Result:
         return await self._app.deadlines.wait(self._node.propose(encode(command), grows=False, by=by))
 
     async def _keep(self, want: Wanted, lease: int) -> Result | None:
         """Keeps a place alive; a client does that itself for a lease of its own. None: nobody has heard it."""
-        question = Renew(lease) if want.ttl_ms else TimeLeft(lease)
         try:
             async with asyncio.timeout(KEEP_SECONDS - AGAIN_SECONDS):
-                return await self._app.ask(question)
+                return await self._app.ask(_keepalive(want, lease))
         except (Refused, DeadlineExceeded, TimeoutError) as e:
             log.debug("place_not_kept", why=repr(e))
             return None
@@ -279,8 +313,29 @@ class Locks:
         return 204, b"", b"", result.revision
 
 
+def _keepalive(want: Wanted, lease: int) -> Renew | TimeLeft:
+    """The member renews a lease that it created for the queue entry. A client's own lease is only checked."""
+    return Renew(lease) if want.ttl_ms else TimeLeft(lease)
+
+
+def _place_lost() -> ApiError:
+    why = "the queue entry has expired or been removed; send a new request, with a new Idempotency-Key if you use one"
+    return ApiError(409, "place_lost", why, outcome="unknown")
+
+
+def queue_entry_of(headers: RequestHeaders) -> Place | None:
+    """Returns the queue entry that a request resumes. Raises 400."""
+    given = headers.get(b"oarlock-queue-entry")
+    if given is None:
+        return None
+    token, _, lease = given.partition(b";")
+    if not token.isdigit() or len(token) > 19 or not lease:
+        raise bad_request("Oarlock-Queue-Entry takes the token and the lease of a 202 response, as TOKEN;LEASE")
+    return Place(int(token), parse_lease(lease, "Oarlock-Queue-Entry"))
+
+
 def token_of(headers: RequestHeaders) -> int:
-    given = headers.get(b"if-match", b"").strip().strip(b'"')
+    given = headers.get(b"if-match", b"").strip().removeprefix(b"W/").strip(b'"')
     if not given.isdigit() or len(given) > 19:
         raise bad_request('say which one you have: If-Match: "<token>"')
     return int(given)

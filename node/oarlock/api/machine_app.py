@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
@@ -57,7 +57,7 @@ class MachineApp(PlainApp):
         return Found(f"{method} /v1/queries/{call.name}", partial(self._query, call))
 
     def _call(self, name: bytes, calls: dict[str, Call], kind: str) -> Call:
-        call = calls.get(name.decode("utf-8", "replace"))
+        call = calls.get(unquote(name))
         if call is None:
             knows = ", ".join(sorted(calls)) or "none"
             why = f"{self._machine.name} has no such {kind}; it has: {knows}"

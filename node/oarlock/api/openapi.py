@@ -59,6 +59,8 @@ def _operation(call: Call) -> Schema:
         "parameters": [*path, *call.parameters],
         "responses": _responses(**{f"r{call.answer}": {"description": call.summary}}),
     }
+    if call.parameters is _WAITING:
+        operation["responses"]["202"] = {"description": "The request is still queued after the heartbeat interval"}
     if call.body is not None:
         content = {"application/json": {"schema": {"$ref": REF.format(model=call.body.__name__)}}}
         operation["requestBody"] = {"content": content}
@@ -152,6 +154,14 @@ _DELETE_BELOW: Schema = {
     ],
     "responses": _responses(r200={"description": "How many there were, and the revision"}),
 }
+_HEARTBEAT = _header(
+    "Oarlock-Heartbeat", "The longest time in seconds, from 1 to 60, for which the member stays silent"
+)
+_WAITING = (
+    _IDEMPOTENCY,
+    _HEARTBEAT,
+    _header("Oarlock-Queue-Entry", "`TOKEN;LEASE` from a 202 response, to continue waiting in the same queue position"),
+)
 _WATCH = (
     _query("key", {"type": "string"}, "A key"),
     _query("prefix", {"type": "string"}, "Or all keys below it; an empty one is all"),
@@ -162,6 +172,7 @@ _WATCH = (
     _query("events", {"type": "string", "enum": ["put", "delete"]}, "Only these"),
     _header("Last-Event-ID", "Go on after this event; it counts more than `from`"),
     _header("Accept", "`application/x-ndjson` for a line each; else server-sent events"),
+    _HEARTBEAT,
 )
 
 CALLS = (
@@ -174,15 +185,15 @@ CALLS = (
     Call("post", "/v1/batch", "Many writes in one request, each by itself", BatchBody, (_IDEMPOTENCY, _FENCE)),
     Call("post", "/v1/compact", "Forget history below a revision", CompactBody),
     Call("get", "/v1/watch", "Every change, as a stream", None, _WATCH),
-    Call("post", "/v1/locks/{name}", "Take a lock, or wait for it", LockBody, (_IDEMPOTENCY,), "201"),
+    Call("post", "/v1/locks/{name}", "Take a lock, or wait for it", LockBody, _WAITING, "201"),
     Call("get", "/v1/locks/{name}", "Who holds a lock, and who waits for it", None, (_CONSISTENCY,)),
     Call("delete", "/v1/locks/{name}", "Release a lock", None, (_TOKEN,), "204"),
     Call("post", "/v1/locks/{name}/keepalive", "Begin the time of a lock again", TokenBody),
-    Call("post", "/v1/elections/{name}", "Lead, or wait for it", CampaignBody, (_IDEMPOTENCY,), "201"),
+    Call("post", "/v1/elections/{name}", "Lead, or wait for it", CampaignBody, _WAITING, "201"),
     Call("get", "/v1/elections/{name}", "Who leads, and what it says", None, (_CONSISTENCY,)),
     Call("put", "/v1/elections/{name}", "Say something else as the leader", ProclaimBody, (_TOKEN,)),
     Call("delete", "/v1/elections/{name}", "Lead no more", None, (_TOKEN,), "204"),
-    Call("get", "/v1/elections/{name}/observe", "Who leads, and whoever leads next, as a stream"),
+    Call("get", "/v1/elections/{name}/observe", "Who leads, and whoever leads next, as a stream", None, (_HEARTBEAT,)),
 )
 
 

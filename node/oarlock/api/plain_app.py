@@ -13,6 +13,7 @@ from hashlib import blake2b
 from itertools import count
 from time import perf_counter
 from typing import NamedTuple, TypeAlias, TypeVar
+from urllib.parse import quote
 
 import msgspec
 from msgspec import Struct
@@ -54,6 +55,7 @@ _HEADERS = frozenset(
     {
         *(b"content-length", b"if-match", b"if-none-match", b"idempotency-key", b"x-request-id", b"accept"),
         *(b"origin", b"host", b"oarlock-fence", b"last-event-id", b"authorization", b"content-encoding", b"upgrade"),
+        *(b"oarlock-heartbeat", b"oarlock-queue-entry"),
     }
 )
 _ONCE = frozenset(
@@ -173,6 +175,10 @@ class PlainApp:
     def common(self, request_headers: RequestHeaders = NO_HEADERS, revision: int = 0) -> Headers:
         """`common_lines`, for ASGI."""
         return pairs_of(self.common_lines(request_headers, revision))
+
+    def common_with_cluster(self, request_headers: RequestHeaders) -> Headers:
+        """For lists and streams. The cluster ID lets a watcher notice that it has reached a different cluster."""
+        return [*self.common(request_headers), (b"oarlock-cluster", quote(self.node.cluster_id or "").encode())]
 
     def common_lines(self, request_headers: RequestHeaders, revision: int) -> Lines:
         """The headers of every answer: revision, term, leader, member and request id.

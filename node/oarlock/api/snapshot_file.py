@@ -11,7 +11,7 @@ from pathlib import Path
 
 from fastapi.responses import Response, StreamingResponse
 
-from oarlock.api.asgi import Receive, Scope, Send
+from oarlock.api.asgi import CACHE_CONTROL, Receive, Scope, Send
 from oarlock.api.callers import Caller, note
 from oarlock.api.limits import Limits
 from oarlock.machine.inspecting import head_of
@@ -47,7 +47,7 @@ def snapshot_headers(meta: SnapshotMeta) -> dict[str, str]:
         "content-length": str(meta.size_bytes),
         "repr-digest": f"sha-256=:{digest}:",
         "content-disposition": f'attachment; filename="oarlock-{meta.term}-{meta.index}.snapshot"',
-        "cache-control": "no-store",
+        "cache-control": CACHE_CONTROL,
         "oarlock-snapshot-index": str(meta.index),
         "oarlock-snapshot-term": str(meta.term),
     }

@@ -15,7 +15,7 @@ import msgspec
 from oarlock import kv
 from oarlock.api.callers import REPLACED
 from oarlock.api.direct import Answer
-from oarlock.api.lines import ETAG_LINE, JSON_LINE
+from oarlock.api.lines import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.problems import ApiError
 from oarlock.kv import KeyValue, Page, encode_delete, encode_put, result_number
 from oarlock.kv.commands import pack_number
@@ -177,7 +177,7 @@ _PLAIN = re.compile(rb"[\w.~:@/-]+")
 """What JSON and HTTP write as it is; \\w are ASCII's letters, digits and _."""
 
 LEASE_LINE = b"oarlock-lease: %x\r\n"
-_PUT_LINES = JSON_LINE + ETAG_LINE + b"oarlock-version: %d\r\n"
+_PUT_LINES = UNCACHED_JSON + ETAG_LINE + b"oarlock-version: %d\r\n"
 _PUT_STATUS = {int(Status.CREATED): 201, int(Status.OK): 200}
 
 

@@ -95,7 +95,7 @@ def add_token_routes(
     async def issue(body: TokenRequest, request: Request) -> Response:
         """Make a token. It is shown this once."""
         made = await tokens.issue(body, caller_of(request))
-        answer = json_response(made, {**common(), "cache-control": "no-store"})
+        answer = json_response(made, common())
         answer.status_code = 201
         return answer
 

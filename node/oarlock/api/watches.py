@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from oarlock.api.asgi import NO_STORE, Receive, Scope, Send
+from oarlock.api.asgi import NO_STORE, UNBUFFERED, Receive, Scope, Send
 from oarlock.api.callers import RequestHeaders, check_still
 from oarlock.api.events import Form
+from oarlock.api.heartbeats import HEARTBEAT, heartbeat_of
 from oarlock.api.kv_list import NDJSON
 from oarlock.api.parsing import MAX_REVISION, checked_key, decode_base64, flag, number, parse_query
 from oarlock.api.problems import ApiError, Headers, bad_request, too_large
@@ -16,7 +17,6 @@ from oarlock.api.whole import STREAM_KEY, Stream
 PARAMETERS = frozenset({"key", "key_b64", "prefix", "prefix_b64", "from", "prev", "events"})
 EVENTS = (b"content-type", b"text/event-stream")
 LINES = (b"content-type", NDJSON)
-UNBUFFERED = (b"x-accel-buffering", b"no")  # by a proxy
 
 
 class Watches:
@@ -44,6 +44,7 @@ class Watches:
         self._app.node.apply_now()  # a watch without `from` must not report changes that were committed before it
         check_still(self._app.node, headers.caller)  # a cached token may have expired
         self._app.coordinates()
+        heartbeat = heartbeat_of(headers)
         watcher = Watcher(
             *(what,),
             prefix=prefix,
@@ -52,8 +53,9 @@ class Watches:
             puts=kinds != b"delete",
             deletes=kinds != b"put",
             caller=headers.caller,
+            heartbeat_seconds=heartbeat,
         )
-        self._watching.begin(watcher, begin, stream_headers(self._app.common(headers), lines=form.lines))
+        self._watching.begin(watcher, begin, stream_headers(self._app.common_with_cluster(headers), form, heartbeat))
         try:
             await until_gone(receive)
         finally:
@@ -80,8 +82,9 @@ def stream_of(scope: Scope) -> Stream:
     return stream
 
 
-def stream_headers(common: Headers, *, lines: bool) -> Headers:
-    return [*common, LINES if lines else EVENTS, NO_STORE, UNBUFFERED]
+def stream_headers(common: Headers, form: Form, heartbeat: int | None) -> Headers:
+    confirmed = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
+    return [*common, LINES if form.lines else EVENTS, NO_STORE, UNBUFFERED, *confirmed]
 
 
 async def until_gone(receive: Receive) -> None:

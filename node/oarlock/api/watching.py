@@ -19,6 +19,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import groupby
+from math import inf
 from typing import Final
 
 from oarlock.api import events
@@ -40,13 +41,16 @@ PART: Final = 256  # changes in a turn
 TURN_BYTES: Final = 1 << 20
 WRITE_BYTES: Final = 4096  # a write counts as so many bytes more: it takes as long
 TICK_SECONDS: Final = 0.1
-RINGS: Final = 95  # a watcher hears of progress once in so many ticks
+RINGS: Final = 95  # ticks between two progress messages, unless the watcher asks for a shorter heartbeat
 SLOW_SECONDS: Final = 10.0  # a client that takes nothing for so long is cut off
 ALONE_SECONDS: Final = 6.0  # a member without a leader for so long sends its watchers to another
 
 
 class Watcher:
-    __slots__ = ("caller", "deletes", "feed", "form", "key", "pieces", "position", "prefix", "puts", "ring", "stream")
+    __slots__ = (
+        *("caller", "deletes", "feed", "form", "key", "pieces"),
+        *("position", "prefix", "puts", "ring", "stream", "ticks"),
+    )
 
     def __init__(
         self,
@@ -58,7 +62,9 @@ class Watcher:
         puts: bool = True,
         deletes: bool = True,
         caller: Caller = OURSELVES,
+        heartbeat_seconds: int | None = None,
     ) -> None:
+        self.ticks = min(RINGS, round(heartbeat_seconds / TICK_SECONDS)) if heartbeat_seconds else RINGS
         self.caller = caller
         self.key, self.prefix, self.form, self.stream = key, prefix, form, stream
         self.puts, self.deletes = puts, deletes
@@ -162,6 +168,7 @@ class Watching:
         self._tick: asyncio.TimerHandle | None = None
         self._led_at = 0.0
         self._access = node.access
+        self._expires_ms: float = inf  # no watcher's token expires before this wall time
 
     # -- watchers come and go ---------------------------------------------------------------------------------------
 
@@ -179,14 +186,19 @@ class Watching:
         if not self._counts.watchers:
             self._node.on_applied.append(self.applied)
         self._counts.watchers += 1
-        watcher.ring = self._ring
-        self._rings[watcher.ring][watcher] = None
+        self._schedule(watcher)
+        self._note_expiry(watcher)
         if not self._now.watchers:
             self._now.position = present
         self._join(watcher)
         if self._tick is None:
             self._led_at = self._node.loop.time()
             self._tick = self._node.loop.call_later(TICK_SECONDS, self._on_tick)
+
+    def _schedule(self, watcher: Watcher) -> None:
+        """Puts the watcher into the ring of the tick at which its next progress message is due."""
+        watcher.ring = (self._ring + watcher.ticks) % RINGS
+        self._rings[watcher.ring][watcher] = None
 
     @contextmanager
     def bell(self, key: bytes, *, prefix: bool = False) -> Iterator[asyncio.Future[None]]:
@@ -250,9 +262,7 @@ class Watching:
         except Refused as e:
             self._end_all(from_refused(e))
             return
-        if self._node.access is not self._access and self._node.access is not UNKNOWN:
-            self._access = self._node.access
-            self._end_unauthorized([watcher for ring in self._rings for watcher in ring])
+        self._end_unauthorized()
         with environment.reader() as trees:
             self._left = TURN_BYTES
             while self._writing and self._left > 0:
@@ -348,10 +358,15 @@ class Watching:
             said = form, tuple(numbers)
             message = messages.get(said)
             if message is None:
+                parts, size = [], 0
                 for number in numbers:
                     if (number, form.before) not in texts:
                         texts[number, form.before] = events.event(trees, changes[number], form.before)
-                message = events.message(form, revision, [texts[number, form.before] for number in numbers])
+                    parts.append(texts[number, form.before])
+                    size += len(parts[-1])
+                    if size > events.PIECE_BYTES:  # the message is sent in pieces, so the rest is not encoded now
+                        break
+                message = events.message(form, revision, parts)
                 messages[said] = message
             if watcher.stream.paused:
                 self._stall(watcher, revision - 1)
@@ -417,12 +432,16 @@ class Watching:
         node, now = self._node, self._node.loop.time()
         self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick) if self._counts.watchers else None
         self._ring = (self._ring + 1) % RINGS
-        self._end_unauthorized(list(self._rings[self._ring]))  # a token may have expired
+        self._end_unauthorized()
         position, messages = self._now.position, dict[Form, bytes]()
-        for watcher in list(self._rings[self._ring]):
+        due, self._rings[self._ring] = self._rings[self._ring], {}
+        for watcher in due:
+            self._schedule(watcher)
+        for watcher in due:
             if watcher.feed is not self._now:
-                continue
-            if watcher.stream.paused:
+                if watcher.pieces is None and watcher not in self._stalled and not watcher.stream.paused:
+                    watcher.stream.write(self._progress(watcher))  # it is catching up, which may take long
+            elif watcher.stream.paused:
                 self._stall(watcher, max(watcher.position, position))
             elif position < watcher.position <= node.revision:
                 continue  # it has heard more than this would say: the others are still being told
@@ -445,11 +464,23 @@ class Watching:
             why = "this member has heard no leader for a while, and what it could tell would be old: watch another one"
             self._end_all(from_refused(no_leader(why)))
 
-    def _end_unauthorized(self, watchers: Sequence[Watcher]) -> None:
-        if self._access.on:
-            for watcher in watchers:
-                if is_over(self._node, watcher.caller):
-                    self._end(watcher, ending(self._node, watcher.caller))
+    def _end_unauthorized(self) -> None:
+        """Checks all watchers if permissions have changed, or if the earliest of their tokens has expired."""
+        node = self._node
+        expired = self._expires_ms != inf and self._expires_ms <= node.host.wall_ms()
+        if node.access is UNKNOWN or (node.access is self._access and not expired):
+            return
+        self._access, self._expires_ms = node.access, inf
+        for watcher in [watcher for ring in self._rings for watcher in ring]:
+            if is_over(node, watcher.caller):
+                self._end(watcher, ending(node, watcher.caller))
+            else:
+                self._note_expiry(watcher)
+
+    def _note_expiry(self, watcher: Watcher) -> None:
+        token = self._node.access.numbers.get(watcher.caller.number)
+        if token is not None and token.expires_ms:
+            self._expires_ms = min(self._expires_ms, token.expires_ms)
 
     def _progress(self, watcher: Watcher) -> bytes:
         """Who begins later has been told of nothing, and must not come back to an earlier place."""

@@ -137,7 +137,7 @@ class PeerApp:
         headers = [
             *self._own_hello(hello.node_id),
             (b"content-type", b"application/octet-stream"),
-            (b"cache-control", b"no-store"),
+            (b"cache-control", b"no-store, no-transform"),
             (b"connection", b"close"),
         ]
         await send(_start(200, headers))
