@@ -31,6 +31,15 @@ TLS_1_2: Final = ssl.TLSVersion.TLSv1_2
 CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM"
 """Of TLS 1.2. Some systems' Python takes whatever their OpenSSL knows. Those of 1.3 are all good."""
 
+NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG")
+"""The reasons that versions of OpenSSL give when the server responds in plain text."""
+REMEDIES = {
+    **dict.fromkeys((9, 10), "Renew the certificate or its CA, or check this host's clock"),
+    **dict.fromkeys((62, 64), "Use one of the certificate's names in the URL, or add this host to its subjectAltName"),
+    26: "The member needs a certificate that allows the usage serverAuth",
+}
+"""By OpenSSL's verification code (dates, names, usage), for the errors that a different CA file does not fix."""
+
 
 class Mode(StrEnum):
     """Of a port."""

@@ -243,6 +243,5 @@ def platform_dependent(source: str) -> list[int]:
 def test_no_other_module_detects_the_platform_or_reads_proc() -> None:
     assert sorted(platform_dependent('f"/proc/{pid}"\nhasattr(os, "x")\nsys.platform\nos.getpid()')) == [1, 2, 3]
     sources = {*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")} - {ROOT / "node/oarlock/system.py"}
-    sources -= set((ROOT / "node/oarlock/client").glob("*.py"))  # The client detects its keepalive options itself.
     assert len(sources) > 100
     assert [f"{path}:{line}" for path in sources for line in platform_dependent(path.read_text())] == []

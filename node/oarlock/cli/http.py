@@ -20,7 +20,7 @@ import httpx
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.cli.redaction import HIDDEN
-from oarlock.tls import TlsError, shown_by, trusted
+from oarlock.tls import NOT_TLS, REMEDIES, TlsError, shown_by, trusted
 from oarlock.version import __version__
 
 CONNECT_SECONDS = 3.0
@@ -32,14 +32,6 @@ RECORDED = (404, 409, 412)  # A repeated write gets these errors only if its fir
 PASSING = (429, *GATEWAY)  # statuses that another member, or a later moment, may not give
 PAUSE_SECONDS = 0.5
 
-NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG")
-"""The reasons that versions of OpenSSL give when the server responds in plain text."""
-REMEDIES = {
-    **dict.fromkeys((9, 10), "Renew the certificate or its CA, or check this host's clock"),
-    **dict.fromkeys((62, 64), "Use one of the certificate's names in the URL, or add this host to its subjectAltName"),
-    26: "The member needs a certificate that allows the usage serverAuth",
-}
-"""By OpenSSL's verification code (dates, names, usage), for the errors that a different CA file does not fix."""
 
 UNKNOWN_SENTENCE = "The write may have been applied: read before you repeat it."
 NOT_APPLIED_SENTENCE = "Nothing was changed."

@@ -5,55 +5,55 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
-from urllib.parse import urlencode
 
 import httpx
 
-from oarlock.client.answers import Change, Item, Watched, checked, what_of
-from oarlock.client.calls import (
-    CONNECT_SECONDS,
-    FIRST_PAUSE_SECONDS,
-    LAST_PAUSE_SECONDS,
-    LINES,
-    QUIET_SECONDS,
-    TIMEOUT_SECONDS,
-    Calls,
-    Fence,
-    Pause,
-    Place,
-    Steps,
-    headers_of,
-    lease_id,
-    socket_options,
-    this_process,
-)
+from oarlock.client.aio_leases import Lease, Lock, Term
+from oarlock.client.answers import Change, Item
+from oarlock.client.attempts import Pause, Request, Steps
+from oarlock.client.blocks import fence_of, lease_id
+from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
+from oarlock.client.claims import INTERRUPTED_SECONDS
 from oarlock.client.drafts import Draft
-from oarlock.client.holding import Holding
-from oarlock.errors import Error, Lost
-from oarlock.tls import trusted
+from oarlock.client.pools import Pools, headers_of, inherited, transport_options
+from oarlock.client.watches import Reconnect, Watch
+from oarlock.errors import Error
+
+__all__ = ["AsyncClient", "Lease", "Lock", "Term", "Transaction"]
 
 T = TypeVar("T")
 P = ParamSpec("P")
 
+_DAY_SECONDS = 24 * 3600
+
 
 class AsyncClient:
-    """As `Client`, with `await`."""
+    """Works like `Client`, with `await`. Each process and event loop gets its own connections."""
 
     def __init__(
-        self, *endpoints: str, timeout: float = TIMEOUT_SECONDS, token: str | None = None, ca_file: str | None = None
+        self,
+        *endpoints: str | Sequence[str],
+        timeout: float = TIMEOUT_SECONDS,
+        token: str | None = None,
+        ca_file: str | None = None,
     ) -> None:
-        """`timeout`: seconds for a call, with all its tries. `token`: for a cluster with access rights; without it,
-        `OARLOCK_CLIENT_TOKEN`. `ca_file`: of the authority that signs members' certificates; without it,
-        `OARLOCK_CA_FILE`, or those that the system trusts."""
+        """`endpoints` are the members' client URLs; the default is `OARLOCK_ENDPOINTS`. `timeout` is the time in
+        seconds for all attempts of a call. `token` defaults to `OARLOCK_CLIENT_TOKEN`. `ca_file` holds the CA that
+        signs the members' certificates; the default is `OARLOCK_CA_FILE`, or else the system's CAs.
+
+        Raises ValueError for an unusable URL, timeout or token.
+        """
         self._calls = Calls(endpoints, timeout)
-        transport = httpx.AsyncHTTPTransport(
-            verify=trusted(ca_file), limits=httpx.Limits(max_connections=None), socket_options=[*socket_options()]
+        headers, options = headers_of(token), transport_options(ca_file)
+        self._pools = Pools(
+            lambda: httpx.AsyncClient(headers=headers, transport=httpx.AsyncHTTPTransport(**options), trust_env=False)
         )
-        self._http = httpx.AsyncClient(headers=headers_of(token), transport=transport, trust_env=False)
+        self._releases: set[asyncio.Task[None]] = set()
 
     async def __aenter__(self) -> Self:
         return self
@@ -64,7 +64,15 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        await self._http.aclose()
+        """Closes the connections. Leases and locks that are still held are no longer renewed."""
+        loop = asyncio.get_running_loop()
+        self._pools.closed = True
+        try:
+            if releases := [task for task in self._releases.copy() if task.get_loop() is loop]:
+                await asyncio.wait(releases, timeout=INTERRUPTED_SECONDS)
+        finally:
+            if (http := self._pools.own().pop(loop, None)) is not None:
+                await http.aclose()
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
@@ -81,7 +89,7 @@ class AsyncClient:
         """The new revision. `lease`: the key goes with it; `ttl`: the key ends after so many seconds. `if_revision`:
         only if the key is at that one, 0 if there is none, or Conflict. `fence`: only while that lock is held, or Lost.
         """
-        return await self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence))
+        return await self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
     async def get(self, key: str, *, revision: int | None = None) -> Item | None:
         """`revision`: as it was then."""
@@ -89,15 +97,15 @@ class AsyncClient:
 
     async def delete(self, key: str, *, if_revision: int | None = None, fence: Fence | None = None) -> bool:
         """Whether there was one."""
-        return await self.run(self._calls.delete(key, if_revision, fence))
+        return await self.run(self._calls.delete(key, if_revision, fence_of(fence)))
 
     async def delete_prefix(self, prefix: str, *, fence: Fence | None = None) -> int:
         """Deletes all keys below it at once; how many there were."""
-        return await self.run(self._calls.delete_below(prefix, fence))
+        return await self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
     async def list(self, prefix: str = "", *, revision: int | None = None) -> list[Item]:
         """All keys below it, as they were at one moment."""
-        return await self.run(self._calls.items(prefix, revision))
+        return (await self.run(self._calls.listing(prefix, revision))).items
 
     async def watch(
         self,
@@ -111,29 +119,37 @@ class AsyncClient:
         """Changes of a key, or of all keys below a prefix, without end: in order, none missing, none twice, whichever
         member answers. `since`: from this revision on, or Compacted. `current`: first what there is. `previous`: with
         what was there before."""
-        what = what_of(key, prefix)
-        watched = Watched(*what, since, previous, current)
-        pause = FIRST_PAUSE_SECONDS
+        watch = Watch(self._calls, key, prefix, since, previous, current)
         while True:
-            if watched.lists:
-                for change in watched.listed(*(await self.run(self._calls.state_of(*what)))):
-                    yield change
-            url = f"{self._calls.next_url()}/v1/watch?{urlencode(watched.parameters())}"
             try:
-                timeout = httpx.Timeout(QUIET_SECONDS, connect=CONNECT_SECONDS)
-                async with self._http.stream("GET", url, headers=LINES, timeout=timeout) as answer:
-                    if not answer.is_success:
-                        await answer.aread()
-                        checked(answer)
-                    async for data in answer.aiter_bytes():
-                        for change in watched.take(data):
-                            yield change
-                        pause = FIRST_PAUSE_SECONDS
-            except (httpx.HTTPError, Error) as error:
-                if not watched.goes_on(error):
-                    raise
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, LAST_PAUSE_SECONDS)
+                for change in await self.run(watch.prepare()):
+                    yield change
+                async with contextlib.aclosing(self._stream(watch)) as changes:
+                    async for change in changes:
+                        yield change
+            except (httpx.HTTPError, Error, Reconnect) as error:
+                watch.ended(error)
+            else:
+                watch.ended(None)
+
+    async def _stream(self, watch: Watch) -> AsyncGenerator[Change, None]:
+        pid, http = os.getpid(), self._http()
+        answer = await _cancellable(http.send(_build(http, watch.request()), stream=True))
+        pieces = answer.aiter_bytes()
+        try:
+            if not answer.is_success:
+                await answer.aread()
+            watch.opened(answer)
+            while (data := await _cancellable(anext(pieces, None))) is not None:
+                for change in watch.take(data):
+                    yield change
+                if os.getpid() != pid:
+                    raise Reconnect
+        finally:
+            if os.getpid() == pid:
+                await answer.aclose()
+            else:
+                inherited.append((answer, pieces))
 
     def transaction(self, work: Callable[Concatenate[Transaction, P], Awaitable[T]]) -> Callable[P, Awaitable[T]]:
         """Makes a function a transaction: what it reads is of one moment, what it writes is written at once, and it
@@ -159,7 +175,7 @@ class AsyncClient:
     def lock(self, name: str, ttl: float = 10.0, wait: float | None = None, owner: str = "") -> Lock:
         """`wait`: so many seconds at most, or Held; None: without end. `owner`: what others are told; else host and
         process."""
-        return Lock(self, "locks", name, {"owner": owner or this_process()}, ttl, wait)
+        return Lock(self, "locks", name, {"owner": owner}, ttl, wait)
 
     def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
         """The block begins when this program leads."""
@@ -179,23 +195,65 @@ class AsyncClient:
         return await self.run(self._calls.query(query, arguments))
 
     async def run(self, steps: Steps[T]) -> T:
-        said: Any = None
+        return await self._run(steps, self._pools.check_open)
+
+    async def _run_even_if_closed(self, steps: Steps[T]) -> T:
+        return await self._run(steps, lambda: None)
+
+    async def _run(self, steps: Steps[T], check: Callable[[], None]) -> T:
+        outcome: httpx.Response | httpx.HTTPError | None = None
         while True:
+            check()
             try:
-                step = steps.send(said)
+                step = steps.send(outcome)
             except StopIteration as done:
                 result: T = done.value
                 return result
             if isinstance(step, Pause):
                 await asyncio.sleep(step.seconds)
                 continue
-            timeout = httpx.Timeout(step.seconds, connect=min(step.seconds, CONNECT_SECONDS))
             try:
-                said = await self._http.request(
-                    step.method, step.url, headers=step.headers, content=step.content, timeout=timeout
-                )
+                async with asyncio.timeout(min(step.deadline - time.monotonic(), _DAY_SECONDS)):
+                    outcome = await _cancellable(self._send(step))
             except httpx.HTTPError as error:
-                said = error
+                outcome = error
+            except TimeoutError:
+                outcome = httpx.ReadTimeout("the response was not complete within the timeout")
+
+    async def _send(self, request: Request) -> httpx.Response:
+        if not self._pools.closed:
+            http = self._http()
+            return await http.send(_build(http, request))
+        async with self._pools.create() as http:
+            return await http.send(_build(http, request))
+
+    def _http(self) -> httpx.AsyncClient:
+        loop, pools = asyncio.get_running_loop(), self._pools.own()
+        if loop not in pools:
+            for other in [*pools]:
+                if isinstance(other, asyncio.AbstractEventLoop) and other.is_closed():
+                    pools.pop(other, None)
+        return self._pools.get(loop)
+
+
+def _build(http: httpx.AsyncClient, request: Request) -> httpx.Request:
+    method, url, headers, content, *_ = request
+    return http.build_request(method, url, headers=headers, content=content, timeout=request.timeout)
+
+
+async def _cancellable(call: Awaitable[T]) -> T:
+    """httpx uses anyio, whose cancel scopes can swallow a cancellation that coincides with their own."""
+    task = asyncio.current_task()
+    before = task.cancelling() if task else 0
+    try:
+        result = await call
+    except httpx.HTTPError:
+        if task is None or task.cancelling() <= before:
+            raise
+        raise asyncio.CancelledError from None
+    if task is not None and task.cancelling() > before:
+        raise asyncio.CancelledError
+    return result
 
 
 class Transaction:
@@ -223,104 +281,3 @@ class Transaction:
 
     def __delitem__(self, key: str) -> None:
         self.draft.written[key] = None
-
-
-class Lease:
-    """Kept alive in the background, from the beginning of its block to the end. `lost`: it has ended, or may have: then
-    the end of the block raises Lost."""
-
-    id = ""
-
-    def __init__(self, client: AsyncClient, ttl: float) -> None:
-        self._client, self._ttl = client, ttl
-        self._holding = Holding(ttl)  # of the present block
-        self._task: asyncio.Task[None] | None = None
-
-    @property
-    def lost(self) -> bool:
-        return self._holding.lost
-
-    async def __aenter__(self) -> Self:
-        self._holding = Holding(self._ttl)
-        await self._begin()
-        self._task = asyncio.create_task(self._keep())
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        lost = self.lost
-        if self._task is not None:
-            self._task.cancel()
-        try:
-            await self._end()
-        except Error:
-            if not lost and kind is None:
-                raise
-        if lost and kind is None:
-            raise Lost("it had ended before the block did, or may have: what was done meanwhile was not protected")
-
-    async def _begin(self) -> None:
-        asked_at = time.monotonic()
-        self.id = await self._client.run(self._client._calls.grant(self._ttl))
-        self._holding.renewed(asked_at)
-
-    async def _end(self) -> None:
-        await self._client.run(self._client._calls.revoke(self.id))
-
-    async def _keep(self) -> None:
-        holding = self._holding
-        while True:
-            await asyncio.sleep(holding.pause)
-            asked_at = time.monotonic()
-            try:
-                await self._client.run(self._client._calls.keep(self.id, self._ttl))
-            except Lost:
-                holding.ended()
-                return
-            except Error:
-                holding.not_renewed()
-            else:
-                holding.renewed(asked_at)
-
-
-class Lock(Lease):
-    """`token` grows with each holder: give it to whatever the lock protects, or `fence=lock` to a write."""
-
-    token = 0
-
-    def __init__(
-        self, client: AsyncClient, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
-    ) -> None:
-        super().__init__(client, ttl)
-        self.name = name
-        self._kind, self._said, self._wait = kind, said, wait
-
-    @property
-    def _place(self) -> Place:
-        return Place(self.name, self.token, self.id)
-
-    async def _begin(self) -> None:
-        calls = self._client._calls
-        asked = {**self._said, "ttl_seconds": self._ttl}
-        place = await self._client.run(calls.enter(self._kind, self.name, asked, self._wait))
-        self.token, self.id = place.token, place.lease
-        asked_at = time.monotonic()
-        try:
-            await self._client.run(calls.keep(self.id, self._ttl))  # its time began while the answer was on its way
-        except BaseException:
-            with contextlib.suppress(Error):
-                await self._end()
-            raise
-        self._holding.renewed(asked_at)
-
-    async def _end(self) -> None:
-        await self._client.run(self._client._calls.leave(self._kind, self._place))
-
-
-class Term(Lock):
-    """While this program leads."""
-
-    async def proclaim(self, value: str) -> None:
-        """Says something else to all who ask for the leader."""
-        await self._client.run(self._client._calls.proclaim(self._place, value))

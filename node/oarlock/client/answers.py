@@ -1,15 +1,16 @@
-"""What a member has answered, as values of this program. No input and no output."""
+"""Converts responses to values and errors. This module does no I/O."""
 
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator
+import ssl
 from typing import Any, Literal, NamedTuple
 
 import httpx
-import msgspec
 
+from oarlock.client.endpoints import without_credentials
 from oarlock.errors import Compacted, Conflict, Error, Held, Lost, Outcome, Rejected
+from oarlock.tls import NOT_TLS, REMEDIES
 
 _KINDS: dict[str, type[Error]] = {
     "precondition_failed": Conflict,
@@ -18,6 +19,8 @@ _KINDS: dict[str, type[Error]] = {
     "lease_not_found": Lost,
     "compacted": Compacted,
 }
+_TEMPORARY_STATUSES = (408, 429, 502, 503, 504)
+_WRONG_ADDRESS_CODES = ("http_error", "no_such_route", "method_not_allowed", "unauthorized", "tls_required")
 
 
 class Item(NamedTuple):
@@ -50,10 +53,20 @@ class Change(NamedTuple):
         return self.value.decode()
 
 
-def checked(answer: httpx.Response, *also: int) -> httpx.Response:
-    if answer.is_success or answer.status_code in also:
+def checked(answer: httpx.Response) -> httpx.Response:
+    if answer.is_success:
         return answer
     raise error_of(answer)
+
+
+def found(answer: httpx.Response, absent: str) -> bool:
+    """Returns False only for the error code `absent`. A 404 without that code comes from a proxy or a wrong URL."""
+    if answer.is_success:
+        return True
+    error = error_of(answer)
+    if error.code != absent:
+        raise error
+    return False
 
 
 def result_of(answer: httpx.Response) -> Any:
@@ -67,28 +80,37 @@ def result_of(answer: httpx.Response) -> Any:
 
 
 def item_of(key: str, answer: httpx.Response) -> Item | None:
-    if checked(answer, 404).status_code == 404:
+    if not found(answer, "key_not_found"):
         return None
     headers = answer.headers
-    revision, version = int(headers["etag"].strip('"')), int(headers["oarlock-version"])
+    try:  # a proxy that compresses marks the ETag as weak
+        revision, version = int(headers["etag"].removeprefix("W/").strip('"')), int(headers["oarlock-version"])
+    except (KeyError, ValueError):
+        why = f"the response from {_base_url(answer)} has no usable ETag; configure the proxy to pass that header on"
+        raise Error(why, code="http_error", status=502) from None
     return Item(key, answer.content, revision, version, headers.get("oarlock-lease", ""))
 
 
 def item_in(envelope: dict[str, Any]) -> Item:
     """Of a list, or of a transaction."""
-    key = _bytes(envelope, "key").decode("utf-8", "surrogateescape")
+    key = text_in(envelope, "key")
     value = _bytes(envelope, "value")
     return Item(key, value, envelope["mod_revision"], envelope["version"], envelope.get("lease", ""))
 
 
 def change_in(event: dict[str, Any]) -> Change:
     """Of a watch."""
-    key = _bytes(event, "key").decode("utf-8", "surrogateescape")
+    key = text_in(event, "key")
     previous = _bytes(event["prev"], "value") if "prev" in event else None
     if event["type"] == "delete":
         return Change("delete", key, b"", event["mod_revision"], previous=previous)
     value, version = _bytes(event, "value"), event["version"]
     return Change("put", key, value, event["mod_revision"], version, event.get("lease", ""), previous)
+
+
+def text_in(holder: dict[str, Any], name: str) -> str:
+    """Returns the field `name`, or `name_b64` with surrogate escapes for the bytes that are not UTF-8."""
+    return _bytes(holder, name).decode("utf-8", "surrogateescape")
 
 
 def _bytes(holder: dict[str, Any], name: str) -> bytes:
@@ -98,13 +120,76 @@ def _bytes(holder: dict[str, Any], name: str) -> bytes:
     return base64.b64decode(holder.get(f"{name}_b64", ""))
 
 
+def is_from_member(answer: httpx.Response) -> bool:
+    """Checks a successful response. Web servers and login pages also return 200."""
+    return "oarlock-member" in answer.headers
+
+
+def is_members_error(error: Error) -> bool:
+    """Returns False for the errors that the client creates when no member responds."""
+    return error.code not in ("unreachable", "http_error")
+
+
+def is_temporary(error: Error) -> bool:
+    """Returns True if another member, or a later attempt, may succeed."""
+    return error.status in _TEMPORARY_STATUSES or (error.code == "http_error" and error.status >= 500)
+
+
+def is_wrong_address(error: Error) -> bool:
+    """Returns True if the endpoint is not the client port of a suitable member. Retrying there does not help."""
+    return error.code in _WRONG_ADDRESS_CODES and not is_temporary(error)
+
+
+def unreachable(url: str, error: httpx.HTTPError) -> Error:
+    cause = (str(error) or type(error).__name__) + _tls_remedy(error)
+    never_sent = isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout))
+    return Error(
+        f"{without_credentials(url)} did not respond: {cause}",
+        code="unreachable",
+        outcome="not_applied" if never_sent else "unknown",
+        retryable=True,
+        status=503,
+    )
+
+
+def _tls_remedy(error: BaseException | None) -> str:
+    while error is not None:
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return f". {REMEDIES.get(error.verify_code, 'Give the CA certificate with ca_file=... or OARLOCK_CA_FILE')}"
+        if isinstance(error, ssl.SSLError) and error.reason in NOT_TLS:
+            return ". This port does not use TLS; use http://"
+        error = error.__context__
+    return ""
+
+
 def error_of(answer: httpx.Response) -> Error:
-    """The problem that a member answered."""
+    """Returns the error that a response describes. Its code is `http_error` if the response is not a member's."""
     try:
-        return error_in(answer.json(), answer.status_code)
-    except (ValueError, KeyError, TypeError, RecursionError):
-        why = f"{answer.url} answers {answer.status_code}, and not like a member"
-        return Error(why, code="http_error", outcome="unknown", status=answer.status_code)
+        error = error_in(answer.json(), answer.status_code)
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        return foreign_response(answer)
+    if is_wrong_address(error):
+        why = f"{_base_url(answer)} has no such API; check the port and the path. The member reports: {error}"
+        return Error(why, code=error.code, outcome=error.outcome, status=error.status)
+    return error
+
+
+def foreign_response(answer: httpx.Response) -> Error:
+    status = answer.status_code
+    if status >= 500 or status in _TEMPORARY_STATUSES:
+        remedy = "a proxy probably cannot reach its member"
+    elif status in (413, 414):
+        remedy = "a proxy limits the size of requests; raise that limit"
+    else:
+        remedy = "check the endpoint's scheme, port and path"
+    why = f"{_base_url(answer)} returned HTTP {status}, and the response is not from an Oarlock member; {remedy}"
+    error = Error(why, code="http_error", outcome="unknown", status=status)
+    error.retryable = is_temporary(error)
+    return error
+
+
+def _base_url(answer: httpx.Response) -> str:
+    return without_credentials(str(answer.url)).partition("?")[0][:200]
 
 
 def error_in(problem: dict[str, Any], status: int) -> Error:
@@ -114,68 +199,5 @@ def error_in(problem: dict[str, Any], status: int) -> Error:
     kind = _KINDS.get(code, Error)
     error = kind(message, code=code, outcome=said, retryable=problem.get("retryable") is True, status=status)
     if isinstance(error, Held):
-        error.owner = problem.get("owner") or problem.get("value") or ""
+        error.owner = text_in(problem, "owner") or text_in(problem, "value")
     return error
-
-
-def what_of(key: str | None, prefix: str | None) -> tuple[str, str]:
-    if (key is None) == (prefix is None):
-        raise TypeError("watch one key, or a prefix")
-    return ("prefix", prefix) if prefix is not None else ("key", key or "")
-
-
-class Watched:
-    """Where a watch is in history. It goes on behind that, on any member."""
-
-    def __init__(self, what: str, value: str, since: int | None, previous: bool, current: bool) -> None:
-        """`current`: it begins with what there is, and does so again where history does not reach back."""
-        self._what, self._previous = what, previous
-        self._value = value.encode("utf-8", "surrogateescape")
-        self._next = since
-        self._rest = b""
-        self._known: dict[str, int] | None = {} if current else None  # keys, and the revisions of their last changes
-        self.lists = current
-
-    def listed(self, items: list[Item], revision: int) -> list[Change]:
-        """What there was at `revision`, as changes of what was known."""
-        assert self._known is not None
-        now = {item.key: item.revision for item in items}
-        changes = [Change("delete", key, b"", revision) for key in self._known if key not in now]
-        for item in items:
-            if self._known.get(item.key) != item.revision:
-                changes.append(Change("put", item.key, item.value, item.revision, item.version, item.lease))
-        self._known, self._next, self.lists = now, revision + 1, False
-        return changes
-
-    def goes_on(self, error: Exception) -> bool:
-        """Does the watch outlive the end of this stream: on another member, or with what there is now?"""
-        if isinstance(error, Compacted):
-            self.lists = self._known is not None
-            return self.lists
-        return not isinstance(error, Error) or error.retryable
-
-    def parameters(self) -> dict[str, str]:
-        self._rest = b""
-        asked = {f"{self._what}_b64": base64.urlsafe_b64encode(self._value).decode()}
-        if self._next is not None:
-            asked["from"] = str(self._next)
-        return asked | ({"prev": "true"} if self._previous else {})
-
-    def take(self, data: bytes) -> Iterator[Change]:
-        """What a piece of the stream says. Raises Error for what the watch ends with."""
-        *lines, self._rest = (self._rest + data).split(b"\n")
-        for line in lines:
-            if not line:
-                continue
-            said = msgspec.json.decode(line)
-            if "code" in said:
-                raise error_in(said, said.get("status", 500))
-            changes = [change_in(event) for event in said.get("events", ())]
-            if self._known is not None:
-                for change in changes:
-                    if change.type == "put":
-                        self._known[change.key] = change.revision
-                    else:
-                        self._known.pop(change.key, None)
-            self._next = max(self._next or 0, said["revision"] + 1)
-            yield from changes

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from oarlock.client.answers import Item
-from oarlock.client.calls import to_base64, to_bytes
+from oarlock.client.encoding import to_base64, to_bytes
 
 
 class Draft:
@@ -27,7 +27,7 @@ class Draft:
 
     def write(self, key: str, value: object) -> None:
         """Numbers are written as text."""
-        self.written[key] = to_bytes(value) if isinstance(value, (str, bytes)) else str(value).encode()
+        self.written[key] = to_bytes(value if isinstance(value, (bytes, bytearray, memoryview)) else _text(value))
 
     def body(self) -> dict[str, Any]:
         """All of it, if nobody has changed what was read."""
@@ -42,4 +42,8 @@ class Draft:
 
 
 def _name(key: str) -> str:
-    return to_base64(key.encode("utf-8", "surrogateescape"))
+    return to_base64(to_bytes(key))
+
+
+def _text(value: object) -> str:
+    return value if isinstance(value, str) else str(value)

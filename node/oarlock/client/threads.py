@@ -2,58 +2,53 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
+import os
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
-from urllib.parse import urlencode
 
 import httpx
 
-from oarlock.client.answers import Change, Item, Watched, checked, what_of
-from oarlock.client.calls import (
-    CONNECT_SECONDS,
-    FIRST_PAUSE_SECONDS,
-    LAST_PAUSE_SECONDS,
-    LINES,
-    QUIET_SECONDS,
-    TIMEOUT_SECONDS,
-    Calls,
-    Fence,
-    Pause,
-    Place,
-    Steps,
-    headers_of,
-    lease_id,
-    socket_options,
-    this_process,
-)
+from oarlock.client.answers import Change, Item
+from oarlock.client.attempts import Pause, Request, Steps
+from oarlock.client.blocks import fence_of, lease_id
+from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
 from oarlock.client.drafts import Draft
-from oarlock.client.holding import Holding
-from oarlock.errors import Error, Lost
-from oarlock.tls import trusted
+from oarlock.client.pools import Pools, headers_of, inherited, transport_options
+from oarlock.client.thread_leases import Lease, Lock, Term, finish_releases
+from oarlock.client.watches import Reconnect, Watch
+from oarlock.errors import Error
+
+__all__ = ["Client", "Lease", "Lock", "Term", "Transaction"]
 
 T = TypeVar("T")
 P = ParamSpec("P")
 
 
 class Client:
-    """May be shared by threads."""
+    """Threads may share a client. A forked child may use it too, and gets its own connections."""
 
     def __init__(
-        self, *endpoints: str, timeout: float = TIMEOUT_SECONDS, token: str | None = None, ca_file: str | None = None
+        self,
+        *endpoints: str | Sequence[str],
+        timeout: float = TIMEOUT_SECONDS,
+        token: str | None = None,
+        ca_file: str | None = None,
     ) -> None:
-        """`timeout`: seconds for a call, with all its tries. `token`: for a cluster with access rights; without it,
-        `OARLOCK_CLIENT_TOKEN`. `ca_file`: of the authority that signs members' certificates; without it,
-        `OARLOCK_CA_FILE`, or those that the system trusts."""
+        """`endpoints` are the members' client URLs; the default is `OARLOCK_ENDPOINTS`. `timeout` is the time in
+        seconds for all attempts of a call. `token` defaults to `OARLOCK_CLIENT_TOKEN`. `ca_file` holds the CA that
+        signs the members' certificates; the default is `OARLOCK_CA_FILE`, or else the system's CAs.
+
+        Raises ValueError for an unusable URL, timeout or token.
+        """
         self._calls = Calls(endpoints, timeout)
-        transport = httpx.HTTPTransport(
-            verify=trusted(ca_file), limits=httpx.Limits(max_connections=None), socket_options=[*socket_options()]
+        headers, options = headers_of(token), transport_options(ca_file)
+        self._pools = Pools(
+            lambda: httpx.Client(headers=headers, transport=httpx.HTTPTransport(**options), trust_env=False)
         )
-        self._http = httpx.Client(headers=headers_of(token), transport=transport, trust_env=False)
 
     def __enter__(self) -> Self:
         return self
@@ -61,10 +56,16 @@ class Client:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if kind is not None and not issubclass(kind, Exception):  # the interrupt may have prevented a lock's __exit__
+            finish_releases(lambda keeper: keeper.client is self and keeper.owner == threading.get_ident())
         self.close()
 
     def close(self) -> None:
-        self._http.close()
+        """Closes the connections. Leases and locks that are still held are no longer renewed."""
+        finish_releases(lambda keeper: keeper.client is self and keeper.claim.ending)
+        self._pools.closed = True
+        if (http := self._pools.own().pop(None, None)) is not None:
+            http.close()
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
@@ -81,7 +82,7 @@ class Client:
         """The new revision. `lease`: the key goes with it; `ttl`: the key ends after so many seconds. `if_revision`:
         only if the key is at that one, 0 if there is none, or Conflict. `fence`: only while that lock is held, or Lost.
         """
-        return self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence))
+        return self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
     def get(self, key: str, *, revision: int | None = None) -> Item | None:
         """`revision`: as it was then."""
@@ -89,15 +90,15 @@ class Client:
 
     def delete(self, key: str, *, if_revision: int | None = None, fence: Fence | None = None) -> bool:
         """Whether there was one."""
-        return self.run(self._calls.delete(key, if_revision, fence))
+        return self.run(self._calls.delete(key, if_revision, fence_of(fence)))
 
     def delete_prefix(self, prefix: str, *, fence: Fence | None = None) -> int:
         """Deletes all keys below it at once; how many there were."""
-        return self.run(self._calls.delete_below(prefix, fence))
+        return self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
     def list(self, prefix: str = "", *, revision: int | None = None) -> list[Item]:
         """All keys below it, as they were at one moment."""
-        return self.run(self._calls.items(prefix, revision))
+        return self.run(self._calls.listing(prefix, revision)).items
 
     def watch(
         self,
@@ -111,27 +112,33 @@ class Client:
         """Changes of a key, or of all keys below a prefix, without end: in order, none missing, none twice, whichever
         member answers. `since`: from this revision on, or Compacted. `current`: first what there is. `previous`: with
         what was there before."""
-        what = what_of(key, prefix)
-        watched = Watched(*what, since, previous, current)
-        pause = FIRST_PAUSE_SECONDS
+        watch = Watch(self._calls, key, prefix, since, previous, current)
         while True:
-            if watched.lists:
-                yield from watched.listed(*self.run(self._calls.state_of(*what)))
-            url = f"{self._calls.next_url()}/v1/watch?{urlencode(watched.parameters())}"
             try:
-                timeout = httpx.Timeout(QUIET_SECONDS, connect=CONNECT_SECONDS)
-                with self._http.stream("GET", url, headers=LINES, timeout=timeout) as answer:
-                    if not answer.is_success:
-                        answer.read()
-                        checked(answer)
-                    for data in answer.iter_bytes():
-                        yield from watched.take(data)
-                        pause = FIRST_PAUSE_SECONDS
-            except (httpx.HTTPError, Error) as error:
-                if not watched.goes_on(error):
-                    raise
-            time.sleep(pause)
-            pause = min(2 * pause, LAST_PAUSE_SECONDS)
+                yield from self.run(watch.prepare())
+                yield from self._stream(watch)
+            except (httpx.HTTPError, Error, Reconnect) as error:
+                watch.ended(error)
+            else:
+                watch.ended(None)
+
+    def _stream(self, watch: Watch) -> Iterator[Change]:
+        pid, http = os.getpid(), self._pools.get()
+        answer = _open(http, watch.request())
+        pieces = answer.iter_bytes()
+        try:
+            if not answer.is_success:
+                answer.read()
+            watch.opened(answer)
+            for data in pieces:
+                yield from watch.take(data)
+                if os.getpid() != pid:
+                    raise Reconnect
+        finally:
+            if os.getpid() == pid:
+                answer.close()
+            else:
+                inherited.append((answer, pieces))
 
     def transaction(self, work: Callable[Concatenate[Transaction, P], T]) -> Callable[P, T]:
         """Makes a function a transaction: what it reads is of one moment, what it writes is written at once, and it
@@ -157,7 +164,7 @@ class Client:
     def lock(self, name: str, ttl: float = 10.0, wait: float | None = None, owner: str = "") -> Lock:
         """`wait`: so many seconds at most, or Held; None: without end. `owner`: what others are told; else host and
         process."""
-        return Lock(self, "locks", name, {"owner": owner or this_process()}, ttl, wait)
+        return Lock(self, "locks", name, {"owner": owner}, ttl, wait)
 
     def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
         """The block begins when this program leads."""
@@ -177,23 +184,56 @@ class Client:
         return self.run(self._calls.query(query, arguments))
 
     def run(self, steps: Steps[T]) -> T:
-        said: Any = None
+        return self._run(steps, self._pools.check_open)
+
+    def _run_even_if_closed(self, steps: Steps[T]) -> T:
+        return self._run(steps, lambda: None)
+
+    def _run(self, steps: Steps[T], check: Callable[[], None]) -> T:
+        outcome: httpx.Response | httpx.HTTPError | None = None
         while True:
+            check()
             try:
-                step = steps.send(said)
+                step = steps.send(outcome)
             except StopIteration as done:
                 result: T = done.value
                 return result
             if isinstance(step, Pause):
                 time.sleep(step.seconds)
                 continue
-            timeout = httpx.Timeout(step.seconds, connect=min(step.seconds, CONNECT_SECONDS))
             try:
-                said = self._http.request(
-                    step.method, step.url, headers=step.headers, content=step.content, timeout=timeout
-                )
+                outcome = self._send(step)
             except httpx.HTTPError as error:
-                said = error
+                outcome = error
+            except BaseException:  # a signal handler's exception may have left the pool's lock acquired
+                self._pools.own().pop(None, None)
+                raise
+
+    def _send(self, request: Request) -> httpx.Response:
+        if not self._pools.closed:
+            return _exchange(self._pools.get(), request)
+        with self._pools.create() as http:
+            return _exchange(http, request)
+
+
+def _open(http: httpx.Client, request: Request) -> httpx.Response:
+    method, url, headers, content, *_ = request
+    return http.send(
+        http.build_request(method, url, headers=headers, content=content, timeout=request.timeout), stream=True
+    )
+
+
+def _exchange(http: httpx.Client, request: Request) -> httpx.Response:
+    """httpx limits only the time between two reads, so the deadline is checked after each of them."""
+    answer, pieces = _open(http, request), []
+    try:
+        for piece in answer.iter_raw():
+            pieces.append(piece)
+            if time.monotonic() > request.deadline:
+                raise httpx.ReadTimeout("the response was not complete within the timeout")
+    finally:
+        answer.close()
+    return httpx.Response(answer.status_code, headers=answer.headers, content=b"".join(pieces), request=answer.request)
 
 
 class Transaction:
@@ -224,108 +264,3 @@ class Transaction:
 
     def __delitem__(self, key: str) -> None:
         self.draft.written[key] = None
-
-
-class Lease:
-    """Kept alive in the background, from the beginning of its block to the end. `lost`: it has ended, or may have: then
-    the end of the block raises Lost."""
-
-    id = ""
-
-    def __init__(self, client: Client, ttl: float) -> None:
-        self._client, self._ttl = client, ttl
-        self._holding = Holding(ttl)  # of the present block
-        self._over = threading.Event()
-        self._thread: threading.Thread | None = None
-
-    @property
-    def lost(self) -> bool:
-        return self._holding.lost
-
-    def __enter__(self) -> Self:
-        self._holding, self._over = Holding(self._ttl), threading.Event()
-        self._begin()
-        self._thread = threading.Thread(
-            target=self._keep, args=[self._holding, self._over], name=f"lease-{self.id}", daemon=True
-        )
-        self._thread.start()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        lost = self.lost
-        self._over.set()
-        if self._thread is not None:
-            self._thread.join(0)
-        try:
-            self._end()
-        except Error:
-            if not lost and kind is None:
-                raise
-        if lost and kind is None:
-            raise Lost("it had ended before the block did, or may have: what was done meanwhile was not protected")
-
-    def _begin(self) -> None:
-        asked_at = time.monotonic()
-        self.id = self._client.run(self._client._calls.grant(self._ttl))
-        self._holding.renewed(asked_at)
-
-    def _end(self) -> None:
-        self._client.run(self._client._calls.revoke(self.id))
-
-    def _keep(self, holding: Holding, over: threading.Event) -> None:
-        lease = self.id
-        while not over.wait(holding.pause):
-            asked_at = time.monotonic()
-            try:
-                self._client.run(self._client._calls.keep(lease, self._ttl))
-            except Lost:
-                holding.ended()
-                return
-            except Error:
-                holding.not_renewed()
-            else:
-                holding.renewed(asked_at)
-
-
-class Lock(Lease):
-    """`token` grows with each holder: give it to whatever the lock protects, or `fence=lock` to a write."""
-
-    token = 0
-
-    def __init__(
-        self, client: Client, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
-    ) -> None:
-        super().__init__(client, ttl)
-        self.name = name
-        self._kind, self._said, self._wait = kind, said, wait
-
-    @property
-    def _place(self) -> Place:
-        return Place(self.name, self.token, self.id)
-
-    def _begin(self) -> None:
-        calls = self._client._calls
-        asked = {**self._said, "ttl_seconds": self._ttl}
-        place = self._client.run(calls.enter(self._kind, self.name, asked, self._wait))
-        self.token, self.id = place.token, place.lease
-        asked_at = time.monotonic()
-        try:
-            self._client.run(calls.keep(self.id, self._ttl))  # its time began while the answer was on its way
-        except BaseException:
-            with contextlib.suppress(Error):
-                self._end()
-            raise
-        self._holding.renewed(asked_at)
-
-    def _end(self) -> None:
-        self._client.run(self._client._calls.leave(self._kind, self._place))
-
-
-class Term(Lock):
-    """While this program leads."""
-
-    def proclaim(self, value: str) -> None:
-        """Says something else to all who ask for the leader."""
-        self._client.run(self._client._calls.proclaim(self._place, value))

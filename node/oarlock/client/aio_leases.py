@@ -1,0 +1,135 @@
+"""The leases, locks and elections of `AsyncClient`.
+
+A release runs in its own task. A cancellation of the block is delayed until the release is complete, but for no longer
+than INTERRUPTED_SECONDS.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Coroutine
+from functools import partial
+from types import TracebackType
+from typing import Any, Protocol, Self, TypeVar
+
+from oarlock.client.attempts import Steps
+from oarlock.client.blocks import Block, LockBlock
+from oarlock.client.calls import Calls
+from oarlock.client.claims import INTERRUPTED_SECONDS, Claim, LockClaim
+from oarlock.errors import Error
+
+T = TypeVar("T")
+
+
+class Runner(Protocol):
+    _calls: Calls
+    _releases: set[asyncio.Task[None]]
+
+    def run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
+    def _run_even_if_closed(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
+
+
+def _current_task() -> object:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # another thread may read `lost`
+        return None
+
+
+class Lease(Block):
+    """A lease that is renewed in the background during its `async with` block, and revoked at the end.
+
+    `lost` becomes true if the lease has expired or may have. The end of the block then raises Lost.
+    """
+
+    def __init__(self, client: Runner, ttl: float) -> None:
+        super().__init__(partial(Claim, client._calls, ttl), _current_task)
+        self._client = client
+        self._renewals: dict[Claim, asyncio.Task[None]] = {}
+
+    async def __aenter__(self) -> Self:
+        claim = self._new_claim()
+        try:
+            await self._client.run(claim.acquire())
+        except GeneratorExit:  # the event loop is gone
+            raise
+        except BaseException as error:
+            await self._release(claim, 0 if isinstance(error, Error) else INTERRUPTED_SECONDS)
+            raise
+        self._renewals[claim] = asyncio.create_task(self._renew(claim))
+        self._opened(claim)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        claim = self._closing(failed=kind is not None)
+        if claim is None or claim not in self._renewals:
+            return
+        self._renewals.pop(claim).cancel()
+        self._forget(claim)
+        interrupted = kind is not None and not issubclass(kind, Exception)
+        released = await self._release(claim, INTERRUPTED_SECONDS if interrupted else self._client._calls.timeout)
+        if kind is None:
+            claim.check_ended_well(released=released)
+
+    async def _renew(self, claim: Claim) -> None:
+        with contextlib.suppress(RuntimeError):  # the client has been closed, so the lease expires
+            while True:
+                await asyncio.sleep(claim.until_renewal)
+                if claim.inherited or not await self._client.run(claim.renew()):
+                    return
+
+    async def _release(self, claim: Claim, seconds: float) -> bool:
+        """Starts the release, and waits for it for at most `seconds`. Returns whether it has a result."""
+        claim.end()
+        if not claim.needs_release or claim.inherited:
+            return True
+        released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        task = self._start_release(claim, released)
+        deadline = time.monotonic() + seconds
+        cancellation: asyncio.CancelledError | None = None
+        while not released.done() and (left := deadline - time.monotonic()) > 0:
+            if task.cancelled():  # a program that shuts down cancels all tasks
+                task = self._start_release(claim, released)
+            elif task.done():
+                task.result()
+            try:
+                await asyncio.wait((task, released), timeout=min(left, 60), return_when=asyncio.FIRST_COMPLETED)
+            except asyncio.CancelledError as error:
+                cancellation, deadline = error, min(deadline, time.monotonic() + INTERRUPTED_SECONDS)
+        if cancellation is not None:
+            raise cancellation
+        return released.done()
+
+    def _start_release(self, claim: Claim, released: asyncio.Future[None]) -> asyncio.Task[None]:
+        async def release() -> None:
+            await self._client._run_even_if_closed(claim.release())
+            released.set_result(None)
+            await self._client._run_even_if_closed(claim.retry_release())
+
+        task = asyncio.create_task(release())
+        self._client._releases.add(task)
+        task.add_done_callback(self._client._releases.discard)
+        return task
+
+
+class Lock(Lease, LockBlock):
+    """A lock that is held during its block. Give `token` to the protected system, or `fence=lock` to a write."""
+
+    def __init__(
+        self, client: Runner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
+    ) -> None:
+        super().__init__(client, ttl)
+        self.name = name
+        self._new_claim = partial(LockClaim, client._calls, ttl, kind, name, said, wait)
+
+
+class Term(Lock):
+    """The leadership of an election, during its block."""
+
+    async def proclaim(self, value: str) -> None:
+        """Changes the value that others see as the leader's."""
+        await self._client.run(self._client._calls.proclaim(self._place, value))

@@ -1,0 +1,248 @@
+"""The life of a lease or a lock during one `with` block: acquiring, renewing and releasing. This module does no I/O.
+
+* Acquiring may stop at any step. A claim records each write before it is sent, so `release` can always undo it: it
+  repeats the write with the same idempotency key to learn the lease, and then revokes that lease.
+* A lease's TTL is counted from the moment at which the request was sent, never from the response.
+* A claim belongs to the process that created it. In a forked child it counts as lost.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import socket
+import time
+from typing import Any
+
+import httpx
+
+from oarlock.client.answers import checked, error_of, is_members_error, is_temporary
+from oarlock.client.attempts import (
+    FIRST_ATTEMPT_SECONDS,
+    HEARTBEAT,
+    HEARTBEAT_SECONDS,
+    LAST_PAUSE_SECONDS,
+    Pause,
+    Steps,
+    Write,
+)
+from oarlock.client.calls import JSON, Calls, Place
+from oarlock.client.encoding import invalid, to_json
+from oarlock.errors import Error, Lost
+
+log = logging.getLogger("oarlock.client")
+
+INTERRUPTED_SECONDS = 3.0
+"""How long a cancellation, Ctrl-C or `close` waits for a release, which then continues in the background."""
+RETRY_RELEASE_SECONDS = 60.0
+MOST_WAIT_SECONDS = 7 * 24 * 3600
+LEAST_WAIT_SECONDS = 0.001  # with 0, a repeat would be a different request under the same idempotency key
+OLD_MEMBER_WAIT_SECONDS = 4.0  # a member without heartbeats renews a queue entry after a request has waited for 3 s
+KEY_LIFETIME_SECONDS = 240.0  # a younger idempotency key is reported as expired only if a clock is wrong
+
+
+class Claim:
+    """A lease."""
+
+    def __init__(self, calls: Calls, ttl: float) -> None:
+        self.lease, self.token = "", 0
+        self.acquired = False
+        self.ending = False  # set by the owner; nothing is acquired or renewed afterwards
+        self.failure: Error | None = None  # of the latest attempt to release
+        self._calls, self._ttl = calls, ttl
+        self._pid = os.getpid()
+        self._acquiring, self._releasing = Write(), Write()
+        self._valid_until = self._renew_at = 0.0
+        self._lost = False
+
+    @property
+    def inherited(self) -> bool:
+        return os.getpid() != self._pid
+
+    @property
+    def lost(self) -> bool:
+        """Once this has returned True, it stays True, even if a late keepalive succeeds."""
+        if not self.ending and time.monotonic() > self._valid_until:
+            self._lost = True
+        return self._lost or self.inherited
+
+    @property
+    def needs_release(self) -> bool:
+        return bool(self.lease) or self._acquiring.may_be_applied
+
+    @property
+    def until_renewal(self) -> float:
+        return max(0.0, self._renew_at - time.monotonic())
+
+    def acquire(self) -> Steps[None]:
+        asked_at = time.monotonic()
+        yield from self._obtain()
+        self._renewed(asked_at)
+        if time.monotonic() > asked_at + min(self._ttl / 10, HEARTBEAT_SECONDS):  # the block starts with a full TTL
+            self._renewed((yield from self._calls.keep(self.lease, self._ttl)))
+        self.acquired = True
+
+    def _obtain(self) -> Steps[None]:
+        self.lease = yield from self._calls.grant(self._ttl, self._acquiring)
+
+    def renew(self) -> Steps[bool]:
+        """Returns False if there is nothing left to renew."""
+        try:
+            self._renewed((yield from self._calls.keep(self.lease, self._ttl)))
+        except Lost:
+            self._lost = self._lost or not self.ending
+            return False
+        except Error:
+            self._renew_at = time.monotonic() + min(self._ttl / 10, LAST_PAUSE_SECONDS)
+        return not self.ending
+
+    def _renewed(self, asked_at: float) -> None:
+        self._valid_until, self._renew_at = asked_at + self._ttl, asked_at + self._ttl / 3
+
+    def end(self) -> None:
+        """Marks the end of the block. From now on, the passing of time does not make the claim lost."""
+        if self.acquired and not self.ending:
+            self._lost = self.lost
+        self.ending = True
+
+    def release(self) -> Steps[None]:
+        """Gives up whatever the claim holds or may hold. It can be repeated, and it stores errors in `failure`."""
+        try:
+            if not self.lease and self._acquiring.may_be_applied:
+                yield from self._find_lease()
+            if self.lease and not (yield from self._give_back()):
+                self._lost = True
+            self.failure = None
+        except Error as error:
+            self.failure = error
+
+    def retry_release(self) -> Steps[None]:
+        """Continues after an outage: a request that a frozen member received may be applied when the member resumes."""
+        deadline = time.monotonic() + RETRY_RELEASE_SECONDS
+        while self.failure is not None and is_temporary(self.failure) and time.monotonic() < deadline:
+            yield Pause(LAST_PAUSE_SECONDS)
+            yield from self.release()
+
+    def _find_lease(self) -> Steps[None]:
+        yield from self._obtain()
+
+    def _give_back(self) -> Steps[bool]:
+        return (yield from self._calls.revoke(self.lease, self._releasing))
+
+    def check_ended_well(self, *, released: bool) -> None:
+        """Raises what the end of a block has to report. `released` is False if the release is still in progress."""
+        if self._lost:
+            what = "lock" if self.token else "lease"
+            raise Lost(f"the {what} was lost, or may have been, during the block, so the work was not protected")
+        if not released:
+            why = "no member confirmed the release within the timeout; the lease expires after its TTL"
+            raise Error(why, code="unreachable", outcome="unknown", retryable=True, status=503)
+        if self.failure is not None:
+            raise self.failure
+
+
+class LockClaim(Claim):
+    """An entry in the queue of a lock or an election. The member creates its lease."""
+
+    def __init__(
+        self, calls: Calls, ttl: float, kind: str, name: str, fields: dict[str, Any], wait: float | None
+    ) -> None:
+        """`kind` is "locks" or "elections". `fields` go into the request's body."""
+        super().__init__(calls, ttl)
+        self._kind, self._name, self._fields = kind, name, {**fields, "ttl_seconds": ttl}
+        if "owner" in fields:
+            self._fields["owner"] = fields["owner"] or f"{socket.gethostname()}:{os.getpid()}"
+        to_json(self._fields)  # rejects unusable arguments before anything counts as sent
+        if wait != wait:
+            raise invalid("wait must be a number of seconds or None, not NaN")
+        self._waits = wait is None or wait > 0
+        self._wait_until = float("inf") if wait is None else time.monotonic() + wait
+        self._reached_cluster, self._warned = calls.endpoints.confirmed, False
+        self._member_waits: float = HEARTBEAT_SECONDS
+
+    @property
+    def place(self) -> Place:
+        return Place(self._name, self.token, self.lease)
+
+    def _obtain(self) -> Steps[None]:
+        """A member returns 202 after each heartbeat interval, so a member that stays silent is frozen."""
+        while not self.ending:
+            try:
+                answer = yield from self._request()
+            except Error as failure:
+                yield from self._wait_out(failure)
+                continue
+            self._reached_cluster, self._warned = True, False
+            if answer.is_success:
+                self._note_entry(answer)
+                if answer.status_code != 202:
+                    return
+                self._member_waits = HEARTBEAT_SECONDS
+                continue
+            error = error_of(answer)
+            old_key = time.monotonic() - self._acquiring.created_at > KEY_LIFETIME_SECONDS
+            if error.code == "idempotency_expired" and old_key and self.lease:
+                yield from self._calls.revoke(self.lease)
+            start_again = error.code == "place_lost" or (error.code == "idempotency_expired" and old_key)
+            if start_again or error.outcome == "not_applied":
+                self.lease, self.token, self._acquiring = "", 0, Write()
+            if not start_again:
+                raise error
+        raise Error("the lock request was abandoned because the program is exiting", code="abandoned")
+
+    def _request(self) -> Steps[httpx.Response]:
+        headers = JSON | HEARTBEAT
+        if self.lease:
+            headers["oarlock-queue-entry"] = f"{self.token};{self.lease}"
+        wait = max(0.0, min(self._member_waits, self._wait_until - time.monotonic()))
+        timeout = self._calls.timeout + min(0.0, self._wait_until - time.monotonic())
+        options = {"write": self._acquiring, "wait": wait, "timeout": max(timeout, self._calls.timeout / 10)}
+        return self._calls.send_to_lock("POST", self._kind, self._name, self._body, headers, **options)
+
+    def _body(self) -> bytes:
+        left = min(MOST_WAIT_SECONDS, max(LEAST_WAIT_SECONDS, self._wait_until - time.monotonic()))
+        return to_json({**self._fields, "wait_seconds": left if self._waits else 0})
+
+    def _note_entry(self, answer: httpx.Response) -> None:
+        entry = checked(answer).json()
+        self.token, self.lease = entry["token"], entry["lease"]
+
+    def _wait_out(self, error: Error) -> Steps[None]:
+        """A waiter outlasts an outage. Raises `error` if the time is up, or if no member has ever responded."""
+        left = self._wait_until - time.monotonic()
+        if not is_temporary(error) or left <= 0:
+            raise error
+        if not is_members_error(error) and error.outcome == "unknown" and (yield from self._cluster_responds(left)):
+            self._reached_cluster, self._member_waits = True, OLD_MEMBER_WAIT_SECONDS
+            return
+        self._reached_cluster = self._reached_cluster or is_members_error(error)
+        if not self._reached_cluster:
+            raise error
+        if not self._warned:
+            log.warning("Still waiting for %r, but the cluster is unavailable: %s", self._name, error)
+        self._warned = True
+        yield Pause(min(left, LAST_PAUSE_SECONDS))
+
+    def _cluster_responds(self, seconds: float) -> Steps[bool]:
+        """Distinguishes frozen members from members of an older version, which wait without heartbeats."""
+        try:
+            timeout = min(seconds, FIRST_ATTEMPT_SECONDS, self._calls.timeout / 3)
+            yield from self._calls.send_to_lock("GET", self._kind, self._name, timeout=timeout)
+        except Error:
+            return False
+        return True
+
+    def _find_lease(self) -> Steps[None]:
+        """The repeated request does not wait, so the member removes the entry itself unless it holds the lock."""
+        self._wait_until = time.monotonic()
+        answer = yield from self._request()
+        if answer.is_success:
+            self._note_entry(answer)
+        else:
+            self._acquiring.may_be_applied = False
+
+    def _give_back(self) -> Steps[bool]:
+        """Only a holder can release by token. Revoking the lease also removes an entry that is still waiting."""
+        if self.acquired and not self._lost:
+            return (yield from self._calls.leave(self._kind, self.place, self._releasing))
+        return (yield from super()._give_back())

@@ -1,0 +1,81 @@
+"""The addresses of a cluster's members, and the order in which a client tries them. This module does no I/O."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Iterable, Sequence
+
+import httpx
+
+DEFAULT_ENDPOINTS = "http://127.0.0.1:2379"
+AVOID_SECONDS = 30.0
+"""An endpoint that let a request time out is tried last for this long, even if it is the leader."""
+
+_CREDENTIALS = re.compile(r"(?<=//)[^/]*@|^[^/]*@")
+
+
+def without_credentials(url: str) -> str:
+    """Returns the URL as an error message may show it."""
+    return _CREDENTIALS.sub("", url)
+
+
+def parse_urls(given: Iterable[str | Sequence[str]]) -> list[str]:
+    """Accepts URLs, lists of URLs, and URLs separated by commas. Raises ValueError."""
+    texts = [text for one in given for text in ([one] if isinstance(one, str) else one)]
+    texts = texts or [os.environ.get("OARLOCK_ENDPOINTS", DEFAULT_ENDPOINTS)]
+    urls = [url.strip().rstrip("/") for text in texts for url in text.split(",") if url.strip()]
+    for url in urls:
+        if not _is_base_url(url):
+            raise ValueError(f"{without_credentials(url)!r} is not the URL of a member, such as {DEFAULT_ENDPOINTS}")
+    return urls
+
+
+def _is_base_url(url: str) -> bool:
+    if not url.startswith(("http://", "https://")) or re.search(r"[?#\s]", url):
+        return False
+    try:
+        parsed = httpx.URL(url)
+        parsed.raw_host.decode().encode("idna")  # the resolver rejects empty and overlong labels
+    except (httpx.InvalidURL, UnicodeError):
+        return False
+    return bool(parsed.raw_host) and (parsed.port is None or 0 < parsed.port < 65536)
+
+
+class Endpoints:
+    """Threads may share it without a lock: a lost update only changes which member is tried first."""
+
+    def __init__(self, urls: Sequence[str]) -> None:
+        self.urls = list(dict.fromkeys(urls))
+        self._first = 0  # the leader's position, if it is known
+        self._members: dict[str, str] = {}  # the URL of each node id
+        self._tried: set[str] = set()
+        self._avoided_until: dict[str, float] = {}
+
+    @property
+    def confirmed(self) -> bool:
+        """True if a member has ever responded, so that a failure is an outage rather than a wrong address."""
+        return bool(self._members)
+
+    def in_order(self) -> list[str]:
+        """Returns every URL, the most promising one first."""
+        now, first = time.monotonic(), self._first
+        rotated = self.urls[first:] + self.urls[:first]
+        return sorted(rotated, key=lambda url: max(now, self._avoided_until.get(url, now)))
+
+    def responded(self, url: str, headers: httpx.Headers) -> None:
+        """Prefers the leader from now on, because every other member would have to forward the request."""
+        self._tried.add(url)
+        self._avoided_until.pop(url, None)
+        member, leader = headers.get("oarlock-member"), headers.get("oarlock-leader", "")
+        if member:
+            self._members[member] = url
+        untried = [one for one in self.urls if one not in self._tried] if leader else []
+        self._first = self.urls.index(self._members.get(leader) or next(iter(untried), url))
+
+    def failed(self, url: str, *, timed_out: bool) -> None:
+        self._tried.add(url)
+        self._first = (self.urls.index(url) + 1) % len(self.urls)
+        if timed_out:
+            self._avoided_until[url] = time.monotonic() + AVOID_SECONDS

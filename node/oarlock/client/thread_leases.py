@@ -1,0 +1,168 @@
+"""The leases, locks and elections of `Client`.
+
+Python raises KeyboardInterrupt only in the main thread, so each claim has a thread that renews and releases it. The
+block signals that thread through a SimpleQueue, whose operations are atomic even under a signal handler.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import queue
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from types import TracebackType
+from typing import Any, Protocol, Self, TypeVar
+
+from oarlock.client.attempts import Steps
+from oarlock.client.blocks import Block, LockBlock
+from oarlock.client.calls import Calls
+from oarlock.client.claims import INTERRUPTED_SECONDS, Claim, LockClaim
+from oarlock.errors import Error
+
+T = TypeVar("T")
+
+
+class Runner(Protocol):
+    _calls: Calls
+
+    def run(self, steps: Steps[T]) -> T: ...
+    def _run_even_if_closed(self, steps: Steps[T]) -> T: ...
+
+
+class Keeper:
+    """The thread of one claim."""
+
+    def __init__(self, client: Runner, claim: Claim) -> None:
+        self.client, self.claim, self.owner = client, claim, threading.get_ident()
+        self.released = False
+        self._wake: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._done: queue.SimpleQueue[None] = queue.SimpleQueue()
+
+    def start(self) -> None:
+        threading.Thread(target=self._run, name="oarlock-lease", daemon=True).start()
+
+    def wake(self) -> None:
+        self._wake.put(None)
+
+    def end(self) -> None:
+        """Starts the release. It can be called again."""
+        self.claim.end()
+        self.wake()
+
+    def wait(self, seconds: float) -> None:
+        """Waits until the first attempt to release has a result."""
+        if self.claim.needs_release and not self.released:
+            with contextlib.suppress(queue.Empty):
+                self._done.put(self._done.get(timeout=min(max(0.0, seconds), threading.TIMEOUT_MAX)))
+
+    def _run(self) -> None:
+        claim, renews = self.claim, True
+        _keepers[claim] = self
+        try:
+            while not claim.ending:
+                try:
+                    self._wake.get(timeout=claim.until_renewal if claim.acquired and renews else None)
+                except queue.Empty:
+                    renews = self._renew()
+            self.client._run_even_if_closed(claim.release())
+            self.released = True
+            self._done.put(None)
+            self.client._run_even_if_closed(claim.retry_release())
+        finally:
+            del _keepers[claim]
+
+    def _renew(self) -> bool:
+        try:
+            return self.client.run(self.claim.renew())
+        except RuntimeError:  # the client has been closed, so the lease expires
+            return False
+
+
+_keepers: dict[Claim, Keeper] = {}
+
+
+def finish_releases(ends: Callable[[Keeper], bool]) -> None:
+    """Ends the selected claims of this process, and waits briefly until they are released."""
+    keepers = [keeper for keeper in _keepers.copy().values() if not keeper.claim.inherited and ends(keeper)]
+    for keeper in keepers:
+        keeper.end()
+    deadline = time.monotonic() + INTERRUPTED_SECONDS
+    for keeper in keepers:
+        keeper.wait(deadline - time.monotonic())
+
+
+# A lock that a daemon thread still holds is left to expire, because that thread may still be doing protected work.
+atexit.register(finish_releases, lambda keeper: keeper.claim.ending or not keeper.claim.acquired)
+
+
+class Lease(Block):
+    """A lease that is renewed in the background during its `with` block, and revoked at the end.
+
+    `lost` becomes true if the lease has expired or may have. The end of the block then raises Lost.
+    """
+
+    def __init__(self, client: Runner, ttl: float) -> None:
+        super().__init__(partial(Claim, client._calls, ttl), threading.get_ident)
+        self._client = client
+        self._keepers: dict[Claim, Keeper] = {}
+
+    def __enter__(self) -> Self:
+        claim = self._new_claim()
+        keeper = Keeper(self._client, claim)
+        try:
+            keeper.start()
+            self._client.run(claim.acquire())
+            keeper.wake()
+            self._keepers[claim] = keeper
+            self._opened(claim)
+            return self
+        except BaseException as error:
+            self._end(keeper, 0 if isinstance(error, Error) else INTERRUPTED_SECONDS)  # an Error used up the timeout
+            raise
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        keeper = None
+        try:
+            keeper = self._closing_keeper(failed=kind is not None)
+            interrupted = kind is not None and not issubclass(kind, Exception)
+            self._end(keeper, INTERRUPTED_SECONDS if interrupted else self._client._calls.timeout)
+        except BaseException:  # a signal handler's exception may have arrived before the release was started
+            self._end(keeper or self._closing_keeper(failed=True), INTERRUPTED_SECONDS)
+            raise
+        if keeper is not None and kind is None:
+            keeper.claim.check_ended_well(released=keeper.released)
+
+    def _closing_keeper(self, *, failed: bool) -> Keeper | None:
+        claim = self._closing(failed=failed)
+        return self._keepers.get(claim) if claim else None
+
+    def _end(self, keeper: Keeper | None, seconds: float) -> None:
+        if keeper is not None:
+            keeper.end()
+            self._forget(keeper.claim)
+            self._keepers.pop(keeper.claim, None)
+            keeper.wait(seconds)
+
+
+class Lock(Lease, LockBlock):
+    """A lock that is held during its `with` block. Give `token` to the protected system, or `fence=lock` to a write."""
+
+    def __init__(
+        self, client: Runner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
+    ) -> None:
+        super().__init__(client, ttl)
+        self.name = name
+        self._new_claim = partial(LockClaim, client._calls, ttl, kind, name, said, wait)
+
+
+class Term(Lock):
+    """The leadership of an election, during its `with` block."""
+
+    def proclaim(self, value: str) -> None:
+        """Changes the value that others see as the leader's."""
+        self._client.run(self._client._calls.proclaim(self._place, value))

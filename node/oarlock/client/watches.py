@@ -1,0 +1,244 @@
+"""A watch across its connections: where it is in history, and what to do when a stream ends. This module does no I/O.
+
+* If no member has ever responded to the client, a watch fails after the timeout. Otherwise it outlasts any outage.
+* A watch never continues in the history of a different cluster.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import httpx
+import msgspec
+
+from oarlock.client.answers import (
+    Change,
+    change_in,
+    checked,
+    error_in,
+    foreign_response,
+    is_from_member,
+    is_members_error,
+    is_temporary,
+    is_wrong_address,
+    unreachable,
+)
+from oarlock.client.attempts import (
+    FIRST_PAUSE_SECONDS,
+    HEARTBEAT,
+    HEARTBEAT_SECONDS,
+    LAST_PAUSE_SECONDS,
+    Pause,
+    Request,
+    Steps,
+    jittered,
+    most_telling,
+)
+from oarlock.client.calls import Calls, Listing
+from oarlock.client.encoding import query_of, to_base64, to_bytes
+from oarlock.errors import Compacted, Error
+
+log = logging.getLogger("oarlock.client")
+
+QUIET_SECONDS = 3.0 * HEARTBEAT_SECONDS
+LONGEST_QUIET_SECONDS = 25.0
+"""The limit doubles up to this value, because members of an older version report progress only every ten seconds."""
+HEADERS = {"accept": "application/x-ndjson", **HEARTBEAT}
+
+
+class Reconnect(Exception):
+    """The stream is closed on purpose, because the watch has to check something first."""
+
+
+class Watch:
+    """For each connection, the caller runs `prepare`, sends `request`, and calls `opened`, `take` and `ended`."""
+
+    def __init__(
+        self, calls: Calls, key: str | None, prefix: str | None, since: int | None, previous: bool, current: bool
+    ) -> None:
+        if (key is None) == (prefix is None):
+            raise TypeError("watch needs either a key or a prefix")
+        self._calls, self._previous = calls, previous
+        self._is_prefix, self._key = prefix is not None, prefix or key or ""
+        self._next = since
+        self._seen = 0  # the highest revision that a member has reported
+        self._cluster = ""
+        self._known: dict[str, int] | None = {} if current else None  # the mod revision of each reported key
+        self._must_list, self._must_verify = current, False
+        self._checked_start = False
+        self._url, self._partial, self._lines, self._has_heartbeat = "", bytearray(), 0, False
+        self._quiet, self._pause = QUIET_SECONDS, 0.0
+        self._errors: dict[str, Error] = {}  # of each endpoint since the last message
+        self._failing_since: float | None = time.monotonic()
+        self._reached_cluster = self._warned = False
+
+    # -- before a connection ----------------------------------------------------------------------------------------
+
+    def prepare(self) -> Steps[list[Change]]:
+        """Returns the changes to report before the stream is opened."""
+        self._url = ""
+        if self._pause:
+            yield Pause(jittered(self._pause))
+        self._pause = min(2 * self._pause, LAST_PAUSE_SECONDS) or FIRST_PAUSE_SECONDS
+        if self._must_verify:
+            self._verify((yield from self._calls.listing(self._key, only_first=True)))
+        if not self._must_list:
+            return []
+        return self._listed((yield from self._calls.listing(self._key, only_first=not self._is_prefix)))
+
+    def _verify(self, now: Listing) -> None:
+        """A member reported an earlier revision than expected. This linearizable read shows whether it only lags."""
+        self._must_verify = False
+        if now.revision < self._seen:
+            raise self._changed(f"its revision went back from {self._seen} to {now.revision}")
+        if not self._checked_start and self._next is not None and self._next > now.revision + 1:
+            log.warning("The watch starts at revision %d, but the cluster is only at %d", self._next, now.revision)
+        self._checked_start = True
+
+    def _changed(self, evidence: str) -> Compacted:
+        self._forget_revisions()
+        why = f"the watched cluster was replaced by a different one ({evidence})"
+        if self._known is not None:
+            log.warning("The watch reads its keys again, because %s", why)
+        return Compacted(f"{why}; read the keys again and start a new watch", code="cluster_changed")
+
+    def _forget_revisions(self) -> None:
+        """In another cluster, an equal revision does not imply an equal value."""
+        if self._known is not None:
+            self._known = dict.fromkeys(self._known, 0)
+
+    def _listed(self, now: Listing) -> list[Change]:
+        """Returns the differences between the reported keys and the current keys."""
+        if now.cluster != self._cluster and now.cluster and self._cluster:
+            self._forget_revisions()
+        assert self._known is not None
+        items = [item for item in now.items if self._is_prefix or to_bytes(item.key) == to_bytes(self._key)]
+        revisions = {item.key: item.revision for item in items}
+        changes = [Change("delete", key, b"", now.revision) for key in self._known if key not in revisions]
+        for item in items:
+            if self._known.get(item.key) != item.revision:
+                changes.append(Change("put", item.key, item.value, item.revision, item.version, item.lease))
+        self._known, self._seen, self._next, self._cluster = revisions, now.revision, now.revision + 1, now.cluster
+        self._must_list, self._reached_cluster = False, True
+        return changes
+
+    def request(self) -> Request:
+        urls = self._calls.endpoints.in_order()
+        if not urls:
+            raise most_telling([])
+        self._url = next((url for url in urls if url not in self._errors), urls[0])
+        self._partial, self._lines = bytearray(), 0
+        parameters = {"prefix_b64" if self._is_prefix else "key_b64": to_base64(to_bytes(self._key))}
+        if self._next is not None:
+            parameters["from"] = str(self._next)
+        if self._previous:
+            parameters["prev"] = "true"
+        seconds = self._quiet
+        if not self._reached_cluster and not self._warned and self._failing_since is not None:
+            left = self._failing_since + self._calls.timeout - time.monotonic()
+            share = self._calls.timeout / 3 * (1 + len(self._errors))
+            seconds = max(FIRST_PAUSE_SECONDS, min(seconds, share, left))
+        return Request("GET", f"{self._url}/v1/watch{query_of(parameters)}", HEADERS, b"", seconds)
+
+    # -- during a connection ----------------------------------------------------------------------------------------
+
+    def opened(self, answer: httpx.Response) -> None:
+        """The caller must have read the body of an unsuccessful response."""
+        if not is_from_member(checked(answer)):
+            raise foreign_response(answer)
+        self._calls.endpoints.responded(self._url, answer.headers)
+        self._has_heartbeat = "oarlock-heartbeat" in answer.headers
+        cluster = answer.headers.get("oarlock-cluster", "")
+        if cluster and self._cluster and cluster != self._cluster:
+            raise self._changed(f"its ID changed from {self._cluster} to {cluster}")
+        self._cluster = cluster or self._cluster
+
+    def take(self, data: bytes) -> Iterator[Change]:
+        """Yields the changes that a piece of the stream completes. Each byte is copied and searched only once."""
+        *ends, rest = data.split(b"\n")
+        for end in ends:
+            line, self._partial = self._partial, bytearray()
+            line += end
+            if line:
+                yield from self._changes(self._decoded(line))
+        self._partial += rest
+
+    def _decoded(self, line: bytearray) -> dict[str, Any]:
+        try:
+            message = msgspec.json.decode(line, type=dict[str, Any])
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            raise httpx.RemoteProtocolError("the stream contains a line that is not JSON") from None
+        if "code" in message:
+            raise error_in(message, message.get("status", 500))
+        return message
+
+    def _changes(self, message: dict[str, Any]) -> list[Change]:
+        revision, is_first = message["revision"], self._lines == 0
+        self._lines += 1
+        self._reached_cluster = True
+        if is_first and revision + 1 < (self._next or 0) and (revision < self._seen or not self._checked_start):
+            self._must_verify = True
+            raise Reconnect
+        if not is_first:  # a member without a leader also sends the first line
+            self._recovered()
+        changes = [change_in(event) for event in message.get("events", ())]
+        if self._known is not None:
+            for change in changes:
+                if change.type == "put":
+                    self._known[change.key] = change.revision
+                else:
+                    self._known.pop(change.key, None)
+        self._seen, self._next = max(self._seen, revision), max(self._next or 0, revision + 1)
+        return changes
+
+    def _recovered(self) -> None:
+        self._errors.clear()
+        self._failing_since, self._pause, self._warned = None, FIRST_PAUSE_SECONDS, False
+        if self._has_heartbeat:
+            self._quiet = QUIET_SECONDS
+
+    # -- after a connection -----------------------------------------------------------------------------------------
+
+    def ended(self, cause: Exception | None) -> None:
+        """Raises Error if the watch cannot continue. `cause` is None if the stream ended without an error."""
+        if isinstance(cause, Reconnect):
+            return
+        if isinstance(cause, Compacted) and self._known is not None:
+            self._must_list = True
+            return
+        timed_out = isinstance(cause, httpx.TimeoutException)
+        if timed_out and self._lines:
+            self._quiet = min(2 * self._quiet, LONGEST_QUIET_SECONDS)
+        if not isinstance(cause, Error):
+            closed = httpx.RemoteProtocolError("the stream was closed")
+            cause = unreachable(self._url, cause if isinstance(cause, httpx.HTTPError) else closed)
+            cause.outcome = "not_applied"
+        if not (is_temporary(cause) or is_wrong_address(cause) or cause.retryable):
+            raise cause
+        if self._url:
+            self._calls.endpoints.failed(self._url, timed_out=timed_out)
+        self._failed(cause)
+
+    def _failed(self, error: Error) -> None:
+        self._errors.pop(self._url, None)
+        self._errors[self._url] = error
+        self._reached_cluster = self._reached_cluster or (is_members_error(error) and is_temporary(error))
+        if self._failing_since is None:
+            self._failing_since = time.monotonic()
+        errors = list(self._errors.values())
+        tried_all = len(errors) >= len(self._calls.urls) or not self._url
+        overdue = time.monotonic() + self._pause >= self._failing_since + self._calls.timeout
+        error = most_telling(errors)
+        if not self._reached_cluster:
+            if tried_all and is_wrong_address(error):
+                raise error from None
+            if (overdue or not self._url) and not self._calls.endpoints.confirmed:
+                raise error from None
+        if overdue and not self._warned:
+            self._warned = True
+            log.warning("The watch keeps retrying, but the cluster is unavailable: %s", error)
+        if not tried_all:
+            self._pause = 0.0

@@ -1,0 +1,230 @@
+"""The client's decisions, with injected time: timeouts, outcomes, how leases are counted, and how streams are read."""
+
+from __future__ import annotations
+
+import json
+import random
+import time
+import tracemalloc
+from urllib.parse import parse_qs, urlsplit
+
+import httpx
+import pytest
+
+from oarlock.client import Client, Error
+from oarlock.client.attempts import Pause
+from oarlock.client.calls import Calls
+from oarlock.client.claims import Claim, LockClaim
+from oarlock.client.drafts import Draft
+from oarlock.client.watches import Watch
+
+URLS = [f"http://m{number}" for number in range(1, 6)]
+ENTRY = {"token": 7, "lease": "abc"}
+
+
+class World:
+    """Performs steps on a virtual clock. `respond(request)` returns a delay, and a response or an httpx error."""
+
+    def __init__(self):
+        self.now, self.requests = 1000.0, []
+
+    def run(self, steps, respond):
+        result = None
+        while True:
+            try:
+                step = steps.send(result)
+            except StopIteration as done:
+                return done.value
+            if isinstance(step, Pause):
+                self.now += step.seconds
+                continue
+            self.requests.append((self.now, step))
+            delay, result = respond(step)
+            if delay > step.seconds:
+                delay, result = step.seconds, httpx.ReadTimeout("timed out")
+            elif isinstance(result, httpx.Response):
+                result.request = httpx.Request(step.method, step.url)
+            self.now += delay
+
+
+@pytest.fixture
+def world(monkeypatch):
+    world = World()
+    monkeypatch.setattr(time, "monotonic", lambda: world.now)
+    return world
+
+
+def ok(body=None, status=200, leader="m1"):
+    return httpx.Response(
+        status, json=body or {"revision": 1}, headers={"oarlock-member": "x", "oarlock-leader": leader}
+    )
+
+
+def problem(status, code, outcome="not_applied"):
+    return httpx.Response(status, json={"code": code, "outcome": outcome, "detail": code})
+
+
+SILENT = (float("inf"), None)
+REFUSED = (0.001, httpx.ConnectError("refused"))
+
+
+def put(calls):
+    return calls.put("key", "value", "", None, None, None)
+
+
+@pytest.mark.parametrize("seed", range(50))
+def test_a_call_ends_within_its_timeout_and_its_outcome_is_true(world, seed):
+    rng = random.Random(seed)
+    timeout, may_apply = rng.choice([0.3, 2, 10, 60]), []
+    harmless = [REFUSED, (0.01, problem(503, "no_leader"))]
+    doubtful = [SILENT, (0.01, httpx.ReadError("reset")), (0.01, problem(504, "timeout", "unknown"))]
+    doubtful += [(0.01, httpx.Response(502, text="Bad Gateway"))]
+    final = [(0.01, problem(401, "unauthenticated")), (0.01, problem(507, "out_of_space"))]
+    choices = harmless + rng.sample(doubtful, rng.randrange(3)) + rng.sample(final, rng.randrange(2))
+
+    def respond(request):
+        choice = rng.choice(choices)
+        may_apply.append(choice in doubtful or choice[0] > request.seconds)
+        return choice
+
+    with pytest.raises(Error) as failure:
+        world.run(put(Calls(URLS[: rng.randint(1, 5)], timeout)), respond)
+    assert world.now <= 1000 + timeout + 0.002
+    assert failure.value.outcome == ("unknown" if any(may_apply) else "not_applied")
+    assert len({request.headers["idempotency-key"] for _, request in world.requests}) == 1
+
+
+@pytest.mark.parametrize("timeout", [0.5, 2, 10, 600])
+def test_one_frozen_member_costs_one_attempt_and_is_then_avoided_even_as_the_leader(world, timeout):
+    calls = Calls(URLS[:3], timeout)
+    calls.endpoints.responded(URLS[0], httpx.Headers({"oarlock-member": "m1", "oarlock-leader": "m1"}))
+    for _ in range(5):
+        world.run(put(calls), lambda request: SILENT if request.url.startswith(URLS[0]) else (0.001, ok()))
+    assert len(world.requests) == 6
+    assert world.now - 1000 < min(timeout / 2, 2.1)
+
+
+def test_a_slow_request_still_completes(world):
+    assert world.run(put(Calls(URLS[:3], 60)), lambda request: (13, ok())) == 1
+
+
+@pytest.mark.parametrize("kind", ["lease", "lock"])
+@pytest.mark.parametrize("seed", range(25))
+def test_a_claim_never_outlives_the_ttl_counted_from_its_last_acknowledged_request(world, kind, seed):
+    """A member may renew the lease as soon as a request is sent, however late its response arrives."""
+    rng = random.Random(seed)
+    ttl, calls = rng.choice([1, 3, 10]), Calls(URLS[:3], 60)
+    claim = Claim(calls, ttl) if kind == "lease" else LockClaim(calls, ttl, "locks", "job", {}, None)
+
+    def respond(request):
+        return SILENT if rng.random() < 0.2 else (rng.uniform(0, 0.35) * ttl, ok(ENTRY, 201))
+
+    world.run(claim.acquire(), respond)
+    for _ in range(rng.randrange(3)):
+        world.now += claim.until_renewal
+        assert world.run(claim.renew(), respond)
+    expiry = world.requests[-1][0] + ttl
+    assert world.now + claim.until_renewal <= max(world.now, expiry - ttl / 2)
+    world.now = expiry - ttl / 9
+    assert not claim.lost
+    world.now = expiry + 0.001
+    assert claim.lost
+    world.run(claim.renew(), lambda request: (0.001, ok()))
+    assert claim.lost
+
+
+def test_a_waiter_resumes_its_entry_and_starts_again_if_the_entry_is_lost(world):
+    responses = iter([ok(ENTRY, 202), problem(409, "place_lost", "unknown"), ok({**ENTRY, "token": 9}, 201), ok()])
+    claim = LockClaim(Calls(URLS, 10), 10, "locks", "job", {}, 30)
+    world.run(claim.acquire(), lambda request: (1, next(responses)))
+    first, resumed, again, _ = [request for _, request in world.requests]
+    assert [one.headers.get("oarlock-queue-entry") for one in (first, resumed, again)] == [None, "7;abc", None]
+    assert first.headers["idempotency-key"] == resumed.headers["idempotency-key"] != again.headers["idempotency-key"]
+    assert [json.loads(one.content)["wait_seconds"] for one in (first, resumed, again)] == [30, 29, 28]
+    assert claim.token == 9
+
+
+def test_a_wrong_clock_is_reported_instead_of_being_retried_forever(world):
+    claim = LockClaim(Calls(URLS, 10), 10, "locks", "job", {}, None)
+    with pytest.raises(Error, match="idempotency_expired"):
+        world.run(claim.acquire(), lambda request: (0.01, problem(409, "idempotency_expired", "unknown")))
+    assert len(world.requests) == 1
+
+
+def test_nothing_is_released_if_no_request_left_the_host(world):
+    claim = LockClaim(Calls(URLS, 10), 10, "locks", "job", {}, None)
+    with pytest.raises(Error, match="refused"):
+        world.run(claim.acquire(), lambda request: REFUSED)
+    assert not claim.needs_release
+
+
+def stream_of(*sizes):
+    events = [[{"type": "delete", "key": f"k{n}", "mod_revision": 1} for n in range(size)] for size in sizes]
+    return b"".join(json.dumps({"revision": n + 1, "events": some}).encode() + b"\n" for n, some in enumerate(events))
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_watch_reads_a_stream_that_is_cut_anywhere(seed):
+    rng, data = random.Random(seed), stream_of(3, 0, 50, 1)
+    watch, changes = Watch(Calls(URLS, 10), None, "", None, False, False), []
+    cuts = [0, *sorted(rng.sample(range(len(data)), 40)), len(data)]
+    for start, end in zip(cuts, cuts[1:], strict=False):  # noqa: RUF007
+        changes += watch.take(data[start:end])
+    assert [change.key for change in changes] == [f"k{n}" for size in (3, 50, 1) for n in range(size)]
+    assert parse_qs(urlsplit(watch.request().url).query)["from"] == ["5"]
+
+
+def test_a_watch_does_not_copy_an_incomplete_message_for_each_piece():
+    """Allocations stand in for time. A growing buffer is reallocated only a logarithmic number of times."""
+    watch, piece, allocated = Watch(Calls(URLS, 10), None, "", None, False, False), b"x" * 10_000, 0
+    tracemalloc.start()
+    try:
+        for _ in range(500):
+            tracemalloc.reset_peak()
+            before, _ = tracemalloc.get_traced_memory()
+            assert list(watch.take(piece)) == []
+            allocated += tracemalloc.get_traced_memory()[1] - before
+    finally:
+        tracemalloc.stop()
+    assert allocated < 20 * 500 * len(piece)
+
+
+@pytest.mark.parametrize("token", ["name.secret\r\n", "\ufeffname.secret", " name.secret "])
+def test_a_token_from_a_file_is_cleaned(token):
+    assert Client(token=token)._pools.get().headers["authorization"] == "Bearer name.secret"
+
+
+@pytest.mark.parametrize("token", ["name.secret\nsecond", "name.secret\0", "name.secreté", "Bearer name.secret"])
+def test_an_unusable_token_is_rejected_without_being_shown(token):
+    with pytest.raises(ValueError, match="client token") as failure:
+        Client(token=token)
+    assert "secret" not in str(failure.value)
+
+
+@pytest.mark.parametrize(
+    "url", ["m1:2379", "http://", "http://a:x", "http://a:99999", "http://a..b", "http://u:secret@a?b"]
+)
+def test_an_unusable_url_is_rejected_by_the_constructor(url):
+    with pytest.raises(ValueError, match="not the URL of a member") as failure:
+        Client(url)
+    assert "secret" not in str(failure.value)
+
+
+def test_urls_may_be_given_as_arguments_lists_or_with_commas():
+    assert Client(f"{URLS[0]}, {URLS[1]}/", URLS[2:4], URLS[4])._calls.urls == URLS
+
+
+def test_numbers_and_bytes_are_sent_unchanged_or_rejected():
+    calls, draft = Calls(URLS, 10), Draft()
+    assert next(calls.put("k", "v", "", 12345678.5, None, None)).url.endswith("ttl_seconds=12345678.5")
+    assert (
+        next(calls.do("add", {"amount": 2**63 + 1, "note": None})).content
+        == b'{"amount":9223372036854775809,"note":null}'
+    )
+    draft.write("k", bytearray(b"\xff"))
+    assert draft.written == {"k": b"\xff"}
+    rejected = [calls.do("add", {"amounts": [float("nan")]}), calls.do("../txn", {}), calls.revoke("../kv/ready")]
+    for steps in [*rejected, calls.keep("abc\r"), calls.do("add", {"name": "caf\udce9"})]:
+        with pytest.raises(Error) as failure:
+            next(steps)
+        assert (failure.value.code, failure.value.outcome) == ("invalid_argument", "not_applied")
