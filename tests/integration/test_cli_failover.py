@@ -25,6 +25,8 @@ def test_commands_work_while_the_first_member_is_stopped(tmp_path: pathlib.Path)
         shell.output("snapshot", "save", tmp_path / "backup")
         assert json.loads(shell.output("snapshot", "inspect", tmp_path / "backup", "--json"))["keys"] == 1
         shell.output("delete", "key")
+        assert shell.output("watch", "key", "--from", "1", lines=2).split()[1::4] == [b"put", b"delete"]
+        assert shell.output("lease", "grant", "60").strip() in shell.output("lease", "list")
 
         statuses = json.loads(shell.output("member", "status", "--json"))
         assert [url for url, status in statuses.items() if status is None] == [first.peer_url]

@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 import typer
@@ -29,8 +29,8 @@ LeaseArgument = Annotated[str, typer.Argument(help="The lease, as `lease grant` 
 
 
 @contextlib.contextmanager
-def _client(endpoints: list[str], token: str | None) -> Iterator[Client]:
-    """What its calls raise ends the command, with what the member said."""
+def _client(endpoints: list[str], token: str | None, *, write: bool = True) -> Iterator[Client]:
+    """What its calls raise ends the command, with what the member said. Only a write has an unknown outcome."""
     try:
         client = Client(*split_endpoints(endpoints), token=checked_token(token))
     except TlsError as e:
@@ -42,7 +42,7 @@ def _client(endpoints: list[str], token: str | None) -> Iterator[Client]:
             yield client
     except Error as e:
         problem = {"code": e.code, "status": e.status, "retryable": e.retryable}
-        unknown = e.outcome == "unknown"
+        unknown = write and e.outcome == "unknown"
         end = " The write may have been applied: read before you repeat it." if unknown else ""
         raise CommandError(f"{e} ({e.code}).{end}", UNKNOWN if unknown else FAILED, problem=problem) from None
 
@@ -66,7 +66,7 @@ def watch(
     if not key and not prefix:
         raise CommandError("name a key; or watch all of them with --prefix", USAGE)
     key = key_text(key)
-    with _client(endpoint, client_token) as client:
+    with _client(endpoint, client_token, write=False) as client:
         changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
         for change in changes:
             show(_line(change, output))
@@ -102,14 +102,14 @@ def txn(
         show(json.dumps(client.run(client._calls.transact(body))), changed=True)
 
 
-def _transaction(saved: bytes) -> Any:
+def _transaction(saved: bytes) -> bytes:
     """Returns the user's JSON in UTF-8, otherwise unchanged. Raises CommandError if it is not JSON.
 
     Decoding and encoding it again would hide a duplicate key from the member, and could round numbers.
     """
     utf16 = saved.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # Windows PowerShell saves files this way.
     try:
-        return msgspec.json.decode(saved.decode("utf-16" if utf16 else "utf-8-sig"), type=msgspec.Raw)
+        return bytes(msgspec.json.decode(saved.decode("utf-16" if utf16 else "utf-8-sig"), type=msgspec.Raw))
     except UnicodeDecodeError as e:
         raise CommandError(f"the transaction is not UTF-8 at byte {e.start}: save it as UTF-8", USAGE) from None
     except (msgspec.DecodeError, RecursionError) as e:
@@ -172,7 +172,7 @@ def list_leases(
 
       oarlock lease list
     """
-    with _client(endpoint, client_token) as client:
+    with _client(endpoint, client_token, write=False) as client:
         for one in client.run(client._calls.leases()):
             show(json.dumps(one) if output is Output.JSON else f"{one['lease']}\t{number(one['ttl_seconds'])}")
 
