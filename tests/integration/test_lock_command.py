@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import select
 import signal
@@ -25,6 +26,8 @@ from tests.integration.wrapping import (  # noqa: F401
     stat_of,
     until,
 )
+
+MACOS = {"PYTHONPATH": str(Path(__file__).parents[1] / "macos/site")}  # removes the Linux-only calls and /proc
 
 # -- exit status -------------------------------------------------------------------------------------------------------
 
@@ -78,9 +81,9 @@ def test_wrong_usage_runs_nothing(bench: Bench, words: list[str]) -> None:
     assert not (bench.directory / "ran").exists()
 
 
-@pytest.mark.parametrize("locale", [{}, {"LC_CTYPE": "C"}, {"LC_CTYPE": "C.UTF-8"}])
-def test_the_environment_gains_only_the_fencing_token(bench: Bench, locale: dict[str, str]) -> None:
-    bench.environment |= {**locale, "LATIN": os.fsdecode(b"caf\xe9"), "EMPTY": ""}
+@pytest.mark.parametrize("variables", [{}, {"LC_CTYPE": "C"}, {"LC_CTYPE": "C.UTF-8"}, MACOS])
+def test_the_environment_gains_only_the_fencing_token(bench: Bench, variables: dict[str, str]) -> None:
+    bench.environment |= {**variables, "LATIN": os.fsdecode(b"caf\xe9"), "EMPTY": ""}
     wrapped, plain = (set(bench.run(command)[1].splitlines()) for command in (bench.wrapped("env"), ["env"]))
     assert [line.partition(b"=")[0] for line in wrapped ^ plain] == [b"OARLOCK_TOKEN_HELD"]
 
@@ -184,6 +187,20 @@ def test_a_user_signal_spares_the_children_of_a_command_that_handles_it(bench: B
     assert is_running(child)
 
 
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1])
+def test_a_signal_while_waiting_leaves_the_queue(bench: Bench, number: int) -> None:
+    bench.start(bench.wrapped("probe", "a"))
+    bench.pid("a")
+    waiter = bench.start(bench.wrapped("touch", "ran"))
+    until(bench.queue)
+    waiter.send_signal(number)
+    os.killpg(waiter.pid, number)  # as `timeout` does
+    code, _, stderr = finish(waiter)
+    assert (code, bench.queue()) == (-number, [])
+    assert b"Traceback" not in stderr
+    assert not (bench.directory / "ran").exists()
+
+
 def test_an_ignored_signal_does_not_end_the_wait(bench: Bench) -> None:
     bench.start(bench.wrapped("probe", "a"))
     bench.pid("a")
@@ -208,8 +225,9 @@ def test_a_command_that_is_stopped_by_its_process_id_keeps_the_lock(bench: Bench
 # -- the process group -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("prefix", ["", "setsid"])
-def test_the_lock_is_held_until_the_process_group_is_empty(bench: Bench, prefix: str) -> None:
+@pytest.mark.parametrize(("prefix", "platform"), [("", {}), ("setsid", {}), ("", MACOS)])
+def test_the_lock_is_held_until_the_process_group_is_empty(bench: Bench, prefix: str, platform: dict[str, str]) -> None:
+    bench.environment |= platform
     process = bench.start(bench.wrapped(*prefix.split(), "sh", "-c", "probe child & probe a; exit 5"))
     bench.pid("child")
     shell = int(stat_of(bench.pid("a"))[1])
@@ -249,7 +267,9 @@ def test_zombies_do_not_hold_the_lock_where_init_reaps_nothing(bench: Bench) -> 
     assert bench.run([sys.executable, "-c", init, *bench.wrapped("sh", "-c", "sleep 0.2 &")]) == (0, b"", b"")
 
 
-def test_killing_the_wrapper_kills_the_process_group(bench: Bench) -> None:
+@pytest.mark.parametrize("platform", [{}, MACOS], ids=["linux", "macos"])
+def test_killing_the_wrapper_kills_the_process_group(bench: Bench, platform: dict[str, str]) -> None:
+    bench.environment |= platform
     process = bench.start(bench.wrapped("sh", "-c", "probe stubborn TERM & probe a; true", ttl=4))
     pids = [bench.pid("stubborn"), bench.pid("a")]
     os.killpg(process.pid, signal.SIGKILL)
@@ -277,6 +297,16 @@ def test_a_process_that_survives_sigterm_is_killed_even_if_stderr_is_broken(benc
     bench.revoke()
     assert process.wait(PATIENCE_SECONDS) == 128 + signal.SIGTERM
     assert (bench.signals("stubborn"), is_running(stubborn)) == (["TERM"], False)
+
+
+def test_a_loss_that_only_the_release_discovers_is_reported(bench: Bench) -> None:
+    process = bench.start([*OARLOCK, "lock", bench.lock, "--ttl", "600", "--json", "probe", "a"])
+    bench.pid("a")
+    bench.revoke()
+    bench.let_exit("a")
+    code, _, stderr = finish(process)
+    error = json.loads(stderr)
+    assert (code, error["code"], error["outcome"]) == (1, "stale_fence", "unknown")
 
 
 def test_the_command_of_a_suspended_wrapper_is_terminated_when_the_lock_expires(bench: Bench) -> None:
