@@ -27,7 +27,8 @@ from tests.integration.wrapping import (  # noqa: F401
     until,
 )
 
-MACOS = {"PYTHONPATH": str(Path(__file__).parents[1] / "macos/site")}  # removes the Linux-only calls and /proc
+MACOS_SITE = Path(__file__).parents[1] / "macos/site"  # removes the Linux-only calls and /proc
+MACOS = {"PYTHONPATH": os.pathsep.join([str(MACOS_SITE), *filter(None, [os.environ.get("PYTHONPATH")])])}
 
 # -- exit status -------------------------------------------------------------------------------------------------------
 

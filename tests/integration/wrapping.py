@@ -74,6 +74,7 @@ class Bench:
     def __init__(self, directory: Path, url: str) -> None:
         self.directory, self.url, self.lock = directory, url, directory.name
         self.environment = {"PATH": f"{directory}:/usr/bin:/bin", "OARLOCK_ENDPOINTS": url, "LOCK": self.lock}
+        self.environment["PYTHONPATH"] = os.environ.get("PYTHONPATH", "")  # mutated sources are found there
         self.http = httpx.Client(base_url=url, trust_env=False, timeout=PATIENCE_SECONDS)
         self.started: list[subprocess.Popen[bytes]] = []
         self.terminals: list[Terminal] = []
