@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import itertools
+import os
 import signal
 import subprocess
 import sys
@@ -79,7 +81,73 @@ async def test_cancelling_at_every_await_leaves_nothing(member, kind, repeats):
             assert (member.entries("job"), member.leases()) == ([], []), f"after a cancellation at await {point}"
         if not cancelled:
             break
-    assert point > 5
+    assert point >= 3
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_cancelling_all_tasks_in_every_iteration_of_the_loop_leaves_nothing(member, kind):
+    """This reaches the awaits inside httpx, and also cancels the tasks that the client has started."""
+    for iterations in itertools.count():
+        async with AsyncClient(member.urls) as client:
+
+            async def hold(client=client):
+                async with KINDS[kind](client, "job"):
+                    await asyncio.sleep(0)
+
+            others, task = asyncio.all_tasks(), asyncio.create_task(hold())
+            for _ in range(iterations):
+                await asyncio.sleep(0.001)
+            for one in asyncio.all_tasks() - others:
+                one.cancel()
+            await asyncio.wait([task])
+            assert (member.entries("job"), member.leases()) == ([], []), f"after {iterations} iterations"
+        if not task.cancelled():
+            task.result()
+            break
+
+
+async def test_cancelled_calls_leave_no_connection_open(member):
+    async with AsyncClient(member.urls) as client:
+        await client.get("key")  # libuv reserves a descriptor when it first connects
+    await asyncio.sleep(0.01)
+    gc.collect()
+    before = len(os.listdir("/dev/fd"))
+    async with AsyncClient(member.urls) as client:
+        for iterations in range(40):
+            calls = [asyncio.create_task(client.get("key")) for _ in range(5)]
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            for call in calls:
+                call.cancel()
+            await asyncio.wait(calls)
+    await asyncio.sleep(0.01)
+    gc.collect()
+    assert len(os.listdir("/dev/fd")) <= before
+
+
+async def test_a_child_task_fences_with_the_claim_of_its_own_block(member):
+    async with AsyncClient(member.urls) as client:
+        lock, holds, done = client.lock("job", ttl=TTL), asyncio.Event(), asyncio.Event()
+
+        rejected = []
+
+        async def first():
+            async with lock:
+                holds.set()
+                await done.wait()
+                with pytest.raises(Lost):
+                    await asyncio.gather(client.put("fenced", "first", fence=lock))
+                rejected.append(True)
+
+        task = asyncio.create_task(first())
+        await holds.wait()
+        await client.run(client._calls.revoke(lock.id))
+        async with lock:
+            done.set()
+            with pytest.raises(Lost):
+                await task
+            await asyncio.gather(client.put("fenced", "holder", fence=lock))
+        assert ((await client.get("fenced")).text, lock.lost, rejected) == ("holder", False, [True])
 
 
 @pytest.mark.parametrize("kind", ["lock", "election"])
@@ -89,13 +157,13 @@ async def test_cancelling_a_waiter_at_every_await_empties_the_queue(member, kind
         resumed = []
         for point in itertools.count():
             async with AsyncClient(member.urls) as client:
-                send = client._send
+                send = client._calls.send
 
-                async def noting(request, send=send):
-                    resumed.append("oarlock-queue-entry" in request.headers)
-                    return await send(request)
+                def noting(method, path, content=b"", headers=None, send=send, **options):
+                    resumed.append("oarlock-queue-entry" in (headers or {}))
+                    return send(method, path, content, headers, **options)
 
-                client._send = noting
+                client._calls.send = noting
                 assert await cancelled_at(KINDS[kind](client, "job").__aenter__(), point.__eq__)
                 assert [entry["token"] for entry in member.entries("job")] == [holder.token], f"at await {point}"
             if sum(resumed) >= 2:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import secrets
 import time
 import tracemalloc
 from urllib.parse import parse_qs, urlsplit
@@ -12,11 +13,12 @@ import httpx
 import pytest
 
 from oarlock.client import Client, Error
-from oarlock.client.attempts import Pause
+from oarlock.client.attempts import Reply, Request
 from oarlock.client.calls import Calls
 from oarlock.client.claims import Claim, LockClaim
 from oarlock.client.drafts import Draft
 from oarlock.client.watches import Watch
+from oarlock.machine.records import uuid7_ms
 
 URLS = [f"http://m{number}" for number in range(1, 6)]
 ENTRY = {"token": 7, "lease": "abc"}
@@ -29,28 +31,34 @@ class World:
         self.now, self.requests = 1000.0, []
 
     def run(self, steps, respond):
-        result = None
+        reply, attempts, call = None, [], None
         while True:
             try:
-                step = steps.send(result)
+                step = steps.send(reply)
             except StopIteration as done:
                 return done.value
-            if isinstance(step, Pause):
-                self.now += step.seconds
-                continue
-            self.requests.append((self.now, step))
-            delay, result = respond(step)
-            if delay > step.seconds:
-                delay, result = step.seconds, httpx.ReadTimeout("timed out")
-            elif isinstance(result, httpx.Response):
-                result.request = httpx.Request(step.method, step.url)
-            self.now += delay
+            attempts, call = attempts if step.call is call else [], step.call
+            if isinstance(step, Request):
+                self.requests.append((self.now, step))
+                delay, result = respond(step)
+                if self.now + delay > step.deadline:
+                    delay, result = max(0, step.deadline - self.now), httpx.ReadTimeout("timed out")
+                elif isinstance(result, httpx.Response):
+                    result.request = httpx.Request(step.method, step.url)
+                attempts.append((self.now + delay, self.now, Reply(step, result)))
+                attempts.sort(key=lambda attempt: attempt[0])
+            if attempts and attempts[0][0] <= self.now + step.seconds:
+                self.now, self.last_sent_at, reply = attempts.pop(0)
+            else:
+                self.now, reply = self.now + step.seconds, None
 
 
 @pytest.fixture
 def world(monkeypatch):
     world = World()
+    monkeypatch.setattr(secrets, "randbelow", random.Random(0).randrange)
     monkeypatch.setattr(time, "monotonic", lambda: world.now)
+    monkeypatch.setattr(time, "time_ns", lambda: int(world.now * 1e9))
     return world
 
 
@@ -84,12 +92,12 @@ def test_a_call_ends_within_its_timeout_and_its_outcome_is_true(world, seed):
 
     def respond(request):
         choice = rng.choice(choices)
-        may_apply.append(choice in doubtful or choice[0] > request.seconds)
+        may_apply.append(choice in doubtful or world.now + choice[0] > request.deadline)
         return choice
 
     with pytest.raises(Error) as failure:
         world.run(put(Calls(URLS[: rng.randint(1, 5)], timeout)), respond)
-    assert world.now <= 1000 + timeout + 0.002
+    assert world.now <= 1000 + timeout + 0.051
     assert failure.value.outcome == ("unknown" if any(may_apply) else "not_applied")
     assert len({request.headers["idempotency-key"] for _, request in world.requests}) == 1
 
@@ -104,8 +112,33 @@ def test_one_frozen_member_costs_one_attempt_and_is_then_avoided_even_as_the_lea
     assert world.now - 1000 < min(timeout / 2, 2.1)
 
 
-def test_a_slow_request_still_completes(world):
-    assert world.run(put(Calls(URLS[:3], 60)), lambda request: (13, ok())) == 1
+@pytest.mark.parametrize("members", [1, 3])
+def test_a_request_that_takes_almost_the_whole_timeout_completes(world, members):
+    assert world.run(put(Calls(URLS[:members], 10)), lambda request: (9.9, ok())) == 1
+    assert len(world.requests) <= 6
+
+
+def test_a_keepalive_survives_six_attempts_that_a_load_balancer_sends_to_a_frozen_member(world):
+    responses = iter([SILENT] * 6 + [(0.01, ok())])
+    world.run(Calls(URLS[:1], 10).keep("abc", 3), lambda request: next(responses))
+    assert world.now - 1000 < 2
+
+
+def test_a_mistyped_endpoint_does_not_end_the_retries_on_a_correct_one(world):
+    correct = iter([(0.01, httpx.ReadError("reset")), (0.01, ok())])
+    wrong = (0.01, problem(404, "no_such_route"))
+    assert world.run(put(Calls(URLS[:2], 10)), lambda request: wrong if URLS[0] in request.url else next(correct)) == 1
+
+
+def test_many_waiters_of_one_client_poll_less_often(world):
+    calls, responses = Calls(URLS, 10), iter([ok(ENTRY, 202), ok(ENTRY, 201), ok()])
+    calls.waiters.update(range(249))
+    world.run(
+        LockClaim(calls, 10, "locks", "job", {}, None).acquire(),
+        lambda request: (int("locks" in request.url), next(responses)),
+    )
+    assert [request.headers.get("oarlock-heartbeat") for _, request in world.requests] == ["1", "10", None]
+    assert len(calls.waiters) == 249
 
 
 @pytest.mark.parametrize("kind", ["lease", "lock"])
@@ -123,7 +156,7 @@ def test_a_claim_never_outlives_the_ttl_counted_from_its_last_acknowledged_reque
     for _ in range(rng.randrange(3)):
         world.now += claim.until_renewal
         assert world.run(claim.renew(), respond)
-    expiry = world.requests[-1][0] + ttl
+    expiry = world.last_sent_at + ttl
     assert world.now + claim.until_renewal <= max(world.now, expiry - ttl / 2)
     world.now = expiry - ttl / 9
     assert not claim.lost
@@ -136,12 +169,32 @@ def test_a_claim_never_outlives_the_ttl_counted_from_its_last_acknowledged_reque
 def test_a_waiter_resumes_its_entry_and_starts_again_if_the_entry_is_lost(world):
     responses = iter([ok(ENTRY, 202), problem(409, "place_lost", "unknown"), ok({**ENTRY, "token": 9}, 201), ok()])
     claim = LockClaim(Calls(URLS, 10), 10, "locks", "job", {}, 30)
-    world.run(claim.acquire(), lambda request: (1, next(responses)))
+    world.run(claim.acquire(), lambda request: (int("locks" in request.url), next(responses)))
     first, resumed, again, _ = [request for _, request in world.requests]
     assert [one.headers.get("oarlock-queue-entry") for one in (first, resumed, again)] == [None, "7;abc", None]
     assert first.headers["idempotency-key"] == resumed.headers["idempotency-key"] != again.headers["idempotency-key"]
     assert [json.loads(one.content)["wait_seconds"] for one in (first, resumed, again)] == [30, 29, 28]
     assert claim.token == 9
+
+
+@pytest.mark.parametrize("kind", ["lease", "lock"])
+def test_a_claim_that_was_held_for_a_day_is_released_with_one_fresh_idempotency_key(world, kind):
+    calls = Calls(URLS, 10)
+    claim = Claim(calls, 10**6) if kind == "lease" else LockClaim(calls, 10**6, "locks", "job", {}, None)
+    world.run(claim.acquire(), lambda request: (0.01, ok(ENTRY, 201)))
+    world.now, world.requests = 87_400.0, []
+    world.run(claim.release(), lambda request: SILENT)
+    world.run(claim.retry_release(), lambda request: (0.01, ok()))
+    (key,) = {request.headers["idempotency-key"] for _, request in world.requests}
+    assert (uuid7_ms(key), claim.failure) == (87_400_000, None)
+
+
+def test_a_failing_renewal_logs_its_cause_once(world, caplog):
+    claim = Claim(Calls(URLS, 10), 10)
+    world.run(claim.acquire(), lambda request: (0.01, ok(ENTRY, 201)))
+    for _ in range(3):
+        assert world.run(claim.renew(), lambda request: (0.01, problem(401, "unauthenticated")))
+    assert caplog.text.count("unauthenticated") == 1
 
 
 def test_a_wrong_clock_is_reported_instead_of_being_retried_forever(world):
@@ -191,7 +244,7 @@ def test_a_watch_does_not_copy_an_incomplete_message_for_each_piece():
 
 @pytest.mark.parametrize("token", ["name.secret\r\n", "\ufeffname.secret", " name.secret "])
 def test_a_token_from_a_file_is_cleaned(token):
-    assert Client(token=token)._pools.get().headers["authorization"] == "Bearer name.secret"
+    assert Client(token=token)._pools.borrow().headers["authorization"] == "Bearer name.secret"
 
 
 @pytest.mark.parametrize("token", ["name.secret\nsecond", "name.secret\0", "name.secreté", "Bearer name.secret"])

@@ -178,7 +178,10 @@ class PlainApp:
 
     def common_with_cluster(self, request_headers: RequestHeaders) -> Headers:
         """For lists and streams. The cluster ID lets a watcher notice that it has reached a different cluster."""
-        return [*self.common(request_headers), (b"oarlock-cluster", quote(self.node.cluster_id or "").encode())]
+        return [
+            *self.common(request_headers),
+            (b"oarlock-cluster", quote(self.node.cluster_id or "", safe="+").encode()),
+        ]
 
     def common_lines(self, request_headers: RequestHeaders, revision: int) -> Lines:
         """The headers of every answer: revision, term, leader, member and request id.

@@ -20,6 +20,7 @@ import httpx
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.cli.redaction import HIDDEN
+from oarlock.client.endpoints import is_base_url
 from oarlock.tls import NOT_TLS, REMEDIES, TlsError, shown_by, trusted
 from oarlock.version import __version__
 
@@ -74,7 +75,7 @@ def split_endpoints(values: Sequence[str]) -> list[str]:
     """URLs given one by one or separated by commas, without their last slash. Raises CommandError."""
     urls = [url.strip().rstrip("/") for value in values for url in value.split(",") if url.strip()]
     for position, url in enumerate(urls):
-        if not _is_endpoint(url):
+        if not is_base_url(url):
             # A comma in a password splits the URL, and then the part before the comma has no @.
             cut = any("@" in later and "://" not in later for later in urls[position + 1 :])
             shown = _without_secrets(f"{url}@" if cut else url)
@@ -82,18 +83,6 @@ def split_endpoints(values: Sequence[str]) -> list[str]:
     if not urls:
         raise CommandError("no endpoint is given", USAGE)
     return urls
-
-
-def _is_endpoint(url: str) -> bool:
-    """A path prefix is allowed. A query or a fragment is not, because it would swallow the path that is appended."""
-    if not url.startswith(("http://", "https://")) or re.search(r"[?#\s]", url):
-        return False
-    try:
-        parsed = httpx.URL(url)
-        parsed.raw_host.decode().encode("idna")  # The resolver does this, and fails for an empty or long label.
-        return bool(parsed.host) and (parsed.port is None or 0 < parsed.port <= 65535)
-    except (httpx.InvalidURL, UnicodeError):
-        return False
 
 
 def _without_secrets(url: str) -> str:
@@ -139,7 +128,8 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
     if code in ("no_such_route", "method_not_allowed"):
         text = f"{url} is another port of a member: this command takes {wanted}"
         if (path := httpx.URL(url).path) != "/":
-            text = f"{url} has no such route: remove {path} from the URL, or check that the proxy removes it"
+            surplus = "/v1" if path.endswith("/v1") else path
+            text = f"{url} has no such route: remove {surplus} from the URL, or check that the proxy removes it"
         elif not admin and problem is not None:
             text += f". The member says: {problem.get('detail')}"
         raise Mistake(text, reason="wrong_url")

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import functools
 import os
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -14,22 +13,22 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 import httpx
 
 from oarlock.client.aio_leases import Lease, Lock, Term
+from oarlock.client.aio_steps import cancellable, perform
 from oarlock.client.answers import Change, Item
-from oarlock.client.attempts import Pause, Request, Steps
+from oarlock.client.attempts import Steps
 from oarlock.client.blocks import fence_of, lease_id
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
 from oarlock.client.claims import INTERRUPTED_SECONDS
 from oarlock.client.drafts import Draft
-from oarlock.client.pools import Pools, headers_of, inherited, transport_options
+from oarlock.client.pools import Pools, headers_of, inherited
 from oarlock.client.watches import Reconnect, Watch
 from oarlock.errors import Error
+from oarlock.tls import trusted
 
 __all__ = ["AsyncClient", "Lease", "Lock", "Term", "Transaction"]
 
 T = TypeVar("T")
 P = ParamSpec("P")
-
-_DAY_SECONDS = 24 * 3600
 
 
 class AsyncClient:
@@ -49,11 +48,9 @@ class AsyncClient:
         Raises ValueError for an unusable URL, timeout or token.
         """
         self._calls = Calls(endpoints, timeout)
-        headers, options = headers_of(token), transport_options(ca_file)
-        self._pools = Pools(
-            lambda: httpx.AsyncClient(headers=headers, transport=httpx.AsyncHTTPTransport(**options), trust_env=False)
-        )
-        self._releases: set[asyncio.Task[None]] = set()
+        headers, context = headers_of(token), trusted(ca_file)
+        self._pools = Pools(lambda: httpx.AsyncClient(headers=headers, verify=context, trust_env=False))
+        self._background: set[asyncio.Task[Any]] = set()  # releases and abandoned attempts, for which `close` waits
 
     async def __aenter__(self) -> Self:
         return self
@@ -68,10 +65,10 @@ class AsyncClient:
         loop = asyncio.get_running_loop()
         self._pools.closed = True
         try:
-            if releases := [task for task in self._releases.copy() if task.get_loop() is loop]:
-                await asyncio.wait(releases, timeout=INTERRUPTED_SECONDS)
+            if tasks := [task for task in self._background.copy() if task.get_loop() is loop]:
+                await asyncio.wait(tasks, timeout=INTERRUPTED_SECONDS)
         finally:
-            if (http := self._pools.own().pop(loop, None)) is not None:
+            for http in self._pools.unused(loop):
                 await http.aclose()
 
     # -- keys -------------------------------------------------------------------------------------------------------
@@ -133,23 +130,24 @@ class AsyncClient:
                 watch.ended(None)
 
     async def _stream(self, watch: Watch) -> AsyncGenerator[Change, None]:
-        pid, http = os.getpid(), self._http()
-        answer = await _cancellable(http.send(_build(http, watch.request()), stream=True))
-        pieces = answer.aiter_bytes()
+        pid, http, request = os.getpid(), self._pools.create(), watch.request()
+        answer = pieces = None
         try:
+            answer = await cancellable(http.send(request.build(http, request.seconds), stream=True))
             if not answer.is_success:
                 await answer.aread()
             watch.opened(answer)
-            while (data := await _cancellable(anext(pieces, None))) is not None:
+            pieces = answer.aiter_bytes()
+            while (data := await cancellable(anext(pieces, None))) is not None:
                 for change in watch.take(data):
                     yield change
-                if os.getpid() != pid:
+                if os.getpid() != pid or self._pools.closed:
                     raise Reconnect
         finally:
             if os.getpid() == pid:
-                await answer.aclose()
+                await http.aclose()
             else:
-                inherited.append((answer, pieces))
+                inherited.append((http, answer, pieces))
 
     def transaction(self, work: Callable[Concatenate[Transaction, P], Awaitable[T]]) -> Callable[P, Awaitable[T]]:
         """Makes a function a transaction: what it reads is of one moment, what it writes is written at once, and it
@@ -195,65 +193,10 @@ class AsyncClient:
         return await self.run(self._calls.query(query, arguments))
 
     async def run(self, steps: Steps[T]) -> T:
-        return await self._run(steps, self._pools.check_open)
+        return await perform(steps, self._pools, self._background, self._pools.check_open)
 
     async def _run_even_if_closed(self, steps: Steps[T]) -> T:
-        return await self._run(steps, lambda: None)
-
-    async def _run(self, steps: Steps[T], check: Callable[[], None]) -> T:
-        outcome: httpx.Response | httpx.HTTPError | None = None
-        while True:
-            check()
-            try:
-                step = steps.send(outcome)
-            except StopIteration as done:
-                result: T = done.value
-                return result
-            if isinstance(step, Pause):
-                await asyncio.sleep(step.seconds)
-                continue
-            try:
-                async with asyncio.timeout(min(step.deadline - time.monotonic(), _DAY_SECONDS)):
-                    outcome = await _cancellable(self._send(step))
-            except httpx.HTTPError as error:
-                outcome = error
-            except TimeoutError:
-                outcome = httpx.ReadTimeout("the response was not complete within the timeout")
-
-    async def _send(self, request: Request) -> httpx.Response:
-        if not self._pools.closed:
-            http = self._http()
-            return await http.send(_build(http, request))
-        async with self._pools.create() as http:
-            return await http.send(_build(http, request))
-
-    def _http(self) -> httpx.AsyncClient:
-        loop, pools = asyncio.get_running_loop(), self._pools.own()
-        if loop not in pools:
-            for other in [*pools]:
-                if isinstance(other, asyncio.AbstractEventLoop) and other.is_closed():
-                    pools.pop(other, None)
-        return self._pools.get(loop)
-
-
-def _build(http: httpx.AsyncClient, request: Request) -> httpx.Request:
-    method, url, headers, content, *_ = request
-    return http.build_request(method, url, headers=headers, content=content, timeout=request.timeout)
-
-
-async def _cancellable(call: Awaitable[T]) -> T:
-    """httpx uses anyio, whose cancel scopes can swallow a cancellation that coincides with their own."""
-    task = asyncio.current_task()
-    before = task.cancelling() if task else 0
-    try:
-        result = await call
-    except httpx.HTTPError:
-        if task is None or task.cancelling() <= before:
-            raise
-        raise asyncio.CancelledError from None
-    if task is not None and task.cancelling() > before:
-        raise asyncio.CancelledError
-    return result
+        return await perform(steps, self._pools, self._background, lambda: None)
 
 
 class Transaction:

@@ -18,24 +18,16 @@ from oarlock.client.attempts import Steps
 from oarlock.client.blocks import Block, LockBlock
 from oarlock.client.calls import Calls
 from oarlock.client.claims import INTERRUPTED_SECONDS, Claim, LockClaim
-from oarlock.errors import Error
 
 T = TypeVar("T")
 
 
 class Runner(Protocol):
     _calls: Calls
-    _releases: set[asyncio.Task[None]]
+    _background: set[asyncio.Task[Any]]
 
     def run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
     def _run_even_if_closed(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
-
-
-def _current_task() -> object:
-    try:
-        return asyncio.current_task()
-    except RuntimeError:  # another thread may read `lost`
-        return None
 
 
 class Lease(Block):
@@ -45,7 +37,7 @@ class Lease(Block):
     """
 
     def __init__(self, client: Runner, ttl: float) -> None:
-        super().__init__(partial(Claim, client._calls, ttl), _current_task)
+        super().__init__(partial(Claim, client._calls, ttl))
         self._client = client
         self._renewals: dict[Claim, asyncio.Task[None]] = {}
 
@@ -56,7 +48,7 @@ class Lease(Block):
         except GeneratorExit:  # the event loop is gone
             raise
         except BaseException as error:
-            await self._release(claim, 0 if isinstance(error, Error) else INTERRUPTED_SECONDS)
+            await self._release(claim, type(error))
             raise
         self._renewals[claim] = asyncio.create_task(self._renew(claim))
         self._opened(claim)
@@ -70,8 +62,7 @@ class Lease(Block):
             return
         self._renewals.pop(claim).cancel()
         self._forget(claim)
-        interrupted = kind is not None and not issubclass(kind, Exception)
-        released = await self._release(claim, INTERRUPTED_SECONDS if interrupted else self._client._calls.timeout)
+        released = await self._release(claim, kind)
         if kind is None:
             claim.check_ended_well(released=released)
 
@@ -82,14 +73,14 @@ class Lease(Block):
                 if claim.inherited or not await self._client.run(claim.renew()):
                     return
 
-    async def _release(self, claim: Claim, seconds: float) -> bool:
-        """Starts the release, and waits for it for at most `seconds`. Returns whether it has a result."""
+    async def _release(self, claim: Claim, cause: type[BaseException] | None) -> bool:
+        """Starts the release, and waits for it for a limited time. Returns whether it has a result."""
         claim.end()
         if not claim.needs_release or claim.inherited:
             return True
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         task = self._start_release(claim, released)
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + claim.release_seconds(cause)
         cancellation: asyncio.CancelledError | None = None
         while not released.done() and (left := deadline - time.monotonic()) > 0:
             if task.cancelled():  # a program that shuts down cancels all tasks
@@ -111,8 +102,8 @@ class Lease(Block):
             await self._client._run_even_if_closed(claim.retry_release())
 
         task = asyncio.create_task(release())
-        self._client._releases.add(task)
-        task.add_done_callback(self._client._releases.discard)
+        self._client._background.add(task)
+        task.add_done_callback(self._client._background.discard)
         return task
 
 

@@ -169,7 +169,7 @@ def error_of(answer: httpx.Response) -> Error:
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return foreign_response(answer)
     if is_wrong_address(error):
-        why = f"{_base_url(answer)} has no such API; check the port and the path. The member reports: {error}"
+        why = f"{_base_url(answer)} is the wrong scheme, port or path for this call. The member reports: {error}"
         return Error(why, code=error.code, outcome=error.outcome, status=error.status)
     return error
 

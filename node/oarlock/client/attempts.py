@@ -2,7 +2,8 @@
 
 This module does no I/O: it yields steps, which `threads.py` and `aio.py` perform.
 
-* The timeout covers all attempts. An attempt gets only a part of it, so that a frozen member cannot use it up.
+* The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. So
+  a frozen member cannot use up the timeout, and a slow member can still respond.
 * All attempts of a write carry the same idempotency key, so the write is applied at most once.
 * An error has the outcome `not_applied` only if none of the attempts can have been applied.
 """
@@ -12,7 +13,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable, Generator
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias, TypeVar
 
 import httpx
 
@@ -30,39 +31,54 @@ from oarlock.errors import Error
 T = TypeVar("T")
 
 CONNECT_SECONDS = 2.0
-FIRST_ATTEMPT_SECONDS = 2.0
-"""How long a member may stay silent. The limit doubles after each silent attempt, so that slow requests complete."""
-LONGEST_ATTEMPT_SECONDS = 300.0
+PATIENCE_SECONDS = 2.0
+"""How long a member may stay silent before the next attempt starts. It grows, so that attempts do not pile up."""
+PATIENCE_GROWTH = 1.5
+LONGEST_SECONDS = 24 * 3600.0  # of any single wait, because the timeout may be infinite
+LATE_SECONDS = 0.05  # after the deadline, for open attempts to report whether they were sent at all
 FIRST_PAUSE_SECONDS = 0.05
 LAST_PAUSE_SECONDS = 1.0
 
 HEARTBEAT_SECONDS = 1
-HEARTBEAT = {"oarlock-heartbeat": str(HEARTBEAT_SECONDS)}
-"""Asks a member to send something at this interval while a watch is idle or a lock is not yet granted."""
+"""A member is asked to send something at this interval while a watch is idle or a lock is not yet granted."""
 
 _BEFORE_THE_LOG = (401, 403, 507)
 """A member returns these statuses without looking up the idempotency key, so they say nothing about other attempts."""
 
 
 class Request(NamedTuple):
+    """Starts an attempt, and waits for at most `seconds` until any open attempt of the same `call` ends."""
+
     method: str
     url: str
     headers: dict[str, str]
     content: bytes
-    seconds: float  # for which the member may stay silent
+    seconds: float
     deadline: float = float("inf")  # for the complete response, on the monotonic clock
+    call: object = None  # a step of a different call abandons all open attempts
 
-    @property
-    def timeout(self) -> httpx.Timeout:
-        return httpx.Timeout(self.seconds, connect=min(self.seconds, CONNECT_SECONDS))
+    def build(self, http: httpx.Client | httpx.AsyncClient, seconds: float | None = None) -> httpx.Request:
+        """The attempt fails after a silence of `seconds`, which defaults to the time until the deadline."""
+        if seconds is None:
+            seconds = min(max(self.deadline - time.monotonic(), 0.001), LONGEST_SECONDS)
+        timeout = httpx.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
+        return http.build_request(self.method, self.url, headers=self.headers, content=self.content, timeout=timeout)
 
 
 class Pause(NamedTuple):
+    """Waits like a Request, without starting an attempt."""
+
     seconds: float
+    call: object = None
 
 
-Steps: TypeAlias = Generator[Request | Pause, Any, T]
-"""Yields what to do next. For a Request, it is sent the httpx.Response or the httpx.HTTPError."""
+class Reply(NamedTuple):
+    request: Request
+    result: httpx.Response | httpx.HTTPError
+
+
+Steps: TypeAlias = Generator[Request | Pause, Reply | None, T]
+"""Yields what to do next. It is sent the end of an attempt, or None if the step's time has passed without one."""
 
 
 class Write:
@@ -76,7 +92,7 @@ class Write:
 
 class Attempts:
     def __init__(self, endpoints: Endpoints, timeout: float) -> None:
-        if not timeout > 0:
+        if not isinstance(timeout, (int, float)) or not timeout > 0:
             raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
         self.endpoints, self.timeout = endpoints, timeout
 
@@ -89,51 +105,108 @@ class Attempts:
         *,
         write: Write | None = None,
         wait: float = 0.0,
-        longest: float = LONGEST_ATTEMPT_SECONDS,
+        longest: float = LONGEST_SECONDS,
         timeout: float | None = None,
     ) -> Steps[httpx.Response]:
         """Returns a member's response, which may be an error. Raises Error if no member gives a final response.
 
         `content` may be a function, which is called for each attempt. `wait` is how long a healthy member may hold the
-        request. `longest` limits each attempt, and `timeout` replaces the client's timeout.
+        request. `longest` limits the silence between two attempts, and `timeout` replaces the client's timeout.
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait
         headers = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
-        patience = min(FIRST_ATTEMPT_SECONDS, timeout / 3, longest / 2)
-        unknown = write is not None and write.may_be_applied
-        pause, errors = FIRST_PAUSE_SECONDS, dict[str, Error]()
+        patience = min(PATIENCE_SECONDS, timeout / 4, longest / 2)
+        if len(self.endpoints.urls) == 1:  # a load balancer may choose the same frozen member several times in a row
+            patience = min(patience, PATIENCE_SECONDS / 2)
+        call, pause = _Call(self.endpoints, write, patience), FIRST_PAUSE_SECONDS
+        reply: Reply | None = None
         while True:
             for url in self.endpoints.in_order():
-                sent_at = time.monotonic()
-                if errors and sent_at >= deadline:
+                left = deadline - time.monotonic()
+                if call.errors and left <= 0:
                     break
-                if write:
-                    write.may_be_applied = True
-                body = content() if callable(content) else content
-                seconds = max(0.001, min(wait + patience, deadline - sent_at))
-                result = yield Request(method, url + path, headers, body, seconds, deadline)
-                error = _failure(url, result)
-                if error is None:
-                    self.endpoints.responded(url, result.headers)
-                    if write and result.status_code in _BEFORE_THE_LOG:
-                        write.may_be_applied = unknown
-                        raise _with_outcome(error_of(result), unknown)
-                    result.extensions["sent_at"] = sent_at
-                    response: httpx.Response = result
+                # Without jitter, clients that retry in lockstep would each meet the same member behind a round robin.
+                patience = jittered(min(call.patience, longest))
+                body, seconds = content() if callable(content) else content, max(0.001, min(wait + patience, left))
+                request = Request(method, url + path, headers, body, seconds, deadline, call)
+                call.started(url, request)
+                if (reply := (yield request)) is None:
+                    call.silent(url)
+                elif (response := call.ended(reply)) is not None:
                     return response
-                timed_out = isinstance(result, httpx.TimeoutException)
-                self.endpoints.failed(url, timed_out=timed_out)
-                patience = min(2 * patience, longest) if timed_out else patience
-                errors.pop(url, None)
-                errors[url] = error
-                if write:
-                    write.may_be_applied = unknown = unknown or error.outcome == "unknown"
-            error = most_telling(list(errors.values()))
-            if time.monotonic() + pause >= deadline or not is_temporary(error):
-                raise _with_outcome(error, unknown)
-            yield Pause(jittered(pause))
+            if time.monotonic() + pause >= deadline or not any(map(is_temporary, call.errors.values())):
+                break
+            if reply is None:  # waiting for the silent member was the pause
+                continue
+            if (reply := (yield Pause(jittered(pause), call))) and (response := call.ended(reply)) is not None:
+                return response
             pause = min(2 * pause, LAST_PAUSE_SECONDS)
+        while call.open and (left := deadline + LATE_SECONDS - time.monotonic()) > 0:
+            reply = yield Pause(min(left, LONGEST_SECONDS), call)
+            if reply and (response := call.ended(reply)) is not None:
+                return response
+        raise call.with_outcome(most_telling(list(call.errors.values())))
+
+
+class _Call:
+    """What is known about the attempts of one request."""
+
+    def __init__(self, endpoints: Endpoints, write: Write | None, patience: float) -> None:
+        self._endpoints, self._write, self.patience = endpoints, write, patience
+        self.open: dict[int, tuple[Request, str, float]] = {}  # by the request's id: it, its endpoint and its start
+        self.errors: dict[str, Error] = {}  # the latest one of each endpoint, the newest last
+        self._unknown = write is not None and write.may_be_applied
+
+    def started(self, url: str, request: Request) -> None:
+        self.open[id(request)] = request, url, time.monotonic()
+        self._update_write()
+
+    def silent(self, url: str) -> None:
+        self._failed(url, unreachable(url, httpx.ReadTimeout("timed out")), timed_out=True)
+
+    def ended(self, reply: Reply) -> httpx.Response | None:
+        """Returns the response if it is final. Raises Error for a rejection that says nothing about other attempts."""
+        _, url, started_at = self.open.pop(id(reply.request))
+        result = reply.result
+        if isinstance(result, httpx.HTTPError):
+            error = unreachable(url, result)
+        elif self._is_final(url, result):
+            self._endpoints.responded(url, result.headers)
+            if self._write and result.status_code in _BEFORE_THE_LOG:
+                self._update_write()
+                raise self.with_outcome(error_of(result))
+            result.extensions["sent_at"] = started_at
+            return result
+        else:
+            error = error_of(result)
+        self._unknown = self._unknown or error.outcome == "unknown"
+        self._update_write()
+        self._failed(url, error, timed_out=isinstance(result, httpx.TimeoutException))
+        return None
+
+    def _is_final(self, url: str, response: httpx.Response) -> bool:
+        if response.is_success:
+            return is_from_member(response)
+        error = error_of(response)
+        if is_wrong_address(error):  # if the address is known to be right, the cluster really lacks this route
+            return is_members_error(error) and (is_from_member(response) or self._endpoints.is_member(url))
+        return not is_temporary(error)
+
+    def _failed(self, url: str, error: Error, *, timed_out: bool) -> None:
+        self._endpoints.failed(url, timed_out=timed_out)
+        if timed_out:
+            self.patience = min(self.patience * PATIENCE_GROWTH, LONGEST_SECONDS)
+        self.errors.pop(url, None)
+        self.errors[url] = error
+
+    def _update_write(self) -> None:
+        if self._write:
+            self._write.may_be_applied = self._unknown or bool(self.open)
+
+    def with_outcome(self, error: Error) -> Error:
+        error.outcome = "unknown" if self._write and self._write.may_be_applied else "not_applied"
+        return error
 
 
 def sent_at(response: httpx.Response) -> float:
@@ -142,26 +215,11 @@ def sent_at(response: httpx.Response) -> float:
     return moment
 
 
-def _failure(url: str, result: httpx.Response | httpx.HTTPError) -> Error | None:
-    """Returns the reason to try another endpoint, or None if this response is final."""
-    if isinstance(result, httpx.HTTPError):
-        return unreachable(url, result)
-    if result.is_success and is_from_member(result):
-        return None
-    error = error_of(result)
-    return error if is_temporary(error) or is_wrong_address(error) else None
-
-
 def most_telling(errors: list[Error]) -> Error:
     """Returns the latest error, but prefers a member's own explanation to a network error or a proxy's error page."""
     if not errors:
         return Error("no endpoint is given; pass the URL of a member, or set OARLOCK_ENDPOINTS", code="no_endpoint")
     return max(reversed(errors), key=lambda error: (is_members_error(error), is_temporary(error)))
-
-
-def _with_outcome(error: Error, unknown: bool) -> Error:
-    error.outcome = "unknown" if unknown else "not_applied"
-    return error
 
 
 def jittered(seconds: float) -> float:

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import ContextVar
 
 from oarlock.client.calls import Fence, Place
 from oarlock.client.claims import Claim, log
 from oarlock.errors import Lost
 
+_entered: ContextVar[tuple[tuple[Block, Claim], ...]] = ContextVar("oarlock_blocks", default=())
+"""The blocks around the running code. A task that is created within a block inherits them."""
+
 
 class Block:
     """One object may be entered again, and by several threads or tasks. Each of them sees its own claim."""
 
-    def __init__(self, new_claim: Callable[[], Claim], current_owner: Callable[[], object]) -> None:
-        self._new_claim, self._current_owner = new_claim, current_owner
-        self._open: list[tuple[object, Claim]] = []
+    def __init__(self, new_claim: Callable[[], Claim]) -> None:
+        self._new_claim = new_claim
+        self._open: dict[Claim, None] = {}
         self._latest: Claim | None = None
 
     @property
@@ -27,25 +31,25 @@ class Block:
     def lost(self) -> bool:
         """True if the lease has expired or been revoked, or may have. Also true in a forked child."""
         claim = self._claim()
-        return claim is None or claim.lost or claim.ending
+        return claim is None or claim.lost
 
-    def _claim(self) -> Claim | None:
-        owner, blocks = self._current_owner(), self._open[::-1]
-        own = [claim for one, claim in blocks if one == owner]
-        return next(iter(own or [claim for _, claim in blocks]), self._latest)
+    def _claim(self, *, open_only: bool = False) -> Claim | None:
+        """Outside of any block, such as in a worker thread, this is the oldest open claim. If a newer claim holds the
+        lock, the oldest is lost, so a fenced write is rejected instead of borrowing the newer token."""
+        own = [claim for block, claim in _entered.get() if block is self and (claim in self._open or not open_only)]
+        return own[-1] if own else next(iter(self._open.copy()), self._latest)
 
     def _opened(self, claim: Claim) -> None:
-        self._latest = claim
-        self._open.append((self._current_owner(), claim))
+        self._latest, self._open[claim] = claim, None
+        _entered.set((*(one for one in _entered.get() if not one[1].ending), (self, claim)))
 
     def _forget(self, claim: Claim) -> None:
-        for block in self._open[:]:
-            if block[1] is claim:
-                self._open.remove(block)
+        self._open.pop(claim, None)
+        _entered.set(tuple(one for one in _entered.get() if one[1] is not claim))
 
     def _closing(self, *, failed: bool) -> Claim | None:
         """Returns the claim that this process has to release, if there is one."""
-        claim = self._claim()
+        claim = self._claim(open_only=True)
         if claim is not None and claim.inherited:
             self._forget(claim)
             if not failed:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any, NamedTuple, Protocol
 
 import httpx
 
-from oarlock.client.answers import Item, checked, found, item_in, item_of, result_of, text_in
-from oarlock.client.attempts import LONGEST_ATTEMPT_SECONDS, Attempts, Steps, Write, sent_at, uuid7
+from oarlock.client.answers import Item, checked, error_of, found, item_in, item_of, result_of, text_in
+from oarlock.client.attempts import Attempts, Steps, Write, sent_at, uuid7
 from oarlock.client.encoding import (
     call_path,
     key_path,
@@ -20,11 +21,12 @@ from oarlock.client.encoding import (
     to_json,
 )
 from oarlock.client.endpoints import Endpoints, parse_urls
-from oarlock.errors import Error
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "Fence", "Listing", "Place", "uuid7"]
 
 TIMEOUT_SECONDS = 10.0
+ATTEMPTS_PER_TTL = 8  # a keepalive or a release has to reach a healthy member before the lease expires
+ELECTION_SECONDS = 4.0  # a keepalive outlasts an election, because the new leader restarts the TTL
 JSON = {"content-type": "application/json"}
 
 
@@ -55,6 +57,7 @@ class Calls:
     def __init__(self, endpoints: Sequence[str | Sequence[str]], timeout: float) -> None:
         self.endpoints = Endpoints(parse_urls(endpoints))
         self.urls, self.timeout = self.endpoints.urls, timeout
+        self.waiters: set[object] = set()  # the claims that are in the queue of a lock
         self.send = Attempts(self.endpoints, timeout).send
 
     # -- keys -------------------------------------------------------------------------------------------------------
@@ -115,16 +118,18 @@ class Calls:
         return lease
 
     def keep(self, lease: str, ttl: float | None = None) -> Steps[float]:
-        """Renews a lease, and returns the monotonic time from which its TTL can safely be counted.
+        """Renews a lease, and returns the monotonic time from which its TTL can safely be counted."""
+        path = f"{lease_path(lease)}/keepalive"
+        if not ttl:
+            return sent_at(checked((yield from self.send("POST", path))))
+        timeout = min(self.timeout, max(ttl, ELECTION_SECONDS))
+        return sent_at(checked((yield from self.send("POST", path, longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout))))
 
-        With `ttl`, attempts are short enough to try another member before the lease expires.
-        """
-        longest = 0.4 * ttl if ttl else LONGEST_ATTEMPT_SECONDS
-        return sent_at(checked((yield from self.send("POST", f"{lease_path(lease)}/keepalive", longest=longest))))
-
-    def revoke(self, lease: str, write: Write | None = None) -> Steps[bool]:
+    def revoke(self, lease: str, write: Write | None = None, ttl: float = inf) -> Steps[bool]:
         """Returns False if the lease had already expired or been revoked."""
-        answer = yield from self.send("DELETE", lease_path(lease), write=write or Write())
+        answer = yield from self.send(
+            "DELETE", lease_path(lease), write=write or Write(), longest=ttl / ATTEMPTS_PER_TTL
+        )
         return found(answer, "lease_not_found")
 
     def leases(self) -> Steps[list[dict[str, Any]]]:
@@ -150,16 +155,15 @@ class Calls:
         """Works like `send`. `kind` is "locks" or "elections"."""
         *preferred, last = lock_paths(kind, name)
         for path in preferred:
-            try:
-                return (yield from self.send(method, path, content, headers, **options))
-            except Error as error:
-                if error.code != "no_such_route":
-                    raise
+            answer = yield from self.send(method, path, content, headers, **options)
+            if answer.is_success or error_of(answer).code != "no_such_route":
+                return answer
         return (yield from self.send(method, last, content, headers, **options))
 
-    def leave(self, kind: str, place: Place, write: Write) -> Steps[bool]:
+    def leave(self, kind: str, place: Place, write: Write, ttl: float) -> Steps[bool]:
         """Releases a lock. Returns False if this token no longer held it."""
-        answer = yield from self.send_to_lock("DELETE", kind, place.name, b"", _if_token(place), write=write)
+        options = {"write": write, "longest": ttl / ATTEMPTS_PER_TTL}
+        answer = yield from self.send_to_lock("DELETE", kind, place.name, b"", _if_token(place), **options)
         return found(answer, "stale_fence")
 
     def proclaim(self, place: Place, value: str) -> Steps[None]:

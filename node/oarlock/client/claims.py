@@ -18,17 +18,16 @@ import httpx
 
 from oarlock.client.answers import checked, error_of, is_members_error, is_temporary
 from oarlock.client.attempts import (
-    FIRST_ATTEMPT_SECONDS,
-    HEARTBEAT,
     HEARTBEAT_SECONDS,
     LAST_PAUSE_SECONDS,
+    PATIENCE_SECONDS,
     Pause,
     Steps,
     Write,
 )
 from oarlock.client.calls import JSON, Calls, Place
 from oarlock.client.encoding import invalid, to_json
-from oarlock.errors import Error, Lost
+from oarlock.errors import Error, Held, Lost
 
 log = logging.getLogger("oarlock.client")
 
@@ -38,6 +37,8 @@ RETRY_RELEASE_SECONDS = 60.0
 MOST_WAIT_SECONDS = 7 * 24 * 3600
 LEAST_WAIT_SECONDS = 0.001  # with 0, a repeat would be a different request under the same idempotency key
 OLD_MEMBER_WAIT_SECONDS = 4.0  # a member without heartbeats renews a queue entry after a request has waited for 3 s
+POLLS_PER_SECOND = 25  # of all waiters of a client together; more waiters ask for longer heartbeat intervals
+LONGEST_HEARTBEAT_SECONDS = 60
 KEY_LIFETIME_SECONDS = 240.0  # a younger idempotency key is reported as expired only if a clock is wrong
 
 
@@ -51,9 +52,10 @@ class Claim:
         self.failure: Error | None = None  # of the latest attempt to release
         self._calls, self._ttl = calls, ttl
         self._pid = os.getpid()
-        self._acquiring, self._releasing = Write(), Write()
+        self._acquiring = Write()
+        self._releasing: Write | None = None
         self._valid_until = self._renew_at = 0.0
-        self._lost = False
+        self._lost = self._renewal_fails = False
 
     @property
     def inherited(self) -> bool:
@@ -62,9 +64,10 @@ class Claim:
     @property
     def lost(self) -> bool:
         """Once this has returned True, it stays True, even if a late keepalive succeeds."""
-        if not self.ending and time.monotonic() > self._valid_until:
+        expired = time.monotonic() > self._valid_until
+        if expired and not self.ending:
             self._lost = True
-        return self._lost or self.inherited
+        return expired or self._lost or self.inherited
 
     @property
     def needs_release(self) -> bool:
@@ -77,6 +80,7 @@ class Claim:
     def acquire(self) -> Steps[None]:
         asked_at = time.monotonic()
         yield from self._obtain()
+        self._calls.waiters.discard(self)
         self._renewed(asked_at)
         if time.monotonic() > asked_at + min(self._ttl / 10, HEARTBEAT_SECONDS):  # the block starts with a full TTL
             self._renewed((yield from self._calls.keep(self.lease, self._ttl)))
@@ -92,18 +96,30 @@ class Claim:
         except Lost:
             self._lost = self._lost or not self.ending
             return False
-        except Error:
+        except Error as error:
+            if not self._renewal_fails and not self.ending:
+                log.warning("The lease %s will expire unless a retry renews it: %s", self.lease, error)
+            self._renewal_fails = True
             self._renew_at = time.monotonic() + min(self._ttl / 10, LAST_PAUSE_SECONDS)
         return not self.ending
 
     def _renewed(self, asked_at: float) -> None:
         self._valid_until, self._renew_at = asked_at + self._ttl, asked_at + self._ttl / 3
+        self._renewal_fails = False
 
     def end(self) -> None:
-        """Marks the end of the block. From now on, the passing of time does not make the claim lost."""
+        """Marks the end of the block. From now on, an expiry no longer counts against the block."""
         if self.acquired and not self.ending:
             self._lost = self.lost
         self.ending = True
+        self._calls.waiters.discard(self)
+
+    def release_seconds(self, cause: type[BaseException] | None) -> float:
+        """Returns how long the end of the block waits for the release. `cause` is the exception that ends it."""
+        if not self.acquired and cause is not None and issubclass(cause, Error):
+            return 0.0  # the failed acquisition has used up the timeout
+        interrupted = cause is not None and not issubclass(cause, Exception)
+        return INTERRUPTED_SECONDS if interrupted or self._lost or not self.acquired else self._calls.timeout
 
     def release(self) -> Steps[None]:
         """Gives up whatever the claim holds or may hold. It can be repeated, and it stores errors in `failure`."""
@@ -123,11 +139,16 @@ class Claim:
             yield Pause(LAST_PAUSE_SECONDS)
             yield from self.release()
 
+    def _release_write(self) -> Write:
+        """It is created on first use, because members reject an idempotency key that is older than five minutes."""
+        self._releasing = self._releasing or Write()
+        return self._releasing
+
     def _find_lease(self) -> Steps[None]:
         yield from self._obtain()
 
     def _give_back(self) -> Steps[bool]:
-        return (yield from self._calls.revoke(self.lease, self._releasing))
+        return (yield from self._calls.revoke(self.lease, self._release_write(), self._ttl))
 
     def check_ended_well(self, *, released: bool) -> None:
         """Raises what the end of a block has to report. `released` is False if the release is still in progress."""
@@ -166,6 +187,7 @@ class LockClaim(Claim):
 
     def _obtain(self) -> Steps[None]:
         """A member returns 202 after each heartbeat interval, so a member that stays silent is frozen."""
+        self._calls.waiters.add(self)
         while not self.ending:
             try:
                 answer = yield from self._request()
@@ -186,15 +208,20 @@ class LockClaim(Claim):
             start_again = error.code == "place_lost" or (error.code == "idempotency_expired" and old_key)
             if start_again or error.outcome == "not_applied":
                 self.lease, self.token, self._acquiring = "", 0, Write()
+            if isinstance(error, Held):
+                error.message = f"{self._name!r} is held by {error.owner!r}; allow a longer wait, or try again later"
+                error.args = (error.message,)
             if not start_again:
                 raise error
         raise Error("the lock request was abandoned because the program is exiting", code="abandoned")
 
     def _request(self) -> Steps[httpx.Response]:
-        headers = JSON | HEARTBEAT
+        headers, heartbeat = dict(JSON), HEARTBEAT_SECONDS
         if self.lease:
             headers["oarlock-queue-entry"] = f"{self.token};{self.lease}"
-        wait = max(0.0, min(self._member_waits, self._wait_until - time.monotonic()))
+            heartbeat = min(max(heartbeat, len(self._calls.waiters) // POLLS_PER_SECOND), LONGEST_HEARTBEAT_SECONDS)
+        headers["oarlock-heartbeat"] = str(heartbeat)
+        wait = max(0.0, min(max(heartbeat, self._member_waits), self._wait_until - time.monotonic()))
         timeout = self._calls.timeout + min(0.0, self._wait_until - time.monotonic())
         options = {"write": self._acquiring, "wait": wait, "timeout": max(timeout, self._calls.timeout / 10)}
         return self._calls.send_to_lock("POST", self._kind, self._name, self._body, headers, **options)
@@ -226,7 +253,7 @@ class LockClaim(Claim):
     def _cluster_responds(self, seconds: float) -> Steps[bool]:
         """Distinguishes frozen members from members of an older version, which wait without heartbeats."""
         try:
-            timeout = min(seconds, FIRST_ATTEMPT_SECONDS, self._calls.timeout / 3)
+            timeout = min(seconds, PATIENCE_SECONDS, self._calls.timeout / 3)
             yield from self._calls.send_to_lock("GET", self._kind, self._name, timeout=timeout)
         except Error:
             return False
@@ -244,5 +271,5 @@ class LockClaim(Claim):
     def _give_back(self) -> Steps[bool]:
         """Only a holder can release by token. Revoking the lease also removes an entry that is still waiting."""
         if self.acquired and not self._lost:
-            return (yield from self._calls.leave(self._kind, self.place, self._releasing))
+            return (yield from self._calls.leave(self._kind, self.place, self._release_write(), self._ttl))
         return (yield from super()._give_back())

@@ -27,12 +27,13 @@ def parse_urls(given: Iterable[str | Sequence[str]]) -> list[str]:
     texts = texts or [os.environ.get("OARLOCK_ENDPOINTS", DEFAULT_ENDPOINTS)]
     urls = [url.strip().rstrip("/") for text in texts for url in text.split(",") if url.strip()]
     for url in urls:
-        if not _is_base_url(url):
+        if not is_base_url(url):
             raise ValueError(f"{without_credentials(url)!r} is not the URL of a member, such as {DEFAULT_ENDPOINTS}")
     return urls
 
 
-def _is_base_url(url: str) -> bool:
+def is_base_url(url: str) -> bool:
+    """A path prefix is allowed. A query or a fragment is not, because it would swallow the path that is appended."""
     if not url.startswith(("http://", "https://")) or re.search(r"[?#\s]", url):
         return False
     try:
@@ -57,6 +58,9 @@ class Endpoints:
     def confirmed(self) -> bool:
         """True if a member has ever responded, so that a failure is an outage rather than a wrong address."""
         return bool(self._members)
+
+    def is_member(self, url: str) -> bool:
+        return url in self._members.copy().values()
 
     def in_order(self) -> list[str]:
         """Returns every URL, the most promising one first."""

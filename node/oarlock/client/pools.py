@@ -1,4 +1,7 @@
-"""The HTTP connection pools of a client: one for each process and event loop.
+"""The idle HTTP connections of a client, separately for each process and event loop.
+
+Each attempt borrows an httpx client of its own, and closes it unless the attempt completes. A pool that httpx shares
+among requests takes quadratic time, leaks connections on cancellation, and can deadlock in a finalizer.
 
 A forked child shares its parent's sockets, so it must not read, write or close them. It must not let the garbage
 collector close them either: an event loop would unregister them from the parent's poller, and a daemon may have reused
@@ -7,26 +10,23 @@ their descriptor numbers. The child therefore keeps inherited objects forever, a
 
 from __future__ import annotations
 
+import contextlib
 import os
+import time
+from collections import deque
 from collections.abc import Callable, Hashable
-from typing import Any, Generic, TypeVar
-
-import httpx
+from typing import Generic, TypeVar
 
 from oarlock.client.credentials import clean_token
-from oarlock.tls import trusted
 from oarlock.version import __version__
 
 H = TypeVar("H")
 
 USER_AGENT = f"oarlock-client/{__version__}"
+IDLE_SECONDS = 5.0  # after which httpx would not reuse the connection
 
 inherited: list[object] = []
 """Objects of a parent process that hold its sockets."""
-
-
-def transport_options(ca_file: str | None) -> dict[str, Any]:
-    return {"verify": trusted(ca_file), "limits": httpx.Limits(max_connections=None)}
 
 
 def headers_of(token: str | None) -> dict[str, str]:
@@ -42,9 +42,9 @@ class Pools(Generic[H]):
     def __init__(self, create: Callable[[], H]) -> None:
         self.create = create
         self.closed = False
-        self._by_process: dict[int, dict[Hashable, H]] = {}
+        self._by_process: dict[int, dict[Hashable, deque[tuple[float, H]]]] = {}
 
-    def own(self) -> dict[Hashable, H]:
+    def own(self) -> dict[Hashable, deque[tuple[float, H]]]:
         """Returns the pools of this process. The PID is compared because forks in C code run no Python hooks."""
         pid = os.getpid()
         if pid not in self._by_process:
@@ -53,10 +53,24 @@ class Pools(Generic[H]):
                     inherited.append(self._by_process.pop(other, None))
         return self._by_process.setdefault(pid, {})
 
-    def get(self, loop: Hashable = None) -> H:
-        pools = self.own()
-        pool = pools.get(loop)
-        return pools.setdefault(loop, self.create()) if pool is None else pool
+    def borrow(self, loop: Hashable = None) -> H:
+        try:
+            return self.own()[loop].pop()[1]
+        except LookupError:
+            return self.create()
+
+    def give_back(self, http: H, loop: Hashable = None) -> list[H]:
+        """Returns the httpx clients that the caller has to close."""
+        self.own().setdefault(loop, deque()).append((time.monotonic(), http))
+        return self.unused(loop)
+
+    def unused(self, loop: Hashable = None) -> list[H]:
+        """Removes and returns the httpx clients that have been idle for long, or all of them after `close`."""
+        idle, found = self.own().get(loop, deque()), []
+        with contextlib.suppress(IndexError):  # another thread may empty the pool
+            while self.closed or idle[0][0] < time.monotonic() - IDLE_SECONDS:
+                found.append(idle.popleft()[1])
+        return found
 
     def check_open(self) -> None:
         if self.closed:

@@ -20,7 +20,6 @@ from oarlock.client.attempts import Steps
 from oarlock.client.blocks import Block, LockBlock
 from oarlock.client.calls import Calls
 from oarlock.client.claims import INTERRUPTED_SECONDS, Claim, LockClaim
-from oarlock.errors import Error
 
 T = TypeVar("T")
 
@@ -105,7 +104,7 @@ class Lease(Block):
     """
 
     def __init__(self, client: Runner, ttl: float) -> None:
-        super().__init__(partial(Claim, client._calls, ttl), threading.get_ident)
+        super().__init__(partial(Claim, client._calls, ttl))
         self._client = client
         self._keepers: dict[Claim, Keeper] = {}
 
@@ -120,7 +119,7 @@ class Lease(Block):
             self._opened(claim)
             return self
         except BaseException as error:
-            self._end(keeper, 0 if isinstance(error, Error) else INTERRUPTED_SECONDS)  # an Error used up the timeout
+            self._end(keeper, type(error))
             raise
 
     def __exit__(
@@ -129,10 +128,9 @@ class Lease(Block):
         keeper = None
         try:
             keeper = self._closing_keeper(failed=kind is not None)
-            interrupted = kind is not None and not issubclass(kind, Exception)
-            self._end(keeper, INTERRUPTED_SECONDS if interrupted else self._client._calls.timeout)
+            self._end(keeper, kind)
         except BaseException:  # a signal handler's exception may have arrived before the release was started
-            self._end(keeper or self._closing_keeper(failed=True), INTERRUPTED_SECONDS)
+            self._end(keeper or self._closing_keeper(failed=True), BaseException)
             raise
         if keeper is not None and kind is None:
             keeper.claim.check_ended_well(released=keeper.released)
@@ -141,12 +139,12 @@ class Lease(Block):
         claim = self._closing(failed=failed)
         return self._keepers.get(claim) if claim else None
 
-    def _end(self, keeper: Keeper | None, seconds: float) -> None:
+    def _end(self, keeper: Keeper | None, cause: type[BaseException] | None) -> None:
         if keeper is not None:
             keeper.end()
             self._forget(keeper.claim)
             self._keepers.pop(keeper.claim, None)
-            keeper.wait(seconds)
+            keeper.wait(keeper.claim.release_seconds(cause))
 
 
 class Lock(Lease, LockBlock):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import os
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -13,14 +12,16 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 import httpx
 
 from oarlock.client.answers import Change, Item
-from oarlock.client.attempts import Pause, Request, Steps
+from oarlock.client.attempts import Steps
 from oarlock.client.blocks import fence_of, lease_id
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
 from oarlock.client.drafts import Draft
-from oarlock.client.pools import Pools, headers_of, inherited, transport_options
+from oarlock.client.pools import Pools, headers_of, inherited
 from oarlock.client.thread_leases import Lease, Lock, Term, finish_releases
+from oarlock.client.thread_steps import Performer
 from oarlock.client.watches import Reconnect, Watch
 from oarlock.errors import Error
+from oarlock.tls import trusted
 
 __all__ = ["Client", "Lease", "Lock", "Term", "Transaction"]
 
@@ -45,10 +46,9 @@ class Client:
         Raises ValueError for an unusable URL, timeout or token.
         """
         self._calls = Calls(endpoints, timeout)
-        headers, options = headers_of(token), transport_options(ca_file)
-        self._pools = Pools(
-            lambda: httpx.Client(headers=headers, transport=httpx.HTTPTransport(**options), trust_env=False)
-        )
+        headers, context = headers_of(token), trusted(ca_file)
+        self._pools = Pools(lambda: httpx.Client(headers=headers, verify=context, trust_env=False))
+        self._performer = Performer(self._pools)
 
     def __enter__(self) -> Self:
         return self
@@ -64,7 +64,7 @@ class Client:
         """Closes the connections. Leases and locks that are still held are no longer renewed."""
         finish_releases(lambda keeper: keeper.client is self and keeper.claim.ending)
         self._pools.closed = True
-        if (http := self._pools.own().pop(None, None)) is not None:
+        for http in self._pools.unused():
             http.close()
 
     # -- keys -------------------------------------------------------------------------------------------------------
@@ -123,22 +123,22 @@ class Client:
                 watch.ended(None)
 
     def _stream(self, watch: Watch) -> Iterator[Change]:
-        pid, http = os.getpid(), self._pools.get()
-        answer = _open(http, watch.request())
-        pieces = answer.iter_bytes()
+        pid, http, request = os.getpid(), self._pools.create(), watch.request()
+        answer = pieces = None
         try:
+            answer = http.send(request.build(http, request.seconds), stream=True)
             if not answer.is_success:
                 answer.read()
             watch.opened(answer)
-            for data in pieces:
+            for data in (pieces := answer.iter_bytes()):
                 yield from watch.take(data)
-                if os.getpid() != pid:
+                if os.getpid() != pid or self._pools.closed:
                     raise Reconnect
         finally:
             if os.getpid() == pid:
-                answer.close()
+                http.close()
             else:
-                inherited.append((answer, pieces))
+                inherited.append((http, answer, pieces))
 
     def transaction(self, work: Callable[Concatenate[Transaction, P], T]) -> Callable[P, T]:
         """Makes a function a transaction: what it reads is of one moment, what it writes is written at once, and it
@@ -184,56 +184,10 @@ class Client:
         return self.run(self._calls.query(query, arguments))
 
     def run(self, steps: Steps[T]) -> T:
-        return self._run(steps, self._pools.check_open)
+        return self._performer.run(steps, self._pools.check_open)
 
     def _run_even_if_closed(self, steps: Steps[T]) -> T:
-        return self._run(steps, lambda: None)
-
-    def _run(self, steps: Steps[T], check: Callable[[], None]) -> T:
-        outcome: httpx.Response | httpx.HTTPError | None = None
-        while True:
-            check()
-            try:
-                step = steps.send(outcome)
-            except StopIteration as done:
-                result: T = done.value
-                return result
-            if isinstance(step, Pause):
-                time.sleep(step.seconds)
-                continue
-            try:
-                outcome = self._send(step)
-            except httpx.HTTPError as error:
-                outcome = error
-            except BaseException:  # a signal handler's exception may have left the pool's lock acquired
-                self._pools.own().pop(None, None)
-                raise
-
-    def _send(self, request: Request) -> httpx.Response:
-        if not self._pools.closed:
-            return _exchange(self._pools.get(), request)
-        with self._pools.create() as http:
-            return _exchange(http, request)
-
-
-def _open(http: httpx.Client, request: Request) -> httpx.Response:
-    method, url, headers, content, *_ = request
-    return http.send(
-        http.build_request(method, url, headers=headers, content=content, timeout=request.timeout), stream=True
-    )
-
-
-def _exchange(http: httpx.Client, request: Request) -> httpx.Response:
-    """httpx limits only the time between two reads, so the deadline is checked after each of them."""
-    answer, pieces = _open(http, request), []
-    try:
-        for piece in answer.iter_raw():
-            pieces.append(piece)
-            if time.monotonic() > request.deadline:
-                raise httpx.ReadTimeout("the response was not complete within the timeout")
-    finally:
-        answer.close()
-    return httpx.Response(answer.status_code, headers=answer.headers, content=b"".join(pieces), request=answer.request)
+        return self._performer.run(steps, lambda: None)
 
 
 class Transaction:

@@ -28,7 +28,6 @@ from oarlock.client.answers import (
 )
 from oarlock.client.attempts import (
     FIRST_PAUSE_SECONDS,
-    HEARTBEAT,
     HEARTBEAT_SECONDS,
     LAST_PAUSE_SECONDS,
     Pause,
@@ -46,7 +45,7 @@ log = logging.getLogger("oarlock.client")
 QUIET_SECONDS = 3.0 * HEARTBEAT_SECONDS
 LONGEST_QUIET_SECONDS = 25.0
 """The limit doubles up to this value, because members of an older version report progress only every ten seconds."""
-HEADERS = {"accept": "application/x-ndjson", **HEARTBEAT}
+HEADERS = {"accept": "application/x-ndjson", "oarlock-heartbeat": str(HEARTBEAT_SECONDS)}
 
 
 class Reconnect(Exception):
@@ -215,7 +214,7 @@ class Watch:
         if not isinstance(cause, Error):
             closed = httpx.RemoteProtocolError("the stream was closed")
             cause = unreachable(self._url, cause if isinstance(cause, httpx.HTTPError) else closed)
-            cause.outcome = "not_applied"
+        cause.outcome = "not_applied"
         if not (is_temporary(cause) or is_wrong_address(cause) or cause.retryable):
             raise cause
         if self._url:
@@ -233,9 +232,9 @@ class Watch:
         overdue = time.monotonic() + self._pause >= self._failing_since + self._calls.timeout
         error = most_telling(errors)
         if not self._reached_cluster:
-            if tried_all and is_wrong_address(error):
+            if tried_all and all(map(is_wrong_address, errors)):
                 raise error from None
-            if (overdue or not self._url) and not self._calls.endpoints.confirmed:
+            if (overdue or not self._url) and (is_wrong_address(error) or not self._calls.endpoints.confirmed):
                 raise error from None
         if overdue and not self._warned:
             self._warned = True

@@ -1,0 +1,91 @@
+"""Performs the steps of a call (`attempts.py`) for `AsyncClient`. Each attempt is a task."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import httpx
+
+from oarlock.client.attempts import Reply, Request, Steps
+from oarlock.client.pools import Pools
+
+T = TypeVar("T")
+
+
+async def perform(
+    steps: Steps[T], pools: Pools[httpx.AsyncClient], background: set[asyncio.Task[Any]], check: Callable[[], None]
+) -> T:
+    """`check` is called before each step. Abandoned attempts stay in `background` until their connection is closed."""
+    attempts: dict[asyncio.Task[httpx.Response | httpx.HTTPError], Request] = {}
+    reply, call = None, None
+
+    def abandon() -> None:
+        while attempts:
+            task, _ = attempts.popitem()
+            if task.cancel():
+                background.add(task)
+                task.add_done_callback(background.discard)
+
+    try:
+        while True:
+            check()
+            try:
+                step = steps.send(reply)
+            except StopIteration as done:
+                result: T = done.value
+                return result
+            if step.call is not call:
+                abandon()
+            reply, call = None, step.call
+            if isinstance(step, Request):
+                attempts[asyncio.create_task(_attempt(step, pools))] = step
+            if not attempts:
+                await asyncio.sleep(step.seconds)
+                continue
+            ended, _ = await asyncio.wait(attempts, timeout=step.seconds, return_when=asyncio.FIRST_COMPLETED)
+            if ended:
+                task = ended.pop()
+                outcome = httpx.ReadError("the attempt was cancelled") if task.cancelled() else task.result()
+                reply = Reply(attempts.pop(task), outcome)
+    finally:
+        abandon()
+
+
+async def _attempt(request: Request, pools: Pools[httpx.AsyncClient]) -> httpx.Response | httpx.HTTPError:
+    loop = asyncio.get_running_loop()
+    if loop not in pools.own():
+        _drop_closed_loops(pools)
+    http = pools.borrow(loop)
+    unused = [http]
+    try:
+        response = await cancellable(http.send(request.build(http)))
+        unused = pools.give_back(http, loop)
+        return response
+    except httpx.HTTPError as error:
+        return error
+    finally:
+        for one in unused:
+            await one.aclose()
+
+
+def _drop_closed_loops(pools: Pools[httpx.AsyncClient]) -> None:
+    for loop in [*pools.own()]:
+        if isinstance(loop, asyncio.AbstractEventLoop) and loop.is_closed():
+            pools.own().pop(loop, None)
+
+
+async def cancellable(call: Awaitable[T]) -> T:
+    """httpx uses anyio, whose cancel scopes can swallow a cancellation that coincides with their own."""
+    task = asyncio.current_task()
+    before = task.cancelling() if task else 0
+    try:
+        result = await call
+    except httpx.HTTPError:
+        if task is None or task.cancelling() <= before:
+            raise
+        raise asyncio.CancelledError from None
+    if task is not None and task.cancelling() > before:
+        raise asyncio.CancelledError
+    return result

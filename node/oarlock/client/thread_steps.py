@@ -1,0 +1,101 @@
+"""Performs the steps of a call (`attempts.py`) for `Client`.
+
+An attempt can stay open beside the next one only if it has a thread. While responses are fast, the first attempt runs
+in the calling thread instead, and is closed if the member stays silent.
+"""
+
+from __future__ import annotations
+
+import contextvars
+import queue
+import threading
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+import httpx
+
+from oarlock.client.attempts import Reply, Request, Steps
+from oarlock.client.pools import Pools
+
+T = TypeVar("T")
+
+
+class Performer:
+    def __init__(self, pools: Pools[httpx.Client]) -> None:
+        self._pools = pools
+        self._latency = float("inf")  # in seconds, of the latest attempt; infinite if it timed out
+
+    def run(self, steps: Steps[T], check: Callable[[], None]) -> T:
+        """`check` is called before each step. An abandoned attempt ends by its own deadline."""
+        replies: queue.SimpleQueue[Reply | Exception] = queue.SimpleQueue()
+        reply, call = None, None
+        while True:
+            check()
+            try:
+                step = steps.send(reply)
+            except StopIteration as done:
+                result: T = done.value
+                return result
+            is_first, call = step.call is not call, step.call
+            if is_first:
+                replies = queue.SimpleQueue()
+            if isinstance(step, Request):
+                is_fast = is_first and self._latency < step.seconds / 4
+                if is_fast or not self._start(step, replies):
+                    reply = self._attempt(step, step.seconds)
+                    continue
+            reply = _next(replies, step.seconds)
+
+    def _start(self, request: Request, replies: queue.SimpleQueue[Reply | Exception]) -> bool:
+        """Returns False if no thread can be started, as during the interpreter's shutdown."""
+
+        def attempt() -> None:
+            try:
+                replies.put(self._attempt(request, None))
+            except Exception as error:
+                replies.put(error)
+
+        context = contextvars.copy_context()  # for tracing libraries that instrument httpx
+        try:
+            threading.Thread(target=context.run, args=[attempt], name="oarlock-attempt", daemon=True).start()
+        except RuntimeError:
+            return False
+        return True
+
+    def _attempt(self, request: Request, seconds: float | None) -> Reply:
+        began, http = time.monotonic(), self._pools.borrow()
+        unused = [http]
+        try:
+            response = _exchange(http, request, seconds)
+            self._latency = time.monotonic() - began
+            unused = []  # an interrupt must not close a client that another thread has already borrowed
+            unused = self._pools.give_back(http)
+            return Reply(request, response)
+        except httpx.HTTPError as error:
+            if isinstance(error, httpx.TimeoutException):
+                self._latency = float("inf")
+            return Reply(request, error)
+        finally:
+            for one in unused:
+                one.close()
+
+
+def _next(replies: queue.SimpleQueue[Reply | Exception], seconds: float) -> Reply | None:
+    try:
+        reply = replies.get(timeout=seconds)
+    except queue.Empty:
+        return None
+    if isinstance(reply, Exception):
+        raise reply
+    return reply
+
+
+def _exchange(http: httpx.Client, request: Request, seconds: float | None) -> httpx.Response:
+    """httpx limits only the time between two reads, so the deadline is checked after each of them."""
+    answer, pieces = http.send(request.build(http, seconds), stream=True), []
+    for piece in answer.iter_raw():
+        pieces.append(piece)
+        if time.monotonic() > request.deadline:
+            raise httpx.ReadTimeout("the response was not complete within the timeout")
+    return httpx.Response(answer.status_code, headers=answer.headers, content=b"".join(pieces), request=answer.request)
