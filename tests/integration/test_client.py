@@ -91,4 +91,4 @@ def test_it_imports_nothing_of_the_server() -> None:
     code = "import sys, oarlock.client; print([m for m in sys.modules if m.startswith('oarlock')])"
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     others = [module for module in eval(said) if not module.startswith("oarlock.client")]
-    assert set(others) == {"oarlock", "oarlock.version", "oarlock.errors", "oarlock.tls", "oarlock.pem"}
+    assert set(others) == {"oarlock", "oarlock.version", "oarlock.errors", "oarlock.tls", "oarlock.pem", "oarlock.urls"}

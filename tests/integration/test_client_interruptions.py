@@ -12,6 +12,7 @@ import subprocess
 import sys
 import threading
 import types
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import anyio
@@ -225,14 +226,20 @@ def interrupt_at(point):
         sys.settrace(None)
 
 
+def hold_interrupted(client, point):
+    lock = client.lock("job", ttl=TTL, wait=0.01)
+    with interrupt_at(point) as raised, client, contextlib.suppress(Held), lock:
+        pass
+    return raised
+
+
 @pytest.mark.parametrize("contended", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_ctrl_c_at_every_line_leaves_nothing(member, contended):
     with Client(member.urls) as other, other.lock("job", ttl=TTL) if contended else contextlib.nullcontext():
         for point in itertools.count():
             client = Client(member.urls)
-            lock = client.lock("job", ttl=TTL, wait=0.01)
-            with interrupt_at(point) as raised, client, contextlib.suppress(Held), lock:
-                pass
+            with ThreadPoolExecutor(1) as thread:  # an exception from a trace function can corrupt sys.exc_info()
+                raised = thread.submit(hold_interrupted, client, point).result()
             assert len(member.entries("job")) == contended, raised
             if not raised:
                 break

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+from pathlib import Path
+
 import pytest
+from tests import rotation
 from tests.mutants.choice import NEAR, SHARE, chosen, history
 from tests.mutants.planted import SOURCES, Bug, Edit
 from tests.tools import evidence
@@ -39,6 +43,7 @@ def test_the_number_of_chosen_bugs_has_a_bound() -> None:
 
 def test_without_git_nothing_has_changed_and_the_first_share_has_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
+    monkeypatch.delenv("OARLOCK_ROTATION", raising=False)
     assert history() == ([], 0)
 
 
@@ -49,3 +54,13 @@ def test_an_unknown_commit_leaves_what_is_not_committed(monkeypatch: pytest.Monk
     monkeypatch.setattr(evidence, "commit_of", lambda part: "0" * 40)
     assert history() == never_run
     assert all(file.startswith(SOURCES) for file in never_run[0])
+
+
+def test_the_rotation_number_counts_commits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("OARLOCK_ROTATION", raising=False)
+    monkeypatch.setattr(rotation, "ROOT", tmp_path)
+    git = ["git", "-C", tmp_path, "-c", "user.name=test", "-c", "user.email=test@example.org"]
+    subprocess.run([*git, "init", "-q"], check=True)
+    for commits in range(3):
+        assert rotation.number() == commits
+        subprocess.run([*git, "commit", "-q", "--allow-empty", "--no-gpg-sign", "-m", "test"], check=True)

@@ -297,7 +297,8 @@ async def test_an_election(http: httpx.AsyncClient) -> None:
     mine = {"if-match": f'"{leader["token"]}"'}
     said = await ok(await http.put("/v1/elections/e", json={"value": "two"}, headers=mine))
     assert said == await ok(await http.get("/v1/elections/e")) == {**leader, "value": "two"}
-    assert (await http.put("/v1/elections/e", json={"value": "x"}, headers={"if-match": '"1"'})).status_code == 412
+    other = {"if-match": f'"{leader["token"] + 1}"'}
+    assert (await http.put("/v1/elections/e", json={"value": "x"}, headers=other)).status_code == 412
     assert (await http.delete("/v1/elections/e", headers=mine)).status_code == 204
     assert (await http.get("/v1/elections/e")).status_code == 404
 

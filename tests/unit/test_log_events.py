@@ -11,6 +11,7 @@ CALL = re.compile(r'(?:\blog|get_logger\(\))\.(\w+)[(,]\s*"([^"]*)"')
 
 def test_every_log_event_is_in_the_runbook() -> None:
     sources = [*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")]
+    sources = [path for path in sources if path.parent.name != "client"]  # it logs sentences in the user's program
     logged = {event for path in sources for level, event in CALL.findall(path.read_text()) if level != "debug"}
     assert len(logged) > 40
     section = (ROOT / "docs/runbook.md").read_text().split("## Log events")[1]

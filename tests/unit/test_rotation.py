@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -12,16 +11,6 @@ from tests.simulation.coverage import FIXED_SEEDS
 from tests.simulation.soak import KEPT
 
 TIERS = {tier.name: tier for tier in tiers.TIERS}
-
-
-def test_the_rotation_number_counts_commits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv("OARLOCK_ROTATION", raising=False)
-    monkeypatch.setattr(rotation, "ROOT", tmp_path)
-    git = ["git", "-C", tmp_path, "-c", "user.name=test", "-c", "user.email=test@example.org"]
-    subprocess.run([*git, "init", "-q"], check=True)
-    for commits in range(3):
-        assert rotation.number() == commits
-        subprocess.run([*git, "commit", "-q", "--allow-empty", "--no-gpg-sign", "-m", "test"], check=True)
 
 
 def test_a_variable_sets_the_rotation_number(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -109,6 +109,8 @@ class Coordination:
         method = scope["method"]
         _, _, resource, *names = scope["raw_path"].split(b"/")
         if resource in (b"locks", b"elections") and b"name_b64=" in scope["query_string"]:
+            if names not in ([], [b"keepalive"], [b"observe"]):
+                raise bad_request("the name is given twice: remove it from the path, or remove name_b64")
             names.insert(0, take_name(scope))
         shape = resource, len(names), names[1] if len(names) == 2 else b""
         methods = ROUTES.get(shape)

@@ -20,8 +20,8 @@ import httpx
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.cli.redaction import HIDDEN
-from oarlock.client.endpoints import is_base_url
 from oarlock.tls import NOT_TLS, REMEDIES, TlsError, shown_by, trusted
+from oarlock.urls import is_base_url
 from oarlock.version import __version__
 
 CONNECT_SECONDS = 3.0
@@ -41,7 +41,7 @@ NOT_APPLIED_SENTENCE = "Nothing was changed."
 def make_client(token: str | None = None, timeout_seconds: float = 15.0) -> httpx.Client:
     """Proxies in the environment are not used: members are reached directly."""
     headers = {"user-agent": f"oarlock/{__version__}", "accept-encoding": "identity"}
-    if token := checked_token(token):
+    if token:
         headers["authorization"] = f"Bearer {token}"
     timeout = httpx.Timeout(timeout_seconds, connect=CONNECT_SECONDS)
     return httpx.Client(headers=headers, timeout=timeout, trust_env=False, verify=_trusted())
@@ -319,5 +319,5 @@ def responsive_first(urls: Sequence[str], client: httpx.Client) -> list[str]:
 
 def connect(endpoints: Sequence[str], token: str | None) -> Endpoints:
     """The members that a command's options name. Raises CommandError."""
-    urls, client = split_endpoints(endpoints), make_client(token)
+    urls, client = split_endpoints(endpoints), make_client(checked_token(token))
     return Endpoints(responsive_first(urls, client), client)

@@ -18,6 +18,7 @@ from oarlock.cli.http import (
     PASSING,
     Mistake,
     check_port,
+    checked_token,
     error_of,
     make_client,
     no_answer,
@@ -61,7 +62,7 @@ def save(
       oarlock snapshot save - | gzip > backup.snapshot.gz     # bash: set -o pipefail
     """
     urls = split_endpoints(endpoint)
-    with opened(file) as out, make_client(client_token, TAKING_SECONDS) as client:
+    with opened(file) as out, make_client(checked_token(client_token), TAKING_SECONDS) as client:
         path = "/v1/snapshot" + ("" if last else "?fresh=true")
         size, index = _fetch(client, responsive_first(urls, client), path, out)
     say(f"saved {size} bytes, the state after log index {index}, to {file}")

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Sequence
 
 import httpx
 
+from oarlock.urls import is_base_url
+
 DEFAULT_ENDPOINTS = "http://127.0.0.1:2379"
 AVOID_SECONDS = 30.0
 """An endpoint that let a request time out is tried last for this long, even if it is the leader."""
@@ -30,18 +32,6 @@ def parse_urls(given: Iterable[str | Sequence[str]]) -> list[str]:
         if not is_base_url(url):
             raise ValueError(f"{without_credentials(url)!r} is not the URL of a member, such as {DEFAULT_ENDPOINTS}")
     return urls
-
-
-def is_base_url(url: str) -> bool:
-    """A path prefix is allowed. A query or a fragment is not, because it would swallow the path that is appended."""
-    if not url.startswith(("http://", "https://")) or re.search(r"[?#\s]", url):
-        return False
-    try:
-        parsed = httpx.URL(url)
-        parsed.raw_host.decode().encode("idna")  # the resolver rejects empty and overlong labels
-    except (httpx.InvalidURL, UnicodeError):
-        return False
-    return bool(parsed.raw_host) and (parsed.port is None or 0 < parsed.port < 65536)
 
 
 class Endpoints:
