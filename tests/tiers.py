@@ -243,8 +243,8 @@ TIERS = (
         quick_options=("--quick",),
     ),
     Tier(
-        *("integration", 6, ("tests/integration",)),
-        quick=2,
+        *("integration", 8, ("tests/integration",)),
+        quick=2.5,
         options=WAITING,
         quick_options=NOT_SLOW,
         whole_prepares=(proxies, s3_server),

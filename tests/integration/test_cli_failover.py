@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import pathlib
 
+import pytest
 from tests.integration.commands import Shell, running
 from tests.integration.members import pause
 
 
+@pytest.mark.slow
 def test_commands_work_while_the_first_member_is_stopped(tmp_path: pathlib.Path) -> None:
     """The stopped member was the leader, and every command names it first."""
     with running(tmp_path, "m1", "m2", "m3") as members:

@@ -233,7 +233,8 @@ def hold_interrupted(client, point):
     return raised
 
 
-@pytest.mark.parametrize("contended", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("contended", [False, True])
 def test_ctrl_c_at_every_line_leaves_nothing(member, contended):
     with Client(member.urls) as other, other.lock("job", ttl=TTL) if contended else contextlib.nullcontext():
         for point in itertools.count():

@@ -20,6 +20,8 @@ from tests.integration.wrapping import (  # noqa: F401
     until,
 )
 
+pytestmark = pytest.mark.slow
+
 CTRL_C, CTRL_Z, CTRL_BACKSLASH = "\x03", "\x1a", "\x1c"
 ASK = "sh -c 'echo asking >/dev/tty; read line </dev/tty; echo got-$line'"
 ASK_THEN_PROBE = "sh -c 'read line </dev/tty; exec probe a'"

@@ -149,4 +149,4 @@ def test_a_checkpoint_must_be_cleared_in_the_log_but_need_not_be_applied(leader:
     next_checkpoint()
     for payload in (checkpoint, clearing):
         leader.lessor.settled(payload)
-    assert leader.ask(Renew(LONG)) is None, "the second checkpoint is still under way"
+    assert leader.ask(Renew(LONG)) is None, "the second checkpoint is still in flight"

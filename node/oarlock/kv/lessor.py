@@ -76,7 +76,7 @@ class Lessor:
         self._seen = 0  # the order of the last lease that is known here
         self._ends: dict[int, End] = {}
         self._due: list[tuple[float, int]] = []  # heap; an entry may be early: what `_ends` says counts
-        self._busy: dict[int, bytes] = {}  # the command for it that is under way
+        self._busy: dict[int, bytes] = {}  # the command in flight for each lease
         self._backlog = Backlog()
         self._shortened: dict[int, int] = {}  # renewed while the log says that less is left; with their orders
         self._round: list[int] = []  # that are still to be visited
