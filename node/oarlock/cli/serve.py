@@ -148,6 +148,15 @@ def serve(
             help="URL,... Further peer URLs to try for members that do not answer at their configured ones.",
         ),
     ] = "",
+    scope: Annotated[
+        str,
+        typer.Option(
+            envvar="OARLOCK_SCOPE",
+            help="Name of this installation, such as production. All members use the same one. A data directory that is"
+            " started in a different scope is a copy, and contacts nobody.",
+            show_default="NAMESPACE/NAME under the operator, else none",
+        ),
+    ] = "",
     pod_uid: Annotated[
         str, typer.Option(envvar="OARLOCK_POD_UID", help="UID of the pod. The admin status returns it to the operator.")
     ] = "",
@@ -277,6 +286,7 @@ def serve(
             snapshot_entries=snapshot_entries,
             snapshot_wal_bytes=snapshot_wal_mib << 20,
             pod_uid=argument_text(pod_uid, "--pod-uid"),
+            scope=argument_text(scope, "--scope"),
             further_peers=_further(peers),
         )
         runs = machine_of(machine, frozenset(skip or ()))

@@ -23,5 +23,6 @@ class NodeSettings:
     low_space_bytes: int = 64 << 20  # free space under which puts are refused (rule 5)
     ballast_bytes: int = 8 << 20  # given back when the disk is full, so that deletes can still be written (rule 5)
     pod_uid: str = ""
+    scope: str = ""  # where this cluster is installed; if empty, it is derived from `peer_url` where possible
     accepted_tokens: tuple[str, ...] = field(default=(), repr=False)  # besides, while a token is replaced
     further_peers: tuple[str, ...] = ()  # peer URLs where members may be that do not answer at the configured ones

@@ -23,6 +23,7 @@ State = Literal[
     "Stale",
     "Corrupt",
     "Outdated",
+    "Copied",
     "Frozen",
     "Draining",
 ]

@@ -24,6 +24,7 @@ class State(StrEnum):
     STALE = "Stale"  # the directory belongs to another cluster
     CORRUPT = "Corrupt"  # log or snapshot damaged beyond a torn tail, or its state contradicted: replace this member
     OUTDATED = "Outdated"  # its log holds what only a newer version understands: run that version
+    COPIED = "Copied"  # its data belongs to another scope: it contacts nobody until its cluster is detached
     FROZEN = "Frozen"  # for the recovery of a lost quorum: it neither votes nor serves
     DRAINING = "Draining"  # stopping: leadership is handed over, no new writes
 
@@ -281,3 +282,6 @@ class StatusAnswer(_Answer):
     frozen_by: str | None = None  # the request that froze this member
     recovered_from: str | None = None  # effective id of the lost cluster that its own began from, if it did so here
     tokens: list[str] = []  # `token_id` of the one that it sends, then of others that it accepts
+    scope: str | None = None  # the member's own; NAMESPACE/NAME under the operator. None: it has none, or is older
+    copied_from: str | None = None  # the scope of its data, if that differs; also set while Frozen or Corrupt
+    duplicates: list[str] = []  # node ids of second processes, or of members of other scopes, rejected recently
