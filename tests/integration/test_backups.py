@@ -15,9 +15,9 @@ from tests.integration.town import PORTS, free_network
 from tests.s3 import server
 
 from oarlock_operator.api.backup import Destination
-from oarlock_operator.backups.__main__ import delete
 from oarlock_operator.backups.order import MANIFEST, Beginning, Order, Taken
 from oarlock_operator.backups.restoring import restore
+from oarlock_operator.backups.stored import delete
 from oarlock_operator.backups.stores import Store, StoreError, store
 from oarlock_operator.backups.taking import Failed, take
 from oarlock_operator.members import MemberError, Members
@@ -115,7 +115,7 @@ async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: py
             monkeypatch.undo()
             monkeypatch.setenv("NO_PROXY", "*")
             assert MANIFEST not in await kept.names()
-            await delete(kept)
+            await delete(order(), kept)
             assert await kept.names() == []
     finally:
         await members.close()

@@ -20,10 +20,11 @@ import structlog
 from .. import logs, names
 from ..members import MemberError, Members
 from ..world import Endpoint
-from .order import MANIFEST, ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
+from .order import ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
 from .restoring import restore
-from .stores import Store, StoreError, store
-from .taking import Failed, take
+from .stored import Failed, delete, find
+from .stores import StoreError, store
+from .taking import take
 
 log = structlog.get_logger(__name__)
 
@@ -54,13 +55,6 @@ class Speaker:
             writer.close()
 
 
-async def delete(kept: Store) -> None:
-    """First the manifest: what is left if this ends here is no backup. Raises StoreError."""
-    await kept.delete(MANIFEST)
-    for name in await kept.names():
-        await kept.delete(name)
-
-
 async def carry_out(order: Order, environment: Mapping[str, str], members: Members, speaker: Speaker) -> Outcome:
     """Never raises for what can go wrong with members and stores."""
     location = ""
@@ -68,8 +62,10 @@ async def carry_out(order: Order, environment: Mapping[str, str], members: Membe
         kept = store(order.destination, order.directory, environment)
         location = kept.location
         if order.action == "delete":
-            await delete(kept)
+            await delete(order, kept)
             return Outcome(location=location)
+        if order.action == "find":
+            return await find(order, kept)
         token, authorities = _secret("token").strip(), _secret("ca.crt")
         endpoints = [
             Endpoint(one.host, token, one.host if one.tls else "", authorities if one.tls else "")

@@ -130,7 +130,7 @@ def _files(order: Order) -> tuple[list[Any], list[Any], list[Any]]:
     volumes: list[dict[str, Any]] = [{"name": "tmp", "emptyDir": {}}]
     mounts: list[dict[str, Any]] = [{"name": "tmp", "mountPath": "/tmp"}]
     environment: list[dict[str, Any]] = []
-    if order.action != "delete":
+    if order.action in ("take", "restore"):
         token = {"name": names.admin_secret(cluster), "items": [{"key": TOKEN, "path": "token"}]}
         trusted = {
             "name": names.certificate_secret(cluster),
@@ -142,7 +142,7 @@ def _files(order: Order) -> tuple[list[Any], list[Any], list[Any]]:
     if destination.persistent_volume_claim is not None:
         claim = {"claimName": destination.persistent_volume_claim.claim_name}
         volumes.append({"name": "backups", "persistentVolumeClaim": claim})
-        mounts.append({"name": "backups", "mountPath": CLAIM, "readOnly": order.action == "restore"})
+        mounts.append({"name": "backups", "mountPath": CLAIM, "readOnly": order.action not in ("take", "delete")})
     if destination.s3 is not None and (secret := destination.s3.credentials_secret_name) is not None:
         environment = [
             {"name": key, "valueFrom": {"secretKeyRef": {"name": secret, "key": key, "optional": optional}}}

@@ -14,6 +14,7 @@ SECRETS = "/run/oarlock"  # the cluster's token, and whom its members trust
 CLAIM = "/backups"  # where the claim is mounted
 S3_SECRET = "/run/s3"
 MANIFEST = "manifest.json"
+NOT_OWNER = "NotOwner"  # the reason of a take or delete that found another owner's backup, and changed nothing
 
 
 def location(destination: Destination, directory: str = "") -> str:
@@ -56,8 +57,28 @@ class Restored(_Value):
     content_hash: str
 
 
+class Owner(_Value):
+    """The RaftBackup that a stored backup belongs to. It has no uid, so a re-created RaftBackup is the same owner."""
+
+    namespace: str
+    cluster: str
+    backup: str = ""  # the RaftBackup's name; in an order to find, empty matches every backup of the cluster
+
+    def __str__(self) -> str:
+        return f"the RaftBackup {self.namespace}/{self.backup} of the cluster {self.cluster}"
+
+
+def _owner(recorded: Owner | None, backup: str, cluster: str) -> Owner | None:
+    """Earlier releases recorded no owner, but they did record the RaftBackup as `namespace/name`."""
+    namespace, _, name = backup.partition("/")
+    return recorded or (Owner(namespace=namespace, cluster=cluster, backup=name) if name else None)
+
+
 class Order(_Value):
-    action: Literal["take", "delete", "restore"]
+    """`find` changes nothing. It looks up the backup in `directory`, whoever owns it, or without a directory the newest
+    backup of `owner`. It needs no members, and no Secret of the cluster."""
+
+    action: Literal["take", "delete", "restore", "find"]
     backup: str = ""  # namespace/name of the RaftBackup
     uid: str = ""
     cluster: str
@@ -65,6 +86,11 @@ class Order(_Value):
     directory: str = ""  # of this backup alone, below what the destination names
     members: tuple[Address, ...] = ()  # to restore: the seed
     beginning: Beginning | None = None
+    owner: Owner | None = None
+
+    @property
+    def owned_by(self) -> Owner | None:
+        return _owner(self.owner, self.backup, self.cluster)
 
 
 class Taken(_Value):
@@ -84,6 +110,11 @@ class Taken(_Value):
     version: str
     source: str
     taken_at: str
+    owner: Owner | None = None  # read it through `owned_by`
+
+    @property
+    def owned_by(self) -> Owner | None:
+        return _owner(self.owner, self.backup, self.cluster)
 
 
 class Outcome(_Value):
@@ -91,6 +122,8 @@ class Outcome(_Value):
 
     location: str = ""
     taken: Taken | None = None
+    directory: str = ""  # of the backup that `find` found, below the destination
+    not_found: bool = False  # `find` read the store, and the backup is not there; the Job succeeds
     restored: Restored | None = None
     reason: str = ""  # one word; empty where it did what it was told
     message: str = ""

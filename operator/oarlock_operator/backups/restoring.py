@@ -19,8 +19,8 @@ from .. import names
 from ..members import Members, url_of
 from ..world import Endpoint
 from .order import SECRETS, Order, Restored
+from .stored import Failed, manifest
 from .stores import Store, StoreError
-from .taking import Failed, manifest
 
 PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 
@@ -32,7 +32,7 @@ async def restore(order: Order, seed: Endpoint, members: Members, store: Store, 
     status = await members.status(seed)
     if status.node_id != beginning.node_id:
         raise Failed("SeedChanged", f"{seed.ip} has another disk than the one that was chosen: {status.node_id}")
-    taken = await manifest(order, store)
+    taken = await manifest(store)
     if taken is None:
         raise Failed(
             "NoBackup", f"{store.location} holds no manifest.json of a backup: name the backup's own directory"

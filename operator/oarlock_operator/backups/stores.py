@@ -7,6 +7,7 @@ sent is never held as a whole.
 from __future__ import annotations
 
 import asyncio
+import copy
 import os
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
@@ -49,6 +50,8 @@ class Store(Protocol):
     async def size(self, name: str) -> int | None: ...
     def read(self, name: str, size: int) -> AsyncIterator[bytes]: ...
     async def names(self) -> list[str]: ...
+    async def directories(self) -> list[str]: ...
+    def below(self, directory: str) -> Store: ...
     async def delete(self, name: str) -> None: ...
 
 
@@ -117,6 +120,13 @@ class Folder:
         except OSError as error:
             raise self._failed(error) from error
 
+    async def directories(self) -> list[str]:
+        names = await self.names()
+        return await asyncio.to_thread(lambda: [name for name in names if (self._path / name).is_dir()])
+
+    def below(self, directory: str) -> Folder:
+        return Folder(self._path / directory, f"{self.location.rstrip('/')}/{directory}")
+
     async def delete(self, name: str) -> None:
         try:
             await asyncio.to_thread((self._path / name).unlink, missing_ok=True)
@@ -152,8 +162,8 @@ class Bucket:
                 "there are no credentials: name a Secret in s3.credentialsSecretName, or in serviceAccountName a "
                 "ServiceAccount to which your cloud gives an identity"
             )
-        prefix = "/".join(filter(None, (place.prefix.strip("/"), directory)))
-        self.location = f"s3://{place.bucket}/{prefix}"
+        self._bucket, self._prefix = place.bucket, "/".join(filter(None, (place.prefix.strip("/"), directory)))
+        self.location = f"s3://{place.bucket}/{self._prefix}"
         options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
         authority = Path(S3_SECRET) / "ca.crt"
         if authority.exists():
@@ -162,19 +172,31 @@ class Bucket:
         if place.endpoint is not None:
             where["endpoint"] = place.endpoint
         self._store = S3Store(
-            place.bucket, prefix=prefix, region=place.region, client_options=options, disable_bulk_delete=True, **where
+            place.bucket, region=place.region, client_options=options, disable_bulk_delete=True, **where
         )
+
+    def below(self, directory: str) -> Bucket:
+        """The result shares this store's connections."""
+        inner = copy.copy(self)
+        inner._prefix = self._key(directory)
+        inner.location = f"s3://{self._bucket}/{inner._prefix}"
+        return inner
+
+    def _key(self, name: str) -> str:
+        return f"{self._prefix}/{name}" if self._prefix else name
 
     async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
         part = max(PART_BYTES, -(-size // MOST_PARTS))
         try:
-            await obstore.put_async(self._store, name, chunks, chunk_size=part, max_concurrency=3, use_multipart=True)
+            await obstore.put_async(
+                self._store, self._key(name), chunks, chunk_size=part, max_concurrency=3, use_multipart=True
+            )
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
     async def create(self, name: str, data: bytes) -> None:
         try:
-            await obstore.put_async(self._store, name, data, mode="create")
+            await obstore.put_async(self._store, self._key(name), data, mode="create")
         except AlreadyExistsError:
             raise Exists(f"{self.location}/{name} exists") from None
         except (BaseError, OSError) as error:
@@ -182,7 +204,7 @@ class Bucket:
 
     async def size(self, name: str) -> int | None:
         try:
-            return int((await obstore.head_async(self._store, name))["size"])
+            return int((await obstore.head_async(self._store, self._key(name)))["size"])
         except FileNotFoundError:
             return None
         except (BaseError, OSError) as error:
@@ -193,19 +215,27 @@ class Bucket:
         try:
             for start in range(0, size, PART_BYTES):
                 end = min(size, start + PART_BYTES)
-                yield bytes(await obstore.get_range_async(self._store, name, start=start, end=end))
+                yield bytes(await obstore.get_range_async(self._store, self._key(name), start=start, end=end))
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
     async def names(self) -> list[str]:
         try:
-            return sorted([item["path"] async for batch in obstore.list(self._store) for item in batch])
+            listed = obstore.list(self._store, self._prefix)
+            return sorted([item["path"].removeprefix(self._key("")) async for batch in listed for item in batch])
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
+    async def directories(self) -> list[str]:
+        try:
+            listed = await obstore.list_with_delimiter_async(self._store, self._prefix)
+        except (BaseError, OSError) as error:
+            raise self._failed(error) from error
+        return sorted(one.removeprefix(self._key("")) for one in listed["common_prefixes"])
+
     async def delete(self, name: str) -> None:
         try:
-            await obstore.delete_async(self._store, name)
+            await obstore.delete_async(self._store, self._key(name))
         except FileNotFoundError:
             return
         except (BaseError, OSError) as error:

@@ -11,31 +11,23 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-
-from pydantic import ValidationError
 
 from oarlock.wire.admin import Role, State, StatusAnswer
 
 from ..members import MemberError, Members
 from ..world import Endpoint
 from .order import MANIFEST, Order, Taken
+from .stored import Failed, check_owner, manifest, own_files, snapshot_name
 from .stores import Exists, Store
+
+__all__ = ["Failed", "Source", "choose", "take"]
 
 CATCH_UP_SECONDS = 20.0
 CHUNK_BYTES = 1 << 20
-
-
-class Failed(Exception):
-    """This try has failed. `reason` is one word."""
-
-    def __init__(self, reason: str, why: str):
-        super().__init__(why)
-        self.reason = reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +48,7 @@ async def take(
     """Raises Failed, MemberError, StoreError."""
     if (there := await _stored(order, store)) is not None:
         return there
-    for name in await store.names():
+    for name in await own_files(order, store):
         await store.delete(name)
     source = await choose(members, endpoints)
     taken = await _copy(order, source, members, store, now, progress)
@@ -64,7 +56,7 @@ async def take(
     _agree(await _leader(members, endpoints))  # or they began to differ meanwhile
     with suppress(Exists):  # by another pod of this Job, that was thought dead
         await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
-    if await manifest(order, store) == taken and await store.size(taken.file) == taken.size_bytes:
+    if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
         return taken
     if (there := await _stored(order, store)) is None:
         raise Failed("NotVerified", f"{store.location} does not hold what was written there")
@@ -115,7 +107,7 @@ async def _copy(
                 broken = error
                 raise
 
-        name = f"{secrets.token_hex(8)}.snapshot"
+        name = snapshot_name(order)
         try:
             await store.write(name, chunks(), size)
         except Exception:
@@ -139,31 +131,27 @@ async def _copy(
             version=source.status.version,
             source=source.status.node_id,
             taken_at=now().strftime("%Y-%m-%dT%H:%M:%SZ"),
+            owner=order.owned_by,
         )
 
 
-async def manifest(order: Order, store: Store) -> Taken | None:
-    """None where there is none of use. Raises Failed for that of another backup."""
-    size = await store.size(MANIFEST)
-    if size is None:
-        return None
-    try:
-        taken = Taken.model_validate_json(b"".join([part async for part in store.read(MANIFEST, size)]))
-    except ValidationError:
-        return None
-    if order.uid and taken.uid != order.uid:
-        raise Failed("Exists", f"{store.location} holds another backup: {taken.backup}")
-    return taken
-
-
 async def _stored(order: Order, store: Store) -> Taken | None:
-    """The backup that is there, whole; what only looks like one is deleted."""
-    taken = await manifest(order, store)
+    """Returns the intact backup that is already there. A damaged one is deleted only if this RaftBackup wrote it."""
+    taken = await manifest(store)
     if taken is not None:
-        with suppress(Failed):
+        check_owner(order, store, taken)
+        earlier = bool(order.uid) and taken.uid != order.uid
+        if earlier and order.owner is None:
+            raise Failed("Exists", f"{store.location} holds another backup: {taken.backup}")
+        try:
             await _verify(store, taken)
+        except Failed:
+            if earlier:  # the cluster's data may be different by now, so it is not taken again
+                raise
+        else:
             return taken
-    await store.delete(MANIFEST)
+    if await store.size(MANIFEST) is not None:
+        await store.delete(MANIFEST)
     return None
 
 
