@@ -290,6 +290,122 @@ spec:
                 maxLength: 512
                 minLength: 1
                 type: string
+              job:
+                description: Settings of the Jobs that back up and restore this cluster,
+                  including the final backup. Each field replaces what the Jobs would
+                  take from spec.pod.
+                properties:
+                  affinity:
+                    description: Affinity of the pod.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the pod.
+                    maxProperties: 64
+                    type: object
+                  containerSecurityContext:
+                    description: Security context of the container. It replaces the
+                      operator's as a whole; {} leaves none.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  env:
+                    description: More environment variables, such as HTTPS_PROXY for
+                      the S3 service.
+                    items:
+                      properties:
+                        name:
+                          description: Name of the variable.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator sets POD_NAME, POD_UID, POD_IP and
+                              all OARLOCK_ variables but OARLOCK_MACHINE
+                            rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE''
+                              || self in [''POD_NAME'', ''POD_UID'', ''POD_IP''])'
+                        value:
+                          description: Its value.
+                          maxLength: 32768
+                          type: string
+                        valueFrom:
+                          description: Where its value comes from, as in a pod.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                  imagePullSecrets:
+                    description: Secrets to pull the operator's image with.
+                    items:
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: More labels of the pod. The operator's own take precedence.
+                    maxProperties: 64
+                    type: object
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    description: Labels of the Nodes that the pod may run on.
+                    maxProperties: 64
+                    type: object
+                  priorityClassName:
+                    description: PriorityClass of the pod.
+                    maxLength: 253
+                    type: string
+                  resources:
+                    description: Compute resources of the container. They replace
+                      the defaults as a whole (requests of 200m CPU and 128Mi, limits
+                      of 500m and 384Mi); {} leaves them to a LimitRange.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: Upper limits.
+                        maxProperties: 16
+                        type: object
+                      requests:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: What is reserved.
+                        maxProperties: 16
+                        type: object
+                    type: object
+                  securityContext:
+                    description: Security context of the pod. It replaces the operator's
+                      as a whole; {} leaves none.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  tolerations:
+                    description: Taints that the pod tolerates.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                type: object
               minReadySeconds:
                 default: 30
                 description: In a rolling update, each updated member must stay Ready
@@ -743,6 +859,24 @@ spec:
                     type: string
                 required:
                 - reason
+                type: object
+              lastBackup:
+                description: The newest successful backup of this cluster's data.
+                properties:
+                  location:
+                    description: Where it is stored.
+                    type: string
+                  name:
+                    description: Name of the RaftBackup.
+                    type: string
+                  time:
+                    description: When the backup started.
+                    format: date-time
+                    type: string
+                required:
+                - name
+                - time
+                - location
                 type: object
               leader:
                 description: Pod of the leader.
@@ -1270,6 +1404,14 @@ spec:
       jsonPath: .status.transferredBytes
       name: Bytes
       type: integer
+    - description: When the backup started
+      jsonPath: .status.startTime
+      name: Taken
+      type: date
+    - description: Why its Job cannot run
+      jsonPath: .status.conditions[?(@.type=="Stalled")].message
+      name: Problem
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -1385,6 +1527,122 @@ spec:
                 - message: 'name exactly one destination: persistentVolumeClaim or
                     s3'
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
+              job:
+                description: Settings of the Jobs. Each field replaces the same field
+                  in spec.job of the RaftCluster. It is the only part of a RaftBackup
+                  that can be changed.
+                properties:
+                  affinity:
+                    description: Affinity of the pod.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the pod.
+                    maxProperties: 64
+                    type: object
+                  containerSecurityContext:
+                    description: Security context of the container. It replaces the
+                      operator's as a whole; {} leaves none.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  env:
+                    description: More environment variables, such as HTTPS_PROXY for
+                      the S3 service.
+                    items:
+                      properties:
+                        name:
+                          description: Name of the variable.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator sets POD_NAME, POD_UID, POD_IP and
+                              all OARLOCK_ variables but OARLOCK_MACHINE
+                            rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE''
+                              || self in [''POD_NAME'', ''POD_UID'', ''POD_IP''])'
+                        value:
+                          description: Its value.
+                          maxLength: 32768
+                          type: string
+                        valueFrom:
+                          description: Where its value comes from, as in a pod.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                  imagePullSecrets:
+                    description: Secrets to pull the operator's image with.
+                    items:
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: More labels of the pod. The operator's own take precedence.
+                    maxProperties: 64
+                    type: object
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    description: Labels of the Nodes that the pod may run on.
+                    maxProperties: 64
+                    type: object
+                  priorityClassName:
+                    description: PriorityClass of the pod.
+                    maxLength: 253
+                    type: string
+                  resources:
+                    description: Compute resources of the container. They replace
+                      the defaults as a whole (requests of 200m CPU and 128Mi, limits
+                      of 500m and 384Mi); {} leaves them to a LimitRange.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: Upper limits.
+                        maxProperties: 16
+                        type: object
+                      requests:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: What is reserved.
+                        maxProperties: 16
+                        type: object
+                    type: object
+                  securityContext:
+                    description: Security context of the pod. It replaces the operator's
+                      as a whole; {} leaves none.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  tolerations:
+                    description: Taints that the pod tolerates.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                type: object
               serviceAccountName:
                 description: ServiceAccount of the Job's pod, for the identity that
                   your cloud gives it, and for its image pull secrets. The Job needs
@@ -1397,8 +1655,19 @@ spec:
             - destination
             type: object
             x-kubernetes-validations:
-            - message: 'a RaftBackup is a record: make another one'
-              rule: self == oldSelf
+            - message: 'a RaftBackup is a record: only spec.job can change; create
+                another one'
+              rule: has(self.cluster) == has(oldSelf.cluster) && (!has(self.cluster)
+                || self.cluster == oldSelf.cluster) && has(self.destination) == has(oldSelf.destination)
+                && (!has(self.destination) || self.destination == oldSelf.destination)
+                && has(self.activeDeadlineSeconds) == has(oldSelf.activeDeadlineSeconds)
+                && (!has(self.activeDeadlineSeconds) || self.activeDeadlineSeconds
+                == oldSelf.activeDeadlineSeconds) && has(self.backoffLimit) == has(oldSelf.backoffLimit)
+                && (!has(self.backoffLimit) || self.backoffLimit == oldSelf.backoffLimit)
+                && has(self.serviceAccountName) == has(oldSelf.serviceAccountName)
+                && (!has(self.serviceAccountName) || self.serviceAccountName == oldSelf.serviceAccountName)
+                && has(self.deletionPolicy) == has(oldSelf.deletionPolicy) && (!has(self.deletionPolicy)
+                || self.deletionPolicy == oldSelf.deletionPolicy)
           status:
             description: How far it is, and where it is.
             properties:
@@ -1412,7 +1681,9 @@ spec:
               conditions:
                 description: 'Succeeded: the backup is stored and has been read back.
                   Removed: the stored backup is deleted with the RaftBackup; False
-                  says what prevents it.'
+                  says what prevents it. Stalled: present while a Job cannot run.
+                  Owned: False if the stored backup belongs to a RaftBackup elsewhere,
+                  and is never deleted from here.'
                 items:
                   properties:
                     lastTransitionTime:
@@ -1442,7 +1713,7 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: Succeeded or Removed.
+                      description: Succeeded, Removed, Stalled or Owned.
                       type: string
                   required:
                   - type
@@ -1485,7 +1756,7 @@ spec:
                 description: Node id of that member.
                 type: string
               startTime:
-                description: When its Job was made.
+                description: When the backup started.
                 format: date-time
                 type: string
               term:
@@ -1551,6 +1822,10 @@ spec:
     - description: Whether backups are made
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
+      type: string
+    - description: Why backups are made, or not
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
       type: string
     - description: When the last backup that succeeded was begun
       jsonPath: .status.lastSuccessTime
@@ -1676,6 +1951,122 @@ spec:
                 - message: 'name exactly one destination: persistentVolumeClaim or
                     s3'
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
+              job:
+                description: Settings of the Jobs. Each field replaces the same field
+                  in spec.job of the RaftCluster. It is the only part of a RaftBackup
+                  that can be changed.
+                properties:
+                  affinity:
+                    description: Affinity of the pod.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the pod.
+                    maxProperties: 64
+                    type: object
+                  containerSecurityContext:
+                    description: Security context of the container. It replaces the
+                      operator's as a whole; {} leaves none.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  env:
+                    description: More environment variables, such as HTTPS_PROXY for
+                      the S3 service.
+                    items:
+                      properties:
+                        name:
+                          description: Name of the variable.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator sets POD_NAME, POD_UID, POD_IP and
+                              all OARLOCK_ variables but OARLOCK_MACHINE
+                            rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE''
+                              || self in [''POD_NAME'', ''POD_UID'', ''POD_IP''])'
+                        value:
+                          description: Its value.
+                          maxLength: 32768
+                          type: string
+                        valueFrom:
+                          description: Where its value comes from, as in a pod.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                  imagePullSecrets:
+                    description: Secrets to pull the operator's image with.
+                    items:
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: More labels of the pod. The operator's own take precedence.
+                    maxProperties: 64
+                    type: object
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    description: Labels of the Nodes that the pod may run on.
+                    maxProperties: 64
+                    type: object
+                  priorityClassName:
+                    description: PriorityClass of the pod.
+                    maxLength: 253
+                    type: string
+                  resources:
+                    description: Compute resources of the container. They replace
+                      the defaults as a whole (requests of 200m CPU and 128Mi, limits
+                      of 500m and 384Mi); {} leaves them to a LimitRange.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: Upper limits.
+                        maxProperties: 16
+                        type: object
+                      requests:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: What is reserved.
+                        maxProperties: 16
+                        type: object
+                    type: object
+                  securityContext:
+                    description: Security context of the pod. It replaces the operator's
+                      as a whole; {} leaves none.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  tolerations:
+                    description: Taints that the pod tolerates.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                type: object
               retention:
                 default: {}
                 description: Which backups are deleted.
@@ -1693,10 +2084,11 @@ spec:
                     type: integer
                 type: object
               schedule:
-                description: 'When, as in cron: minute, hour, day of the month, month,
-                  day of the week.'
+                description: 'When, as in a CronJob: minute, hour, day of the month,
+                  month, day of the week; or @hourly, @daily, @weekly, @monthly or
+                  @yearly.'
                 maxLength: 256
-                minLength: 9
+                minLength: 6
                 type: string
               serviceAccountName:
                 description: ServiceAccount of the Job's pod, for the identity that
@@ -1731,7 +2123,8 @@ spec:
             description: What was made, and what is next.
             properties:
               conditions:
-                description: 'Ready: backups are made at the times of the schedule.'
+                description: 'Ready: backups are made at the times of the schedule,
+                  and the last one did not fail.'
                 items:
                   properties:
                     lastTransitionTime:
@@ -1776,6 +2169,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              effectiveSchedule:
+                description: spec.schedule as the operator evaluates it, in the syntax
+                  of Debian's cron.
+                type: string
               lastScheduleTime:
                 description: The last time of the schedule that was kept.
                 format: date-time

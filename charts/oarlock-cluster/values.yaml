@@ -51,6 +51,9 @@ finalBackup: ""
 # Where that goes, as spec.finalBackupDestination of a RaftCluster has it (docs/backup.md).
 finalBackupDestination: {}
 
+# Resources and pod settings of the Jobs that back up and restore the cluster, as spec.job of a RaftCluster (docs/backup.md).
+job: {}
+
 tls:
   # Off, Permissive (clients may still speak plain HTTP) or Required; plain HTTP when empty. It can change at any time.
   mode: ""

@@ -134,14 +134,21 @@ def backup_definition() -> dict[str, Any]:
     """The CustomResourceDefinition of RaftBackup."""
     spec = structural(BackupSpec.model_json_schema(by_alias=True))
     spec["description"] = "What is backed up, and where to."
+    same = [
+        f"has(self.{name}) == has(oldSelf.{name}) && (!has(self.{name}) || self.{name} == oldSelf.{name})"
+        for name in spec["properties"]
+        if name != "job"
+    ]
     spec["x-kubernetes-validations"] = [
-        {"rule": "self == oldSelf", "message": "a RaftBackup is a record: make another one"}
+        {"rule": " && ".join(same), "message": "a RaftBackup is a record: only spec.job can change; create another one"}
     ]
     columns = [
         ("Cluster", "string", ".spec.cluster.name", "The RaftCluster"),
         ("Succeeded", "string", _condition("Succeeded", "status"), "Whether it is stored, and was read back"),
         ("Reason", "string", _condition("Succeeded", "reason"), "Why it stands as it does"),
         ("Bytes", "integer", ".status.transferredBytes", "Bytes sent so far"),
+        ("Taken", "date", ".status.startTime", "When the backup started"),
+        ("Problem", "string", _condition("Stalled", "message"), "Why its Job cannot run"),
     ]
     return _definition(
         (names.BACKUP_KIND, names.BACKUP_PLURAL, ["rbk"]),
@@ -163,6 +170,7 @@ def schedule_definition() -> dict[str, Any]:
         ("Cluster", "string", ".spec.cluster.name", "The RaftCluster"),
         ("Schedule", "string", ".spec.schedule", "When"),
         ("Ready", "string", _condition("Ready", "status"), "Whether backups are made"),
+        ("Reason", "string", _condition("Ready", "reason"), "Why backups are made, or not"),
         ("Last success", "date", ".status.lastSuccessTime", "When the last backup that succeeded was begun"),
         ("Next", "string", ".status.nextScheduleTime", "When the next one is due"),
     ]

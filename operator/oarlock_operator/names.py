@@ -66,6 +66,15 @@ SCHEDULED_ANNOTATION = f"{GROUP}/scheduled-at"
 """On such a RaftBackup: for which time of the schedule."""
 EXPIRED_ANNOTATION = f"{GROUP}/expired"
 """On a RaftBackup, "true": what is stored is deleted with it, whatever its deletion policy."""
+RECORD_ANNOTATION = f"{GROUP}/stored"
+"""On a RaftBackup: where its backup is stored, and who owns it (`backups.view.Record`, as JSON)."""
+JOB_ANNOTATION = f"{GROUP}/job-settings"
+"""On a RaftBackup: its cluster's settings for Jobs, which a deletion needs after the cluster is gone. On a Job: the
+hash of the settings that it was created with."""
+CREATED_FOR_ANNOTATION = f"{GROUP}/created-for"
+"""On a RaftBackup: uid of the RaftBackupSchedule that created it."""
+TAKE_OVER_ANNOTATION = f"{GROUP}/take-over"
+"""On a RaftBackup, "true": the user confirms that no RaftBackup in another Kubernetes cluster owns its backup."""
 STORED_FINALIZER = f"{GROUP}/stored-backup"
 """On a RaftBackup: it stays until what is stored has been deleted."""
 FINAL_FINALIZER = f"{GROUP}/final-backup"
@@ -88,6 +97,7 @@ VOLUME_MANAGER = "oarlock-operator-volume"
 ROLLOUT_MANAGER = "oarlock-operator-rollout"
 BACKUP_MANAGER = "oarlock-operator-backup"
 RECOVERY_MANAGER = "oarlock-operator-recovery"
+LAST_BACKUP_MANAGER = "oarlock-operator-last-backup"
 FINAL_MANAGER = "oarlock-operator-final-backup"
 
 
@@ -140,7 +150,7 @@ def user_token(namespace: str, name: str) -> str:
 
 
 def backup_job(backup: str, action: str) -> str:
-    """`action`: take or delete."""
+    """`action`: take, find or delete."""
     return f"{backup}-{action}"
 
 

@@ -21,7 +21,7 @@ from .resources.secret import request_of
 from .stage import TlsStage
 from .world import Cluster, Seen, World
 
-LATCHES = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup")
+LATCHES = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
 BEHIND_ENTRIES = 10_000  # as in the member's own state Lagging
 
 

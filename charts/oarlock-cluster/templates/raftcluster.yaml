@@ -47,6 +47,10 @@ spec:
   {{- with .Values.finalBackup }}
   finalBackup: {{ . }}
   {{- end }}
+  {{- with .Values.job }}
+  job:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
   {{- with .Values.finalBackupDestination }}
   finalBackupDestination:
     {{- toYaml . | nindent 4 }}

@@ -36,6 +36,14 @@ spec:
       type: integer
       jsonPath: .status.transferredBytes
       description: Bytes sent so far
+    - name: Taken
+      type: date
+      jsonPath: .status.startTime
+      description: When the backup started
+    - name: Problem
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Stalled")].message
+      description: Why its Job cannot run
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
@@ -150,6 +158,116 @@ spec:
                 type: string
                 description: ServiceAccount of the Job's pod, for the identity that your cloud gives it, and for its image
                   pull secrets. The Job needs no rights in Kubernetes.
+              job:
+                properties:
+                  resources:
+                    properties:
+                      requests:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        description: What is reserved.
+                      limits:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        description: Upper limits.
+                    type: object
+                    description: Compute resources of the container. They replace the defaults as a whole (requests of 200m
+                      CPU and 128Mi, limits of 500m and 384Mi); {} leaves them to a LimitRange.
+                  labels:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: More labels of the pod. The operator's own take precedence.
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: Annotations of the pod.
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: Labels of the Nodes that the pod may run on.
+                  tolerations:
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                    description: Taints that the pod tolerates.
+                  affinity:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Affinity of the pod.
+                  priorityClassName:
+                    maxLength: 253
+                    type: string
+                    description: PriorityClass of the pod.
+                  imagePullSecrets:
+                    items:
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    description: Secrets to pull the operator's image with.
+                  securityContext:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Security context of the pod. It replaces the operator's as a whole; {} leaves none.
+                  containerSecurityContext:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Security context of the container. It replaces the operator's as a whole; {} leaves none.
+                  env:
+                    items:
+                      properties:
+                        name:
+                          description: Name of the variable.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE
+                            rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
+                              ''POD_UID'', ''POD_IP''])'
+                        value:
+                          maxLength: 32768
+                          type: string
+                          description: Its value.
+                        valueFrom:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          description: Where its value comes from, as in a pod.
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                    description: More environment variables, such as HTTPS_PROXY for the S3 service.
+                type: object
+                description: Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. It is
+                  the only part of a RaftBackup that can be changed.
               deletionPolicy:
                 default: Retain
                 description: What happens to the stored backup when the RaftBackup is deleted.
@@ -163,8 +281,15 @@ spec:
             type: object
             description: What is backed up, and where to.
             x-kubernetes-validations:
-            - rule: self == oldSelf
-              message: 'a RaftBackup is a record: make another one'
+            - rule: has(self.cluster) == has(oldSelf.cluster) && (!has(self.cluster) || self.cluster == oldSelf.cluster) &&
+                has(self.destination) == has(oldSelf.destination) && (!has(self.destination) || self.destination == oldSelf.destination)
+                && has(self.activeDeadlineSeconds) == has(oldSelf.activeDeadlineSeconds) && (!has(self.activeDeadlineSeconds)
+                || self.activeDeadlineSeconds == oldSelf.activeDeadlineSeconds) && has(self.backoffLimit) == has(oldSelf.backoffLimit)
+                && (!has(self.backoffLimit) || self.backoffLimit == oldSelf.backoffLimit) && has(self.serviceAccountName)
+                == has(oldSelf.serviceAccountName) && (!has(self.serviceAccountName) || self.serviceAccountName == oldSelf.serviceAccountName)
+                && has(self.deletionPolicy) == has(oldSelf.deletionPolicy) && (!has(self.deletionPolicy) || self.deletionPolicy
+                == oldSelf.deletionPolicy)
+              message: 'a RaftBackup is a record: only spec.job can change; create another one'
           status:
             properties:
               observedGeneration:
@@ -174,11 +299,12 @@ spec:
                 type: integer
               conditions:
                 description: 'Succeeded: the backup is stored and has been read back. Removed: the stored backup is deleted
-                  with the RaftBackup; False says what prevents it.'
+                  with the RaftBackup; False says what prevents it. Stalled: present while a Job cannot run. Owned: False
+                  if the stored backup belongs to a RaftBackup elsewhere, and is never deleted from here.'
                 items:
                   properties:
                     type:
-                      description: Succeeded or Removed.
+                      description: Succeeded, Removed, Stalled or Owned.
                       type: string
                     status:
                       description: Whether it holds.
@@ -221,7 +347,7 @@ spec:
                 x-kubernetes-list-type: map
               startTime:
                 type: string
-                description: When its Job was made.
+                description: When the backup started.
                 format: date-time
               completionTime:
                 type: string

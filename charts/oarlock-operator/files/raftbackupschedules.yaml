@@ -32,6 +32,10 @@ spec:
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       description: Whether backups are made
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      description: Why backups are made, or not
     - name: Last success
       type: date
       jsonPath: .status.lastSuccessTime
@@ -154,10 +158,121 @@ spec:
                 type: string
                 description: ServiceAccount of the Job's pod, for the identity that your cloud gives it, and for its image
                   pull secrets. The Job needs no rights in Kubernetes.
+              job:
+                properties:
+                  resources:
+                    properties:
+                      requests:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        description: What is reserved.
+                      limits:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        description: Upper limits.
+                    type: object
+                    description: Compute resources of the container. They replace the defaults as a whole (requests of 200m
+                      CPU and 128Mi, limits of 500m and 384Mi); {} leaves them to a LimitRange.
+                  labels:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: More labels of the pod. The operator's own take precedence.
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: Annotations of the pod.
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: Labels of the Nodes that the pod may run on.
+                  tolerations:
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                    description: Taints that the pod tolerates.
+                  affinity:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Affinity of the pod.
+                  priorityClassName:
+                    maxLength: 253
+                    type: string
+                    description: PriorityClass of the pod.
+                  imagePullSecrets:
+                    items:
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    description: Secrets to pull the operator's image with.
+                  securityContext:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Security context of the pod. It replaces the operator's as a whole; {} leaves none.
+                  containerSecurityContext:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Security context of the container. It replaces the operator's as a whole; {} leaves none.
+                  env:
+                    items:
+                      properties:
+                        name:
+                          description: Name of the variable.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE
+                            rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
+                              ''POD_UID'', ''POD_IP''])'
+                        value:
+                          maxLength: 32768
+                          type: string
+                          description: Its value.
+                        valueFrom:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          description: Where its value comes from, as in a pod.
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                    description: More environment variables, such as HTTPS_PROXY for the S3 service.
+                type: object
+                description: Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. It is
+                  the only part of a RaftBackup that can be changed.
               schedule:
-                description: 'When, as in cron: minute, hour, day of the month, month, day of the week.'
+                description: 'When, as in a CronJob: minute, hour, day of the month, month, day of the week; or @hourly, @daily,
+                  @weekly, @monthly or @yearly.'
                 maxLength: 256
-                minLength: 9
+                minLength: 6
                 type: string
               timeZone:
                 default: Etc/UTC
@@ -214,7 +329,7 @@ spec:
                 minimum: 0
                 type: integer
               conditions:
-                description: 'Ready: backups are made at the times of the schedule.'
+                description: 'Ready: backups are made at the times of the schedule, and the last one did not fail.'
                 items:
                   properties:
                     type:
@@ -259,6 +374,9 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              effectiveSchedule:
+                description: spec.schedule as the operator evaluates it, in the syntax of Debian's cron.
+                type: string
               lastScheduleTime:
                 type: string
                 description: The last time of the schedule that was kept.

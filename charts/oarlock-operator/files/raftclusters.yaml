@@ -490,6 +490,116 @@ spec:
                     - message: 'name exactly one destination: persistentVolumeClaim or s3'
                       rule: has(self.persistentVolumeClaim) != has(self.s3)
                 type: object
+              job:
+                properties:
+                  resources:
+                    properties:
+                      requests:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        description: What is reserved.
+                      limits:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        description: Upper limits.
+                    type: object
+                    description: Compute resources of the container. They replace the defaults as a whole (requests of 200m
+                      CPU and 128Mi, limits of 500m and 384Mi); {} leaves them to a LimitRange.
+                  labels:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: More labels of the pod. The operator's own take precedence.
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: Annotations of the pod.
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    description: Labels of the Nodes that the pod may run on.
+                  tolerations:
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                    description: Taints that the pod tolerates.
+                  affinity:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Affinity of the pod.
+                  priorityClassName:
+                    maxLength: 253
+                    type: string
+                    description: PriorityClass of the pod.
+                  imagePullSecrets:
+                    items:
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    description: Secrets to pull the operator's image with.
+                  securityContext:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Security context of the pod. It replaces the operator's as a whole; {} leaves none.
+                  containerSecurityContext:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    description: Security context of the container. It replaces the operator's as a whole; {} leaves none.
+                  env:
+                    items:
+                      properties:
+                        name:
+                          description: Name of the variable.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE
+                            rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
+                              ''POD_UID'', ''POD_IP''])'
+                        value:
+                          maxLength: 32768
+                          type: string
+                          description: Its value.
+                        valueFrom:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          description: Where its value comes from, as in a pod.
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                    description: More environment variables, such as HTTPS_PROXY for the S3 service.
+                type: object
+                description: Settings of the Jobs that back up and restore this cluster, including the final backup. Each
+                  field replaces what the Jobs would take from spec.pod.
               finalBackup:
                 default: None
                 description: 'Required: when the RaftCluster is deleted, it stays until a last backup has been stored and
@@ -792,6 +902,24 @@ spec:
                 - reason
                 type: object
                 description: The last backup of a RaftCluster that is being deleted.
+              lastBackup:
+                properties:
+                  name:
+                    description: Name of the RaftBackup.
+                    type: string
+                  time:
+                    description: When the backup started.
+                    format: date-time
+                    type: string
+                  location:
+                    description: Where it is stored.
+                    type: string
+                required:
+                - name
+                - time
+                - location
+                type: object
+                description: The newest successful backup of this cluster's data.
               snapshotNow:
                 description: Last value of the annotation oarlock.dev/snapshot-now for which every participating member has
                   taken a snapshot.

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Field
 
 from .base import Model
+from .job import JobSettings
 from .places import ONE_PLACE, Destination
 from .spec import Policy
 from .status import MAP_BY_TYPE, Condition, ObservedGeneration
@@ -41,6 +42,13 @@ class Taking(Model):
             "image pull secrets. The Job needs no rights in Kubernetes.",
         ),
     ] = None
+    job: Annotated[
+        JobSettings | None,
+        Field(
+            description="Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. It "
+            "is the only part of a RaftBackup that can be changed."
+        ),
+    ] = None
 
 
 class BackupSpec(Taking):
@@ -51,7 +59,7 @@ class BackupSpec(Taking):
 
 
 class BackupCondition(Condition):
-    type: str = Field(description="Succeeded or Removed.")
+    type: str = Field(description="Succeeded, Removed, Stalled or Owned.")
 
 
 class BackupStatus(Model):
@@ -61,11 +69,12 @@ class BackupStatus(Model):
         Field(
             max_length=16,
             description="Succeeded: the backup is stored and has been read back. Removed: the stored backup is deleted "
-            "with the RaftBackup; False says what prevents it.",
+            "with the RaftBackup; False says what prevents it. Stalled: present while a Job cannot run. Owned: False "
+            "if the stored backup belongs to a RaftBackup elsewhere, and is never deleted from here.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()
-    start_time: Annotated[str | None, Field(description="When its Job was made.", json_schema_extra=TIME)] = None
+    start_time: Annotated[str | None, Field(description="When the backup started.", json_schema_extra=TIME)] = None
     completion_time: Annotated[str | None, Field(description="When it ended.", json_schema_extra=TIME)] = None
     transferred_bytes: Annotated[int, Field(description="Bytes sent so far.", json_schema_extra=INT64)] = 0
     location: Annotated[str, Field(description="Where it is: what a restore is told.")] = ""
@@ -98,9 +107,10 @@ class ScheduleSpec(Taking):
     schedule: Annotated[
         str,
         Field(
-            min_length=9,
+            min_length=6,
             max_length=256,
-            description="When, as in cron: minute, hour, day of the month, month, day of the week.",
+            description="When, as in a CronJob: minute, hour, day of the month, month, day of the week; or @hourly, "
+            "@daily, @weekly, @monthly or @yearly.",
         ),
     ]
     time_zone: Annotated[str, Field(min_length=1, max_length=64, description="Time zone of the schedule.")] = "Etc/UTC"
@@ -132,10 +142,13 @@ class ScheduleStatus(Model):
         tuple[ScheduleCondition, ...],
         Field(
             max_length=16,
-            description="Ready: backups are made at the times of the schedule.",
+            description="Ready: backups are made at the times of the schedule, and the last one did not fail.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()
+    effective_schedule: Annotated[
+        str, Field(description="spec.schedule as the operator evaluates it, in the syntax of Debian's cron.")
+    ] = ""
     last_schedule_time: Annotated[
         str | None, Field(description="The last time of the schedule that was kept.", json_schema_extra=TIME)
     ] = None

@@ -6,24 +6,16 @@ object impossible to correct or delete.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
-from pydantic import Field, WithJsonSchema
+from pydantic import Field
 
-from .base import Model
+from .base import QUANTITY as QUANTITY
+from .base import Model, Quantity
+from .job import JobSettings
 from .places import ONE_PLACE, Destination
 from .pod import PodSettings, ServiceSettings
 
-QUANTITY = (
-    r"^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))"
-    r"(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$"
-)
-_QUANTITY_SCHEMA: dict[str, Any] = {
-    "anyOf": [{"type": "integer"}, {"type": "string"}],
-    "pattern": QUANTITY,
-    "x-kubernetes-int-or-string": True,
-}
-Quantity = Annotated[str | int, WithJsonSchema(_QUANTITY_SCHEMA)]
 Policy = Literal["Retain", "Delete"]
 
 # Without isQuantity an object with `banana` can be stored and then neither corrected nor deleted.
@@ -230,6 +222,13 @@ class Spec(Model):
     ] = None
     bootstrap: Annotated[
         Bootstrap | None, Field(description="How the cluster begins; empty when absent. Not read once it exists.")
+    ] = None
+    job: Annotated[
+        JobSettings | None,
+        Field(
+            description="Settings of the Jobs that back up and restore this cluster, including the final backup. Each "
+            "field replaces what the Jobs would take from spec.pod."
+        ),
     ] = None
     final_backup: Literal["None", "Required"] = Field(
         default="None",

@@ -106,6 +106,12 @@ class FinalBackupStatus(Model):
     name: str = Field(default="", description="The RaftBackup.")
 
 
+class LastBackupStatus(Model):
+    name: str = Field(description="Name of the RaftBackup.")
+    time: Annotated[str, Field(description="When the backup started.", json_schema_extra={"format": "date-time"})]
+    location: str = Field(description="Where it is stored.")
+
+
 OperationType = Literal[
     "Bootstrap",
     "ScaleOut",
@@ -229,6 +235,9 @@ class Status(Model):
     ] = None
     final_backup: Annotated[
         FinalBackupStatus | None, Field(description="The last backup of a RaftCluster that is being deleted.")
+    ] = None
+    last_backup: Annotated[
+        LastBackupStatus | None, Field(description="The newest successful backup of this cluster's data.")
     ] = None
     snapshot_now: str = Field(
         default="",
