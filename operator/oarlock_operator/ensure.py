@@ -19,7 +19,7 @@ from .certificates import MakeAuthority, WriteCertificate, next_step
 from .classes import differs
 from .diagnose import Diagnosis, Verdict, blocked_claims, everybody
 from .hibernation import places, replicas_before, resumes
-from .resources import budget, claims, network, secret, services, statefulset
+from .resources import budget, claims, defaults, network, secret, services, statefulset
 from .resources.certificates import published
 from .resources.common import covers, orphaned, owned
 from .rules.grow import joining
@@ -102,6 +102,7 @@ def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
             rollout.to_write(world),
             world.statefulset,
             noted,
+            defaults.of(world),
         ),
     ]
     others = taken(world)

@@ -55,6 +55,14 @@ REFRESHED_ANNOTATION = f"{GROUP}/refreshed"
 """On a disruption budget: changed so that Kubernetes counts its pods anew."""
 MEMBER_ANNOTATION = f"{GROUP}/member"
 """On a volume claim: node id of the member whose disk it holds."""
+DEFAULTS_ANNOTATION = f"{GROUP}/defaults"
+"""On a volume claim: the defaults that were chosen when its cluster was created (`resources/defaults.py`)."""
+UNPRUNED = {
+    "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
+    "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+}
+"""Annotations of objects that have no owner. Argo CD can take `app.kubernetes.io/instance` for its own tracking label,
+and would then delete such an object because it is not in Git."""
 
 BACKUP_LABEL = f"{GROUP}/backup"
 """On Jobs and their pods: the RaftBackup that they work for."""

@@ -15,6 +15,7 @@ import structlog
 
 from . import act, ensure, events, names, observe, operation, plan, status
 from .actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation
+from .admission import new_defaults
 from .api.status import OperationStatus, Status
 from .backoff import LONGEST_SECONDS, Backoff
 from .diagnose import Diagnosis, diagnose
@@ -115,6 +116,7 @@ class Reconciler:
             world = self._placed(world)
             diagnosis = diagnose(world)
             if fresh:
+                world = replace(world, new_defaults=await new_defaults(self._kube, world))
                 access, refused = await self._logins.look(world, diagnosis), await refusal(self._kube, world)
                 self._read.world = replace(self._read.world, access=access, refused=refused)
                 world = self._placed(replace(world, access=access, refused=refused))  # others may have begun meanwhile

@@ -13,11 +13,11 @@ from __future__ import annotations
 import re
 from decimal import Decimal
 
-from . import names, rollout
+from . import rollout
 from .ensure import this
 from .kube import Kube, KubeError
 from .quantities import quantity
-from .resources.statefulset import Template, statefulset
+from .resources.statefulset import Template, sample_pod, statefulset
 from .world import Manifest, World
 
 
@@ -38,20 +38,11 @@ async def refusal(kube: Kube, world: World) -> str:
 
 def _pod(live: Manifest, want: Template) -> Manifest:
     """As the StatefulSet would make it, but for its name, which another pod has."""
-    name, meta = live["metadata"]["name"], want.body["metadata"]
-    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": live["metadata"]["uid"]}
-    claim = {"name": "data", "persistentVolumeClaim": {"claimName": names.claim(name, 0)}}
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {
-            **meta,
-            "generateName": f"{name}-",
-            "namespace": live["metadata"]["namespace"],
-            "ownerReferences": [{**owner, "controller": True}],
-        },
-        "spec": {**want.body["spec"], "volumes": [*want.body["spec"]["volumes"], claim]},
-    }
+    meta = live["metadata"]
+    pod = sample_pod(meta["name"], meta["namespace"], want)
+    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": meta["name"], "uid": meta["uid"]}
+    pod["metadata"]["ownerReferences"] = [{**owner, "controller": True}]
+    return pod
 
 
 def _unable(why: str) -> bool:

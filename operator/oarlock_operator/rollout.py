@@ -12,6 +12,7 @@ from __future__ import annotations
 from . import names
 from .encryption import follows, stage
 from .hibernation import START_SECONDS, resumes
+from .resources import defaults
 from .resources.statefulset import Template, template
 from .stage import of_template
 from .world import Manifest, Pod, World
@@ -19,7 +20,7 @@ from .world import Manifest, Pod, World
 
 def rendered(world: World) -> Template:
     """What the spec asks for."""
-    return template(world.cluster, world.default_image, stage(world))
+    return template(world.cluster, world.default_image, stage(world), defaults.of(world))
 
 
 def failed(world: World) -> bool:
@@ -113,7 +114,7 @@ def _good(world: World) -> Manifest:
     if world.good_template is not None and follows(world, of_template(world.good_template)):
         return world.good_template
     changes = {"image": rollout.good_image, "resources": rollout.good_resources}
-    return template(world.cluster.with_spec(**changes), world.default_image, stage(world)).body
+    return template(world.cluster.with_spec(**changes), world.default_image, stage(world), defaults.of(world)).body
 
 
 def of_revision(revision: Manifest) -> Manifest:

@@ -3,6 +3,7 @@ even when the event loop hangs; that is when it must say so."""
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Callable, Iterable
 from socketserver import ThreadingMixIn
@@ -17,6 +18,16 @@ if TYPE_CHECKING:
 
 class _Server(ThreadingMixIn, WSGIServer):
     daemon_threads = True
+
+
+class _Server6(_Server):
+    """Listens on IPv6, and on IPv4 too if its address is the wildcard."""
+
+    address_family = socket.AF_INET6
+
+    def server_bind(self) -> None:
+        self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        super().server_bind()
 
 
 class _Silent(WSGIRequestHandler):
@@ -50,8 +61,13 @@ def application(registry: CollectorRegistry, sick: Probe, unready: Probe) -> WSG
 def serve(
     host: str, port: int, registry: CollectorRegistry, sick: Probe, unready: Probe
 ) -> tuple[int, Callable[[], None]]:
-    """Start serving; returns the port and what ends it. Port 0 takes any. Raises OSError when the port is taken."""
-    server = make_server(host, port, application(registry, sick, unready), server_class=_Server, handler_class=_Silent)
+    """Start serving; returns the port and what ends it. Port 0 takes any. Raises OSError when the port is taken.
+
+    An empty host means every IPv4 and IPv6 address.
+    """
+    host = host or ("::" if socket.has_dualstack_ipv6() else "0.0.0.0")
+    kind = _Server6 if ":" in host else _Server
+    server = make_server(host, port, application(registry, sick, unready), server_class=kind, handler_class=_Silent)
     thread = threading.Thread(target=server.serve_forever, name="metrics and probes", daemon=True)
     thread.start()
 

@@ -22,7 +22,7 @@ class Settings(BaseSettings):
     image: str = Field(default="oarlock/operator:0.2.0", description="The operator's own image: Jobs run it, too.")
     namespace: str = Field(default="", description="The operator's own namespace; empty outside a pod.")
     watch_namespace: str = Field(default="", description="Manage RaftClusters in this namespace only.")
-    host: str = Field(default="0.0.0.0", description="Address of the port for metrics and liveness.")
+    host: str = Field(default="", description="Address of the port for metrics and liveness; all if empty.")
     port: int = Field(default=8080, ge=0, le=65_535, description="Port for metrics and liveness.")
     rolling_clusters: int = Field(default=3, ge=1, description="How many clusters may be in a rolling update at once.")
     log_format: str = Field(default="json", pattern="^(json|console)$")

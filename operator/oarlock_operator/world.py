@@ -220,6 +220,7 @@ class World:
     tried: SnapshotTry | None = None  # what was done in this pass
     good_template: Manifest | None = None  # the last good one, read when it is to be written again
     default_image: str = ""  # of members whose spec names none
+    new_defaults: str = ""  # JSON of the defaults that a new cluster gets; empty for an existing cluster
     operator_namespace: str = ""  # empty when the operator does not run in a pod
     now: float = 0.0  # Unix seconds
     may_roll: bool = True  # whether one more cluster may begin a rolling update

@@ -108,6 +108,7 @@ def _make_claim(sim: Sim, sts: Manifest, ordinal: int) -> None:
         "name": claim,
         "namespace": sts["metadata"]["namespace"],
         "labels": template["metadata"]["labels"],
+        "annotations": template["metadata"].get("annotations", {}),
         "finalizers": [PROTECTION],
     }
     template["spec"].setdefault("storageClassName", CLASSES[0])

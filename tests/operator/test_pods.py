@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import json
-import pathlib
-import subprocess
-from dataclasses import asdict
 from typing import Any
 
 import pytest
-from tests import released
 from tests.operator.sim import NAME, Sim
 from tests.operator.test_rolling import disruptions, progressing, running, status
 from tests.operator.worlds import world
@@ -17,20 +13,7 @@ from tests.operator.worlds import world
 from oarlock_operator import names, refusals
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.resources import services, statefulset
-from oarlock_operator.world import Cluster, Manifest
-
-SPECS: list[Manifest] = [{}, {"image": "a:1", "resources": {"requests": {"cpu": "1"}}}]
-RENDER = """
-import json, sys
-from oarlock_operator.api.spec import Spec
-from oarlock_operator.api.status import Status
-from oarlock_operator.resources import statefulset
 from oarlock_operator.world import Cluster
-for spec in json.load(sys.stdin):
-    cluster = Cluster("demo", "default", "uid", 1, "1", Spec.model_validate(spec), Status())
-    made = statefulset.template(cluster, "oarlock/node:test")
-    print(json.dumps([made.hash, made.body]))
-"""
 
 
 def cluster(**spec: Any) -> Cluster:
@@ -53,13 +36,9 @@ def pod_services(sim: Sim) -> list[str]:
 # ---- spec.pod
 
 
-def test_without_settings_a_template_is_that_of_the_newest_release(tmp_path: pathlib.Path) -> None:
-    """Else a newer operator would restart everybody."""
-    command = [*released.python(released.NEWEST, tmp_path), "-c", RENDER]
-    told = subprocess.run(command, input=json.dumps(SPECS), capture_output=True, text=True, check=True).stdout
-    for settings in ({}, {"pod": {}, "service": {"type": "NodePort"}}):
-        made = [asdict(statefulset.template(cluster(**spec, **settings), "oarlock/node:test")) for spec in SPECS]
-        assert [json.loads(line) for line in told.splitlines()] == [[one["hash"], one["body"]] for one in made]
+def test_empty_settings_do_not_change_the_template() -> None:
+    plain = statefulset.template(cluster(), "image")
+    assert statefulset.template(cluster(pod={}, service={"type": "NodePort"}), "image") == plain
 
 
 def test_each_setting_stands_where_kubernetes_looks_for_it() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -21,6 +22,7 @@ from oarlock_operator.members import MemberError, Members
 from oarlock_operator.metrics import Metrics
 from oarlock_operator.readiness import Readiness
 from oarlock_operator.serving import serve
+from oarlock_operator.settings import Settings
 from oarlock_operator.world import Endpoint
 
 INSTALL = Path(__file__).resolve().parents[2] / "manifests/install.yaml"
@@ -118,6 +120,18 @@ def test_liveness_fails_when_something_is_sick_and_metrics_are_served() -> None:
         ):
             assert name in body
         assert get(port, "/other")[0] == 404
+    finally:
+        stop()
+
+
+@pytest.mark.parametrize("ipv6", [True, False], ids=["as the host has it", "without IPv6"])
+def test_the_operators_port_listens_on_every_address(monkeypatch: pytest.MonkeyPatch, ipv6: bool) -> None:
+    if not ipv6:
+        monkeypatch.setattr(socket, "has_ipv6", False)
+    port, stop = serve(Settings().host, 0, CollectorRegistry(), lambda: "", lambda: "")
+    try:
+        for host in ("127.0.0.1", "[::1]") if socket.has_dualstack_ipv6() else ("127.0.0.1",):
+            assert httpx.get(f"http://{host}:{port}/healthz", trust_env=False).text == "ok\n"
     finally:
         stop()
 

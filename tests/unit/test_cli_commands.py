@@ -226,7 +226,7 @@ def test_addresses(text: str, host: str, port: int, url: str) -> None:
 
 def test_wildcard_is_advertised_by_the_hosts_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: "box")
-    for text in (":2379", "0.0.0.0:2379", "[::]:2379"):
+    for text in (":2379", "*:2379", "0.0.0.0:2379", "[::]:2379"):
         assert Address.parse(text, "--listen-client").url(Mode.OFF) == "http://box:2379"
 
 

@@ -50,7 +50,7 @@ class Address:
 
     @classmethod
     def parse(cls, text: str, option: str) -> Address:
-        """`host:port`, `[v6]:port`, or `:port` for every address. Raises CommandError."""
+        """`host:port`, `[v6]:port`, or `:port` and `*:port` for every address. Raises CommandError."""
         host, colon, port = text.strip().rpartition(":")
         if not colon or "/" in host or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
             raise CommandError(f"{option} takes HOST:PORT, not {text!r}", USAGE)
@@ -58,7 +58,7 @@ class Address:
             host.encode("idna")  # The resolver does this.
         except UnicodeError:
             raise CommandError(f"{option} takes HOST:PORT, and {host!r} is not a valid host name", USAGE) from None
-        return cls(host.removeprefix("[").removesuffix("]"), int(port))
+        return cls("" if host == "*" else host.removeprefix("[").removesuffix("]"), int(port))
 
     def url(self, mode: Mode) -> str:
         """How others may reach it, as far as this machine can tell."""

@@ -5,6 +5,7 @@
 * Fields that cannot be changed (volumeClaimTemplates, serviceName, selector) are copied from the live object.
 * Probes: none fails because of replay, a peer, a quorum or a slow disk. Startup asks whether the identity is loaded and
   the port open; liveness only whether the event loop turns.
+* The template must work with the image of every release, because `spec.image` may name an old one.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from ..quantities import quantity
 from ..stage import TlsStage
 from ..world import Cluster, Manifest
 from .common import child
+from .defaults import NONE, Defaults
 from .pods import settle
 
 USER = 65532
@@ -32,6 +34,14 @@ SCRAPED = {
     "prometheus.io/path": "/metrics",
 }
 CERTIFICATE_DIRECTORY = "/etc/oarlock/certificate"
+NAMESPACE_DIRECTORY = "/etc/oarlock/namespace"
+"""The token is mounted below the name of the namespace that the template was rendered for, and is read below the name
+of the namespace that the pod runs in. A pod that was copied into another namespace finds no token, so its member exits
+before it opens its volume or contacts the original cluster."""
+NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"  # `spec.pod.env` cannot set names with this prefix.
+EVERY_ADDRESS = "*"
+"""IPv4 and IPv6. Older images pass it to the resolver and listen on IPv4. The first release rejects an empty host, and
+`[::]` fails on a kernel without IPv6."""
 DRAIN_SECONDS = 3  # for endpoints to be withdrawn everywhere before the process is told to stop
 
 
@@ -43,10 +53,14 @@ class Template:
     body: Manifest
 
 
-def template(cluster: Cluster, default_image: str, stage: TlsStage = TlsStage.PLAIN) -> Template:
+def template(
+    cluster: Cluster, default_image: str, stage: TlsStage = TlsStage.PLAIN, defaults: Defaults = NONE
+) -> Template:
     """What the spec asks for. Not to be changed: a pass asks for it many times, and gets the same one."""
     resources = cluster.spec.resources
     asked = resources.model_dump_json(by_alias=True, exclude_none=True) if resources is not None else ""
+    if resources is None and defaults.requests:
+        asked = json.dumps({"requests": dict(defaults.requests)})
     ops = stage is not TlsStage.PLAIN and cluster.spec.tls is not None and cluster.spec.tls.ops_port
     settings = cluster.spec.pod.model_dump_json(exclude_none=True) if cluster.spec.pod is not None else ""
     return _template(cluster.name, cluster.namespace, cluster.spec.image or default_image, asked, stage, ops, settings)
@@ -66,8 +80,24 @@ def _template(
     return Template(hashlib.sha256(text.encode()).hexdigest()[:16], body)
 
 
+def sample_pod(name: str, namespace: str, template: Template) -> Manifest:
+    """Returns a pod as the StatefulSet would create it, but with a generated name. It is meant for dry runs."""
+    claim = {"name": "data", "persistentVolumeClaim": {"claimName": names.claim(name, 0)}}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {**template.body["metadata"], "generateName": f"{name}-", "namespace": namespace},
+        "spec": {**template.body["spec"], "volumes": [*template.body["spec"]["volumes"], claim]},
+    }
+
+
 def statefulset(
-    cluster: Cluster, replicas: int, template: Template, live: Manifest | None, hibernated: int = 0
+    cluster: Cluster,
+    replicas: int,
+    template: Template,
+    live: Manifest | None,
+    hibernated: int = 0,
+    defaults: Defaults = NONE,
 ) -> Manifest:
     """`replicas` is the diagnosis's, which knows about membership; `live` is the existing object, if any. `hibernated`:
     how many there were, where that is to be noted.
@@ -83,7 +113,7 @@ def statefulset(
         "updateStrategy": {"type": "OnDelete"},
         # The StatefulSet never deletes a volume: the operator does, once the membership is committed.
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
-        "volumeClaimTemplates": _claims(fixed.get("volumeClaimTemplates"), cluster),
+        "volumeClaimTemplates": _claims(fixed.get("volumeClaimTemplates"), cluster, defaults),
         "template": template.hash,
         **({"hibernated": hibernated} if hibernated else {}),
     }
@@ -108,7 +138,7 @@ def claims_outlived(cluster: Cluster, live: Manifest) -> bool:
     return False
 
 
-def _claims(live: list[Manifest] | None, cluster: Cluster) -> list[Manifest]:
+def _claims(live: list[Manifest] | None, cluster: Cluster, defaults: Defaults) -> list[Manifest]:
     if live is not None:
         return [{key: value for key, value in claim.items() if key != "status"} for claim in live]
     spec: dict[str, Any] = {
@@ -122,14 +152,14 @@ def _claims(live: list[Manifest] | None, cluster: Cluster) -> list[Manifest]:
         {
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
-            "metadata": {"name": "data", "labels": labels},
+            "metadata": {"name": "data", "labels": labels, "annotations": names.UNPRUNED | defaults.annotations()},
             "spec": spec,
         }
     ]
 
 
 def _encrypt(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: bool) -> None:
-    """What a template has besides, where its pods speak TLS. Without it, it stays byte for byte as it always was."""
+    """What a template has besides, where its pods speak TLS."""
     client, peer = {
         TlsStage.BOTH: ("permissive", "permissive"),
         TlsStage.PERMISSIVE: ("permissive", "required"),
@@ -199,19 +229,20 @@ def _container(name: str, namespace: str, image: str, resources: str, scheme: st
             "serve",
             "--name=$(POD_NAME)",
             "--data-dir=/data",
-            f"--listen-client=0.0.0.0:{names.CLIENT_PORT}",
-            f"--listen-peer=0.0.0.0:{names.PEER_PORT}",
-            f"--listen-ops=0.0.0.0:{names.OPS_PORT}",
+            f"--listen-client={EVERY_ADDRESS}:{names.CLIENT_PORT}",
+            f"--listen-peer={EVERY_ADDRESS}:{names.PEER_PORT}",
+            f"--listen-ops={EVERY_ADDRESS}:{names.OPS_PORT}",
             f"--client-url={names.client_url(name, namespace, '$(POD_NAME)', scheme)}",
             f"--peer-url={names.peer_url(name, namespace, '$(POD_NAME)', scheme)}",
             "--advertise-ip=$(POD_IP)",
             "--pod-uid=$(POD_UID)",
-            "--cluster-token-file=/etc/oarlock/token/token",
+            f"--cluster-token-file={NAMESPACE_DIRECTORY}/$({NAMESPACE_VARIABLE})/token",
         ],
         "env": [
             _field("POD_NAME", "metadata.name"),
             _field("POD_UID", "metadata.uid"),
             _field("POD_IP", "status.podIP"),
+            _field(NAMESPACE_VARIABLE, "metadata.namespace"),
             # Of the admin Secret; not there but while the token is replaced. Older images do not know the variable.
             {"name": "OARLOCK_ACCEPT_TOKEN_FILE", "value": "/etc/oarlock/token/next:/etc/oarlock/token/previous"},
         ],
@@ -232,6 +263,7 @@ def _container(name: str, namespace: str, image: str, resources: str, scheme: st
         "volumeMounts": [
             {"name": "data", "mountPath": "/data"},
             {"name": "token", "mountPath": "/etc/oarlock/token", "readOnly": True},
+            {"name": "token", "mountPath": f"{NAMESPACE_DIRECTORY}/{namespace}", "readOnly": True},
             {"name": "tmp", "mountPath": "/tmp"},
         ],
     }

@@ -1,0 +1,77 @@
+"""The default requests of a new cluster fit the LimitRange and the ResourceQuota of its namespace."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from tests.apiserver.conftest import Port
+from tests.apiserver.server import ApiServer
+from tests.apiserver.test_pods import asking
+
+from oarlock_operator import observe, rollout
+from oarlock_operator.admission import new_defaults
+from oarlock_operator.kube import KubeError, Manifest
+from oarlock_operator.resources.statefulset import sample_pod
+from oarlock_operator.world import World
+
+MERGE = {"content-type": "application/merge-patch+json"}
+DEFAULT = {"cpu": "100m", "memory": "128Mi"}
+
+
+def add_quota(server: ApiServer, port: Port, hard: Manifest, *, counted: bool = True) -> None:
+    """Writes the status too, as the quota controller would. `counted` is false until the usage is known."""
+    quotas = f"/api/v1/namespaces/{port.namespace}/resourcequotas"
+    server.make(quotas, {"metadata": {"name": "quota"}, "spec": {"hard": hard}})
+    status = {"status": {"hard": hard, "used": dict.fromkeys(hard, "0") if counted else {}}}
+    server.http.patch(f"{quotas}/quota/status", json=status, headers=MERGE).raise_for_status()
+
+
+async def first_pod(port: Port, **spec: Manifest) -> Manifest:
+    """Returns the first pod of a new cluster as the API server admits it. Raises KubeError if it is rejected."""
+    world = World(observe.cluster(await port.kube.apply(asking(port, **spec))), default_image="a:1")
+    world = replace(world, new_defaults=await new_defaults(port.kube, world))
+    return await port.kube.create(sample_pod("demo", port.namespace, rollout.rendered(world)), dry_run=True)
+
+
+def requests(pod: Manifest) -> Manifest:
+    return dict(pod["spec"]["containers"][0]["resources"].get("requests", {}))
+
+
+@pytest.mark.parametrize(
+    ("limit", "expected"),
+    [
+        ({"default": {"cpu": "50m", "memory": "100Mi"}}, {"cpu": "50m", "memory": "100Mi"}),
+        ({"defaultRequest": {"memory": "1Gi"}}, {"cpu": "100m", "memory": "1Gi"}),
+        ({"min": {"cpu": "250m"}}, {"cpu": "250m", "memory": "128Mi"}),
+        ({"max": {"memory": "100Mi"}}, {"cpu": "100m", "memory": "100Mi"}),
+        ({"default": {"cpu": "2"}, "maxLimitRequestRatio": {"cpu": "2"}}, {"cpu": "2", "memory": "128Mi"}),
+    ],
+    ids=["low default limit", "default request", "high minimum", "low maximum", "ratio"],
+)
+async def test_a_limit_range_wins_over_the_default_requests(
+    server: ApiServer, real: Port, limit: Manifest, expected: Manifest
+) -> None:
+    limits = {"metadata": {"name": "limits"}, "spec": {"limits": [{"type": "Container", **limit}]}}
+    server.make(f"/api/v1/namespaces/{real.namespace}/limitranges", limits)
+    assert requests(await first_pod(real)) == expected
+    assert await real.kube.list("v1", "Pod", real.namespace) == []
+
+
+async def test_a_quota_on_requests_admits_a_new_cluster(server: ApiServer, real: Port) -> None:
+    add_quota(server, real, {"requests.cpu": "1", "requests.memory": "1Gi"})
+    assert requests(await first_pod(real)) == DEFAULT
+
+
+async def test_a_quota_on_limits_needs_resources_in_the_spec(server: ApiServer, real: Port) -> None:
+    add_quota(server, real, {"limits.memory": "4Gi"})
+    with pytest.raises(KubeError, match=r"must specify limits\.memory"):
+        await first_pod(real)
+    assert requests(await first_pod(real, resources={"limits": {"memory": "1Gi"}})) == {"memory": "1Gi"}
+
+
+async def test_no_defaults_are_chosen_before_a_new_quota_is_counted(server: ApiServer, real: Port) -> None:
+    add_quota(server, real, {"pods": "9"}, counted=False)
+    world = World(observe.cluster(await real.kube.apply(asking(real))), default_image="a:1")
+    with pytest.raises(KubeError, match="status unknown for quota"):
+        await new_defaults(real.kube, world)
