@@ -156,13 +156,19 @@ spec:
                             minLength: 3
                             pattern: ^[a-z0-9][a-z0-9.-]*$
                             type: string
+                          checksums:
+                            default: true
+                            description: Send a SHA-256 checksum with each upload,
+                              as a bucket with Object Lock requires. Set it to false
+                              for a service that does not support checksums.
+                            type: boolean
                           credentialsSecretName:
                             description: Secret with the keys AWS_ACCESS_KEY_ID and
                               AWS_SECRET_ACCESS_KEY, if need be AWS_SESSION_TOKEN,
                               and ca.crt for a service whose certificate is signed
                               by an authority of yours. When absent, serviceAccountName
-                              must name a ServiceAccount to which your cloud gives
-                              an identity.
+                              must name a ServiceAccount that has an AWS IAM role
+                              (Amazon EKS).
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -185,6 +191,11 @@ spec:
                             maxLength: 64
                             minLength: 1
                             type: string
+                          virtualHostedStyle:
+                            default: false
+                            description: Put the bucket's name into the host name
+                              of each request, and not into the path.
+                            type: boolean
                         required:
                         - bucket
                         type: object
@@ -238,12 +249,18 @@ spec:
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
+                      checksums:
+                        default: true
+                        description: Send a SHA-256 checksum with each upload, as
+                          a bucket with Object Lock requires. Set it to false for
+                          a service that does not support checksums.
+                        type: boolean
                       credentialsSecretName:
                         description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
                           if need be AWS_SESSION_TOKEN, and ca.crt for a service whose
                           certificate is signed by an authority of yours. When absent,
-                          serviceAccountName must name a ServiceAccount to which your
-                          cloud gives an identity.
+                          serviceAccountName must name a ServiceAccount that has an
+                          AWS IAM role (Amazon EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -266,6 +283,11 @@ spec:
                         maxLength: 64
                         minLength: 1
                         type: string
+                      virtualHostedStyle:
+                        default: false
+                        description: Put the bucket's name into the host name of each
+                          request, and not into the path.
+                        type: boolean
                     required:
                     - bucket
                     type: object
@@ -1491,12 +1513,18 @@ spec:
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
+                      checksums:
+                        default: true
+                        description: Send a SHA-256 checksum with each upload, as
+                          a bucket with Object Lock requires. Set it to false for
+                          a service that does not support checksums.
+                        type: boolean
                       credentialsSecretName:
                         description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
                           if need be AWS_SESSION_TOKEN, and ca.crt for a service whose
                           certificate is signed by an authority of yours. When absent,
-                          serviceAccountName must name a ServiceAccount to which your
-                          cloud gives an identity.
+                          serviceAccountName must name a ServiceAccount that has an
+                          AWS IAM role (Amazon EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1519,6 +1547,11 @@ spec:
                         maxLength: 64
                         minLength: 1
                         type: string
+                      virtualHostedStyle:
+                        default: false
+                        description: Put the bucket's name into the host name of each
+                          request, and not into the path.
+                        type: boolean
                     required:
                     - bucket
                     type: object
@@ -1915,12 +1948,18 @@ spec:
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
+                      checksums:
+                        default: true
+                        description: Send a SHA-256 checksum with each upload, as
+                          a bucket with Object Lock requires. Set it to false for
+                          a service that does not support checksums.
+                        type: boolean
                       credentialsSecretName:
                         description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
                           if need be AWS_SESSION_TOKEN, and ca.crt for a service whose
                           certificate is signed by an authority of yours. When absent,
-                          serviceAccountName must name a ServiceAccount to which your
-                          cloud gives an identity.
+                          serviceAccountName must name a ServiceAccount that has an
+                          AWS IAM role (Amazon EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1943,6 +1982,11 @@ spec:
                         maxLength: 64
                         minLength: 1
                         type: string
+                      virtualHostedStyle:
+                        default: false
+                        description: Put the bucket's name into the host name of each
+                          request, and not into the path.
+                        type: boolean
                     required:
                     - bucket
                     type: object

@@ -8,8 +8,10 @@ It listens on a loopback address alone. It is kept in ~/.cache/oarlock by conten
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import hashlib
+import json
 import os
 import shutil
 import socket
@@ -49,17 +51,39 @@ class Server:
     objects: Path  # of a bucket, below its name
     environment: dict[str, str]  # the credentials
 
+    def request(self, method: str, path: str, body: str = "", **headers: str) -> str:
+        """Sends a request as the administrator, signed by curl, and returns the body of the response."""
+        digest = base64.b64encode(hashlib.md5(body.encode()).digest()).decode()
+        headers |= {"content-md5": digest, "x-amz-content-sha256": hashlib.sha256(body.encode()).hexdigest()}
+        command = ["curl", "-sS", "--fail-with-body", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3"]
+        command += ["--user", ":".join(self.environment.values()), "-X", method, "--data-binary", body]
+        command += [f"-H{name.replace('_', '-')}: {value}" for name, value in headers.items()]
+        done = subprocess.run([*command, self.url + path], capture_output=True, text=True, timeout=30)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def user(self, name: str, bucket: str, *actions: str) -> dict[str, str]:
+        """Creates the only user of the bucket, permitted these actions, and returns its credentials."""
+        account = f"<Account><Access>{name}</Access><Secret>not-a-secret</Secret><Role>user</Role></Account>"
+        self.request("PATCH", "/create-user", account)
+        resources = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
+        allowed = {"Effect": "Allow", "Principal": {"AWS": [name]}, "Action": actions, "Resource": resources}
+        self.request("PUT", f"/{bucket}?policy=", json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
+        return {"AWS_ACCESS_KEY_ID": name, "AWS_SECRET_ACCESS_KEY": "not-a-secret"}
+
 
 @contextlib.contextmanager
 def serving(root: Path, port: int, *buckets: str, host: str = "127.0.0.1") -> Iterator[Server]:
-    """Until the body ends."""
+    """Until the body ends. The server supports further users, bucket policies, versions and Object Lock."""
     objects, sidecar = root / "objects", root / "sidecar"
-    sidecar.mkdir(parents=True)
+    for directory in (objects, sidecar, root / "users", root / "versions"):
+        directory.mkdir(parents=True)
     for bucket in buckets:
         (objects / bucket).mkdir(parents=True)
     keys = {"AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": "not-a-secret"}
     command = [program(), "--port", f"{host}:{port}", "--access", keys["AWS_ACCESS_KEY_ID"]]
-    command += ["--secret", keys["AWS_SECRET_ACCESS_KEY"], "--quiet", "posix", "--sidecar", sidecar, objects]
+    command += ["--secret", keys["AWS_SECRET_ACCESS_KEY"], "--quiet", "--iam-dir", root / "users"]
+    command += ["posix", "--sidecar", sidecar, "--versioning-dir", root / "versions", objects]
     with (root / "server.log").open("wb") as log:
         process = subprocess.Popen([str(part) for part in command], stdout=log, stderr=log)
     try:

@@ -128,7 +128,16 @@ spec:
                         type: string
                         description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if need be AWS_SESSION_TOKEN,
                           and ca.crt for a service whose certificate is signed by an authority of yours. When absent, serviceAccountName
-                          must name a ServiceAccount to which your cloud gives an identity.
+                          must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                      checksums:
+                        default: true
+                        description: Send a SHA-256 checksum with each upload, as a bucket with Object Lock requires. Set
+                          it to false for a service that does not support checksums.
+                        type: boolean
+                      virtualHostedStyle:
+                        default: false
+                        description: Put the bucket's name into the host name of each request, and not into the path.
+                        type: boolean
                     required:
                     - bucket
                     type: object

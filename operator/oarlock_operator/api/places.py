@@ -46,9 +46,19 @@ class S3Place(Model):
             max_length=253,
             description="Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if need be "
             "AWS_SESSION_TOKEN, and ca.crt for a service whose certificate is signed by an authority of yours. When "
-            "absent, serviceAccountName must name a ServiceAccount to which your cloud gives an identity.",
+            "absent, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).",
         ),
     ] = None
+    checksums: Annotated[
+        bool,
+        Field(
+            description="Send a SHA-256 checksum with each upload, as a bucket with Object Lock requires. Set it to "
+            "false for a service that does not support checksums."
+        ),
+    ] = True
+    virtual_hosted_style: Annotated[
+        bool, Field(description="Put the bucket's name into the host name of each request, and not into the path.")
+    ] = False
 
 
 class Destination(Model):

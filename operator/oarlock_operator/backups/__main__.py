@@ -20,6 +20,7 @@ import structlog
 from .. import logs, names
 from ..members import MemberError, Members
 from ..world import Endpoint
+from . import catalog, listing
 from .order import ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
 from .restoring import restore
 from .stored import Failed, delete, find
@@ -66,6 +67,10 @@ async def carry_out(order: Order, environment: Mapping[str, str], members: Membe
             return Outcome(location=location)
         if order.action == "find":
             return await find(order, kept)
+        if order.action == "list":
+            for line in catalog.encode(await listing.entries(kept)):
+                print(line, flush=True)
+            return Outcome(location=location)
         token, authorities = _secret("token").strip(), _secret("ca.crt")
         endpoints = [
             Endpoint(one.host, token, one.host if one.tls else "", authorities if one.tls else "")
@@ -104,6 +109,8 @@ async def main() -> int:
     finally:
         server.close()
         await members.close()
+    if outcome.taken is not None:  # the spec may not fit into a termination message
+        outcome = outcome.model_copy(update={"taken": outcome.taken.model_copy(update={"spec": None})})
     log.info("backup_job_ended", **outcome.model_dump(exclude_defaults=True))
     with open(LAST_WORDS, "w") as file:  # noqa: ASYNC230  # nothing else runs by now
         file.write(outcome.model_dump_json(exclude_defaults=True))

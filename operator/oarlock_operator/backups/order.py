@@ -3,7 +3,7 @@ that is told: unknown fields are ignored."""
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
 
@@ -76,9 +76,10 @@ def _owner(recorded: Owner | None, backup: str, cluster: str) -> Owner | None:
 
 class Order(_Value):
     """`find` changes nothing. It looks up the backup in `directory`, whoever owns it, or without a directory the newest
-    backup of `owner`. It needs no members, and no Secret of the cluster."""
+    backup of `owner`. It needs no members, and no Secret of the cluster. Neither does `list`, which prints
+    every backup below the destination (catalog.py)."""
 
-    action: Literal["take", "delete", "restore", "find"]
+    action: Literal["take", "delete", "restore", "find", "list"]
     backup: str = ""  # namespace/name of the RaftBackup
     uid: str = ""
     cluster: str
@@ -87,6 +88,7 @@ class Order(_Value):
     members: tuple[Address, ...] = ()  # to restore: the seed
     beginning: Beginning | None = None
     owner: Owner | None = None
+    spec: dict[str, Any] | None = None  # for the manifest: see recorded_spec.py
 
     @property
     def owned_by(self) -> Owner | None:
@@ -111,6 +113,8 @@ class Taken(_Value):
     source: str
     taken_at: str
     owner: Owner | None = None  # read it through `owned_by`
+    spec: dict[str, Any] | None = None  # see recorded_spec.py; earlier releases recorded none
+    access_rights: bool | None = None  # whether clients needed a token
 
     @property
     def owned_by(self) -> Owner | None:

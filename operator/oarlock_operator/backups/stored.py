@@ -32,7 +32,12 @@ class Failed(Exception):
 async def manifest(store: Store) -> Taken | None:
     """Returns None if the directory has no valid manifest. Raises StoreError."""
     size = await store.size(MANIFEST)
-    if size is None or size > MAX_MANIFEST_BYTES:
+    return None if size is None else await read_manifest(store, size)
+
+
+async def read_manifest(store: Store, size: int) -> Taken | None:
+    """Like `manifest`, for a caller that knows the file's size."""
+    if size > MAX_MANIFEST_BYTES:
         return None
     try:
         return Taken.model_validate_json(b"".join([part async for part in store.read(MANIFEST, size)]))
@@ -81,7 +86,7 @@ async def find(order: Order, store: Store) -> Outcome:
     if not directory:
         directory, taken = await _newest(order, store)
         store = store.below(directory) if taken is not None else store
-    elif MANIFEST in await store.names():  # unlike a HEAD request, a listing fails if the bucket does not exist
+    else:
         taken = await manifest(store)
     if taken is None:
         return Outcome(location=store.location, not_found=True)

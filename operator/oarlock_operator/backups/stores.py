@@ -10,6 +10,7 @@ import asyncio
 import copy
 import os
 from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -21,6 +22,7 @@ from oarlock import system
 
 from ..api.places import Destination, S3Place
 from .order import CLAIM, S3_SECRET
+from .s3_errors import parse
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig
@@ -28,8 +30,13 @@ if TYPE_CHECKING:
 PART_BYTES = 8 << 20
 MOST_PARTS = 9_000  # S3 takes 10,000
 PARTIAL = ".partial"
-KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
-IDENTITY = ("AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI")
+FILE_SYSTEM_DIRECTORIES = ("lost+found", ".snapshot", ".zfs")  # the last two show older copies of a volume
+ABORT_SECONDS = 20.0  # less than the grace period of the Job's pod
+IDENTITIES = (
+    ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),  # IAM roles for service accounts
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),  # EKS Pod Identity
+)
 
 
 class StoreError(Exception):
@@ -40,8 +47,15 @@ class Exists(StoreError):
     """There is an object of this name."""
 
 
+class ChecksumsRejected(StoreError):
+    """The store rejected an upload with checksums. The caller may repeat the write, which then sends none."""
+
+
 class Store(Protocol):
-    """`size` gives None for what is not there. All else raises StoreError."""
+    """`size` returns None for a missing object. Every failure raises StoreError.
+
+    `walk` yields the path and size of every object at any depth, and the size None for a directory that it cannot list.
+    """
 
     location: str
 
@@ -51,6 +65,7 @@ class Store(Protocol):
     def read(self, name: str, size: int) -> AsyncIterator[bytes]: ...
     async def names(self) -> list[str]: ...
     async def directories(self) -> list[str]: ...
+    def walk(self) -> AsyncIterator[tuple[str, int | None]]: ...
     def below(self, directory: str) -> Store: ...
     async def delete(self, name: str) -> None: ...
 
@@ -124,6 +139,24 @@ class Folder:
         names = await self.names()
         return await asyncio.to_thread(lambda: [name for name in names if (self._path / name).is_dir()])
 
+    async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
+        await self.names()  # raises if the top directory cannot be listed
+        for found in await asyncio.to_thread(self._files):
+            yield found
+
+    def _files(self) -> list[tuple[str, int | None]]:
+        errors: list[OSError] = []
+        found: list[tuple[str, int | None]] = []
+        for parent, directories, names in os.walk(self._path, onerror=errors.append):
+            directories[:] = [name for name in directories if name not in FILE_SYSTEM_DIRECTORIES]
+            for file in (Path(parent, name) for name in names):
+                try:
+                    found.append((os.path.relpath(file, self._path), file.stat().st_size))
+                except OSError as error:
+                    errors.append(error)
+        unreadable = [one.filename for one in errors if not isinstance(one, FileNotFoundError)]
+        return found + [(os.path.relpath(path, self._path), None) for path in unreadable]
+
     def below(self, directory: str) -> Folder:
         return Folder(self._path / directory, f"{self.location.rstrip('/')}/{directory}")
 
@@ -153,27 +186,13 @@ def _sync(file: Any) -> None:
 
 
 class Bucket:
-    """Objects below a prefix. Parts of uploads that were broken off are the bucket's to remove, by a lifecycle rule."""
+    """Objects below a prefix. An upload that fails or is cancelled is aborted, so its parts do not remain."""
 
     def __init__(self, place: S3Place, directory: str, environment: Mapping[str, str]):
-        """Never asks a machine for its own identity: that is the Node's, and not this backup's."""
-        if not any(environment.get(name) for name in IDENTITY):
-            raise StoreError(
-                "there are no credentials: name a Secret in s3.credentialsSecretName, or in serviceAccountName a "
-                "ServiceAccount to which your cloud gives an identity"
-            )
         self._bucket, self._prefix = place.bucket, "/".join(filter(None, (place.prefix.strip("/"), directory)))
         self.location = f"s3://{place.bucket}/{self._prefix}"
-        options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
-        authority = Path(S3_SECRET) / "ca.crt"
-        if authority.exists():
-            options["root_certificate"] = authority.read_bytes()
-        where: dict[str, Any] = {key.lower(): environment[key] for key in KEYS if environment.get(key)}
-        if place.endpoint is not None:
-            where["endpoint"] = place.endpoint
-        self._store = S3Store(
-            place.bucket, region=place.region, client_options=options, disable_bulk_delete=True, **where
-        )
+        self._store = client(place, environment)
+        self._writer = client(place, environment, checksum_algorithm="SHA256") if place.checksums else self._store
 
     def below(self, directory: str) -> Bucket:
         """The result shares this store's connections."""
@@ -186,28 +205,56 @@ class Bucket:
         return f"{self._prefix}/{name}" if self._prefix else name
 
     async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
-        part = max(PART_BYTES, -(-size // MOST_PARTS))
-        try:
-            await obstore.put_async(
-                self._store, self._key(name), chunks, chunk_size=part, max_concurrency=3, use_multipart=True
+        """obstore aborts an upload only if its source fails, so a cancellation makes the source fail."""
+        part, source = max(PART_BYTES, -(-size // MOST_PARTS)), _Interruptible(chunks)
+        upload = asyncio.ensure_future(
+            obstore.put_async(
+                self._writer, self._key(name), source, chunk_size=part, max_concurrency=3, use_multipart=True
             )
+        )
+        try:
+            await asyncio.wait([upload])
+            upload.result()
+        except asyncio.CancelledError:
+            source.interrupt()
+            with suppress(Exception):
+                await asyncio.wait_for(upload, ABORT_SECONDS)
+            raise
         except (BaseError, OSError) as error:
+            self._check_checksums(error)
             raise self._failed(error) from error
 
+    def _check_checksums(self, error: Exception) -> None:
+        """Raises ChecksumsRejected if the store may not support checksums. Later writes then send none."""
+        if self._writer is not self._store and parse(error).rejects("checksum"):
+            self._writer = self._store
+            raise ChecksumsRejected(str(self._failed(error))) from error
+
     async def create(self, name: str, data: bytes) -> None:
+        """Checks for the object first, because some stores reject conditional writes, and others ignore them."""
+        if await self.size(name) is not None:
+            raise Exists(f"{self.location}/{name} exists")
         try:
-            await obstore.put_async(self._store, self._key(name), data, mode="create")
+            try:
+                await obstore.put_async(self._writer, self._key(name), data, mode="create")
+            except BaseError as error:
+                if not parse(error).rejects("if-none-match", "conditional"):
+                    raise
+                await obstore.put_async(self._writer, self._key(name), data)
         except AlreadyExistsError:
             raise Exists(f"{self.location}/{name} exists") from None
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
     async def size(self, name: str) -> int | None:
+        """Gets the first byte, because the response to a HEAD request has no body that could explain an error."""
         try:
-            return int((await obstore.head_async(self._store, self._key(name)))["size"])
-        except FileNotFoundError:
-            return None
+            return int((await obstore.get_async(self._store, self._key(name), options={"range": (0, 1)})).meta["size"])
         except (BaseError, OSError) as error:
+            if parse(error).no_such_object:
+                return None
+            if parse(error).status == 416:  # an empty object has no first byte
+                return 0
             raise self._failed(error) from error
 
     async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
@@ -219,12 +266,17 @@ class Bucket:
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
-    async def names(self) -> list[str]:
+    async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
         try:
-            listed = obstore.list(self._store, self._prefix)
-            return sorted([item["path"].removeprefix(self._key("")) async for batch in listed for item in batch])
+            async for batch in obstore.list(self._store, self._prefix):
+                for item in batch:
+                    if item["path"].startswith(self._key("")):  # not the object by which a console marks a folder
+                        yield item["path"].removeprefix(self._key("")), item["size"]
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
+
+    async def names(self) -> list[str]:
+        return sorted([path async for path, _ in self.walk()])
 
     async def directories(self) -> list[str]:
         try:
@@ -236,11 +288,64 @@ class Bucket:
     async def delete(self, name: str) -> None:
         try:
             await obstore.delete_async(self._store, self._key(name))
-        except FileNotFoundError:
-            return
         except (BaseError, OSError) as error:
-            raise self._failed(error) from error
+            if not parse(error).no_such_object:
+                raise self._failed(error) from error
 
     def _failed(self, error: Exception) -> StoreError:
-        first = (str(error) or type(error).__name__).splitlines()[0]
-        return StoreError(f"{self.location}: {first[:500]}")
+        return StoreError(f"{self.location}: {parse(error)}")
+
+
+def client(place: S3Place, environment: Mapping[str, str], **settings: Any) -> S3Store:
+    """Raises StoreError unless one set of credentials is complete. obstore would then use the Node's own identity."""
+    # The values of a Secret often end in a newline.
+    given = {name: value.strip() for name, value in environment.items() if value.strip()}
+    identity = next((names for names in IDENTITIES if all(name in given for name in names)), None)
+    if identity is None:
+        raise StoreError(
+            "there are no credentials: set s3.credentialsSecretName to a Secret with AWS_ACCESS_KEY_ID and "
+            "AWS_SECRET_ACCESS_KEY, or on Amazon EKS set serviceAccountName to a ServiceAccount that has an IAM role"
+        )
+    settings |= {name.lower(): given[name] for name in (*identity, "AWS_SESSION_TOKEN") if name in given}
+    options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
+    authority = Path(S3_SECRET) / "ca.crt"
+    if authority.exists():
+        options["root_certificate"] = authority.read_bytes()
+    if place.endpoint is not None:
+        host = f"://{place.bucket}." if place.virtual_hosted_style else "://"
+        settings["endpoint"] = place.endpoint.replace("://", host, 1)
+    try:
+        return S3Store(
+            place.bucket,
+            region=place.region,
+            client_options=options,
+            disable_bulk_delete=True,
+            virtual_hosted_style_request=place.virtual_hosted_style,
+            **settings,
+        )
+    except (BaseError, ValueError) as error:
+        raise StoreError(f"the settings for the bucket {place.bucket} are not valid: {parse(error)}") from error
+
+
+class _Interruptible:
+    """Passes chunks on until it is interrupted, and then fails, even while it waits for the next chunk."""
+
+    def __init__(self, chunks: AsyncIterator[bytes]):
+        self._chunks, self._interrupted = chunks, False
+        self._reading: asyncio.Future[bytes] | None = None
+
+    def interrupt(self) -> None:
+        self._interrupted = True
+        if self._reading is not None:
+            self._reading.cancel()
+
+    def __aiter__(self) -> _Interruptible:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if not self._interrupted:
+            self._reading = asyncio.ensure_future(anext(self._chunks))
+            await asyncio.wait([self._reading])
+            if not self._reading.cancelled():
+                return self._reading.result()
+        raise StoreError("the upload was interrupted")

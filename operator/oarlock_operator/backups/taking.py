@@ -2,7 +2,7 @@
 
 * It is a state at or after the moment at which the Job asked the leader, of a member that does not lead if one can.
 * First the snapshot, then what verifies it, then the manifest: without a manifest there is no backup. A try that was
-  killed leaves none, and the next one deletes what it left.
+  killed leaves none, and the next one deletes what it left, if the credentials permit that.
 * A manifest that is there already belongs to a try whose last words were lost. It counts if its snapshot is whole.
 """
 
@@ -16,15 +16,19 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 
+import structlog
+
 from oarlock.wire.admin import Role, State, StatusAnswer
 
 from ..members import MemberError, Members
 from ..world import Endpoint
 from .order import MANIFEST, Order, Taken
 from .stored import Failed, check_owner, manifest, own_files, snapshot_name
-from .stores import Exists, Store
+from .stores import ChecksumsRejected, Exists, Store, StoreError
 
 __all__ = ["Failed", "Source", "choose", "take"]
+
+log = structlog.get_logger(__name__)
 
 CATCH_UP_SECONDS = 20.0
 CHUNK_BYTES = 1 << 20
@@ -49,9 +53,16 @@ async def take(
     if (there := await _stored(order, store)) is not None:
         return there
     for name in await own_files(order, store):
-        await store.delete(name)
+        try:
+            await store.delete(name)
+        except StoreError as error:  # the credentials may not permit it, and the new snapshot has a different name
+            log.warning("backup_leftover_kept", why=str(error))
     source = await choose(members, endpoints)
-    taken = await _copy(order, source, members, store, now, progress)
+    try:
+        taken = await _copy(order, source, members, store, now, progress)
+    except ChecksumsRejected as error:
+        log.warning("backup_checksums_rejected", why=str(error))
+        taken = await _copy(order, source, members, store, now, progress)
     await _verify(store, taken)
     _agree(await _leader(members, endpoints))  # or they began to differ meanwhile
     with suppress(Exists):  # by another pod of this Job, that was thought dead
@@ -132,6 +143,8 @@ async def _copy(
             source=source.status.node_id,
             taken_at=now().strftime("%Y-%m-%dT%H:%M:%SZ"),
             owner=order.owned_by,
+            spec=order.spec,
+            access_rights=source.status.access_rights,
         )
 
 

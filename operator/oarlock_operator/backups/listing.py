@@ -1,0 +1,51 @@
+"""Lists every backup below a location, at any depth. It reads the manifests, but no snapshot."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping
+
+from .catalog import Entry
+from .order import MANIFEST
+from .stored import CONCURRENT_READS, read_manifest
+from .stores import PARTIAL, Store, StoreError
+
+_SNAPSHOT = (".snapshot", f".snapshot{PARTIAL}")
+
+
+async def entries(store: Store) -> list[Entry]:
+    """Returns the entries sorted by directory. Raises StoreError if the location itself cannot be listed."""
+    directories: dict[str, dict[str, int]] = defaultdict(dict)
+    found = []
+    async for path, size in store.walk():
+        directory, _, name = path.rpartition("/")
+        if size is None:
+            found.append(Entry(directory=path, state="Unreadable", problem="the directory cannot be listed"))
+        elif name == MANIFEST or name.endswith(_SNAPSHOT):
+            directories[directory][name] = size
+    waiting = iter(directories.items())
+
+    async def work() -> None:
+        for directory, files in waiting:
+            if (entry := await _entry(store, directory, files)) is not None:
+                found.append(entry)
+
+    await asyncio.gather(*(work() for _ in range(CONCURRENT_READS)))
+    return sorted(found, key=lambda one: one.directory)
+
+
+async def _entry(store: Store, directory: str, files: Mapping[str, int]) -> Entry | None:
+    """Returns None for a directory in which another program has stored a manifest.json."""
+    if MANIFEST not in files:
+        return Entry(directory=directory, state="Incomplete", problem="it has no manifest")
+    try:
+        taken = await read_manifest(store.below(directory) if directory else store, files[MANIFEST])
+    except StoreError as error:
+        return Entry(directory=directory, state="Unreadable", problem=str(error))
+    if taken is None:
+        invalid = Entry(directory=directory, state="Damaged", problem="its manifest is not valid")
+        return invalid if len(files) > 1 else None
+    if files.get(taken.file) != taken.size_bytes:
+        return Entry(directory=directory, state="Damaged", problem="its snapshot is missing or truncated", taken=taken)
+    return Entry(directory=directory, state="Complete", taken=taken)

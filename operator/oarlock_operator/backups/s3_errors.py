@@ -1,0 +1,55 @@
+"""Extracts what went wrong from the text of obstore's exceptions, which have no fields. Pure."""
+
+from __future__ import annotations
+
+import html
+import re
+from dataclasses import dataclass
+
+MAX_CHARACTERS = 500
+
+
+@dataclass(frozen=True, slots=True)
+class S3Error:
+    """`status` is 0 if there was no HTTP response, and `code` is empty if the response had no S3 error document."""
+
+    status: int
+    code: str
+    message: str
+    method: str = ""
+
+    def __str__(self) -> str:
+        if not self.code:
+            return self.message
+        request = f"{self.method} failed with " if self.method else ""
+        status = f" (HTTP {self.status})" if self.status else ""
+        return f"{request}{self.code}{status}{f': {self.message}' if self.message else ''}"
+
+    @property
+    def no_such_object(self) -> bool:
+        """A missing bucket also has the status 404, and so has an unknown access key on some servers."""
+        return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound")
+
+    def rejects(self, *feature: str) -> bool:
+        """Returns True if the store may not support a request header. `feature` are lower-case words that name it."""
+        if self.status == 501 or self.code in ("NotImplemented", "InvalidArgument"):
+            return True
+        return self.status == 400 and any(word in f"{self.code} {self.message}".lower() for word in feature)
+
+
+def parse(error: Exception) -> S3Error:
+    text, _, debug = (str(error) or type(error).__name__).partition("\n\nDebug source:")
+    status = _first(r"status code: (\d{3})", text)
+    code, message = _first(r"<Code>(.*?)</Code>", text), html.unescape(_first(r"<Message>(.*?)</Message>", text))
+    if not code:  # only the debug text has the cause of a failed connection
+        cause = _first(r"(InvalidCertificate\(\s*\w+)", debug).replace("(", ": ") or _first(
+            r'(?:message|error): "(.*?)"', debug
+        )
+        message = f"{text}: {cause}" if cause and cause not in text else text
+    message = " ".join(message.split())[:MAX_CHARACTERS]
+    return S3Error(int(status or 0), code, message, _first(r"performing ([A-Z]+) ", text))
+
+
+def _first(pattern: str, text: str) -> str:
+    found = re.search(pattern, text, re.DOTALL)
+    return found[1] if found else ""

@@ -1,0 +1,210 @@
+"""Backups in a real S3 server: Object Lock, restricted credentials, missing features, errors and long listings."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import json
+from collections.abc import AsyncIterator, Iterator
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import obstore
+import pytest
+from aiohttp import web
+from tests.e2e.cluster import until
+from tests.integration.members import free_ports
+from tests.operator.test_taking import Members
+from tests.s3 import server
+from tests.s3.proxy import proxying
+
+from oarlock_operator.api.places import Destination, S3Place
+from oarlock_operator.backups import listing, stored
+from oarlock_operator.backups.order import MANIFEST, Order, Owner, Taken
+from oarlock_operator.backups.stores import PART_BYTES, Exists, Store, StoreError, client, store
+from oarlock_operator.backups.taking import take
+from oarlock_operator.world import Endpoint
+
+pytestmark = pytest.mark.slow
+
+DIRECTORY = "demo/20260101T000000Z-01234567"
+OWNER = Owner(namespace="prod", cluster="demo", backup="one")
+ORDER = Order(action="take", uid="uid", cluster="demo", destination=Destination(), directory=DIRECTORY, owner=OWNER)
+READ = ("s3:ListBucket", "s3:GetObject")
+NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[server.Server]:
+    if not server.buildable():
+        pytest.skip("needs Go, to compile an S3 server")
+    with server.serving(tmp_path_factory.mktemp("s3"), free_ports(1)[0]) as running:
+        yield running
+
+
+@pytest.fixture
+def bucket(s3: server.Server, monkeypatch: pytest.MonkeyPatch) -> str:
+    monkeypatch.setenv("NO_PROXY", "*")
+    name = f"bucket-{next(NUMBERS)}"
+    s3.request("PUT", f"/{name}")
+    return name
+
+
+def opened(s3: server.Server, bucket: str, keys: Any = None, directory: str = DIRECTORY, **place: Any) -> Store:
+    where = {"bucket": bucket, "prefix": "raft", "endpoint": s3.url, **place}
+    return store(Destination.model_validate({"s3": where}), directory, keys or s3.environment)
+
+
+async def taken(kept: Store) -> Taken:
+    endpoints = [Endpoint(ip, "token") for ip in "abc"]
+    return await take(ORDER, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]
+
+
+def has_checksum(request: web.BaseRequest) -> bool:
+    return any(name.lower().startswith(("x-amz-checksum-", "content-md5")) for name in request.headers)
+
+
+@pytest.mark.usefixtures("bucket")
+async def test_a_bucket_with_object_lock_takes_a_backup(s3: server.Server) -> None:
+    """Amazon requires a checksum on every part, which the proxy enforces."""
+    s3.request("PUT", "/locked", x_amz_bucket_object_lock_enabled="true")
+    rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
+    lock = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+    s3.request("PUT", "/locked?object-lock=", lock)
+    required = (400, "InvalidRequest", "Content-MD5 OR x-amz-checksum- HTTP header is required")
+    async with proxying(s3.url, lambda one: required if one.method == "PUT" and not has_checksum(one) else None) as url:
+        with pytest.raises(StoreError, match=r"InvalidRequest \(HTTP 400\): Content-MD5 OR"):
+            await taken(opened(s3, "locked", endpoint=url, checksums=False))
+        kept = opened(s3, "locked", endpoint=url)
+        one = await taken(kept)
+        assert await stored.manifest(kept) == one
+        assert "<DeleteMarker>" not in s3.request("GET", "/locked?versions=")
+        await stored.delete(ORDER, kept)
+        assert await kept.names() == []
+    assert one.file in s3.request("GET", "/locked?versions="), "the locked version remains"
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT"])
+async def test_a_store_without_checksums_takes_a_backup(s3: server.Server, bucket: str, method: str) -> None:
+    unsupported = (400, "InvalidRequest", "Unsupported header 'x-amz-checksum-sha256' received for this API call.")
+    async with proxying(s3.url, lambda one: unsupported if one.method == method and has_checksum(one) else None) as url:
+        assert await taken(opened(s3, bucket, endpoint=url)) == await stored.manifest(opened(s3, bucket))
+
+
+@pytest.mark.parametrize("status", [400, 501])
+async def test_a_store_without_conditional_writes_takes_a_backup(s3: server.Server, bucket: str, status: int) -> None:
+    unsupported = (status, "NotImplemented", "A header you provided implies functionality that is not implemented")
+    async with proxying(s3.url, lambda one: unsupported if "If-None-Match" in one.headers else None) as url:
+        kept = opened(s3, bucket, endpoint=url)
+        one = await taken(kept)
+        with pytest.raises(Exists):
+            await kept.create(MANIFEST, b"other")
+        assert await stored.manifest(kept) == one
+
+
+async def test_the_documented_permissions_are_enough(s3: server.Server, bucket: str) -> None:
+    leftover = stored.snapshot_name(ORDER)
+    await opened(s3, bucket).create(leftover, b"from an attempt that was killed")
+    writer = opened(s3, bucket, s3.user("writer", bucket, *READ, "s3:PutObject"))
+    one = await taken(writer)
+    with pytest.raises(StoreError, match=r"DELETE failed with AccessDenied \(HTTP 403\)"):
+        await stored.delete(ORDER, writer)
+    assert await writer.names() == sorted([leftover, one.file, MANIFEST])
+
+    reader = opened(s3, bucket, s3.user("reader", bucket, *READ), directory="")
+    assert [(entry.directory, entry.taken) for entry in await listing.entries(reader)] == [(DIRECTORY, one)]
+    found = await stored.find(ORDER.model_copy(update={"directory": ""}), reader)
+    assert (found.location, found.taken) == (f"s3://{bucket}/raft/{DIRECTORY}", one)
+
+    deleter = opened(s3, bucket, s3.user("deleter", bucket, *READ, "s3:DeleteObject"))
+    await stored.delete(ORDER, deleter)
+    assert await deleter.names() == []
+
+
+async def test_errors_show_the_code_and_message(s3: server.Server, bucket: str) -> None:
+    wrong = {**s3.environment, "AWS_SECRET_ACCESS_KEY": "wrong"}
+    for kept, expected in (
+        (opened(s3, "missing"), r"NoSuchBucket \(HTTP 404\): The specified bucket does not exist\.$"),
+        (opened(s3, bucket, wrong), r"SignatureDoesNotMatch \(HTTP 403\): The request signature"),
+        (opened(s3, bucket, {**s3.environment, "AWS_ACCESS_KEY_ID": "nobody"}), r"InvalidAccessKeyId \(HTTP 403\)"),
+    ):
+        for attempt in (taken, listing.entries, lambda one: stored.find(ORDER, one)):
+            with pytest.raises(StoreError, match=expected):
+                await attempt(kept)
+
+
+async def test_a_failed_connection_shows_its_cause(s3: server.Server, bucket: str) -> None:
+    with pytest.raises(StoreError, match="Connection refused"):
+        await opened(s3, bucket, endpoint=f"http://127.0.0.1:{free_ports(1)[0]}").size(MANIFEST)
+
+
+async def test_a_newline_after_a_key_is_ignored(
+    s3: server.Server, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys = {name: f"{value}\n" for name, value in s3.environment.items()}
+    for name, value in keys.items():
+        monkeypatch.setenv(name, value)
+    assert await opened(s3, bucket, keys).names() == []
+
+
+async def test_a_cancelled_upload_is_aborted(s3: server.Server, bucket: str) -> None:
+    """SIGTERM cancels the Job's task, here while the member sends nothing."""
+
+    async def chunks() -> AsyncIterator[bytes]:
+        yield bytes(PART_BYTES + 1)
+        await asyncio.Event().wait()
+
+    upload = asyncio.create_task(opened(s3, bucket).write("a.snapshot", chunks(), 2 * PART_BYTES))
+    await asyncio.to_thread(until, "the first part is stored", lambda: any((s3.objects / bucket).rglob("1")), 60, 0.05)
+    assert "<Upload>" in s3.request("GET", f"/{bucket}?uploads=")
+    upload.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await upload
+    assert "<Upload>" not in s3.request("GET", f"/{bucket}?uploads=")
+    assert await opened(s3, bucket).names() == []
+
+
+async def test_a_listing_has_more_than_one_page(s3: server.Server, bucket: str) -> None:
+    one = await taken(opened(s3, bucket))
+    for number in range(600):  # two objects each, and a page has 1000
+        directory = s3.objects / bucket / f"raft/demo/{number:04}"
+        directory.mkdir()
+        (directory / one.file).write_bytes(b"x")
+        (directory / MANIFEST).write_text(json.dumps(one.model_dump() | {"size_bytes": 1}))
+    await opened(s3, bucket, directory="demo/empty").create(MANIFEST, b"")
+    assert await opened(s3, bucket, directory="demo/empty").size(MANIFEST) == 0
+    entries = await listing.entries(opened(s3, bucket, directory="", prefix=""))
+    assert [entry.state for entry in entries] == ["Complete"] * 601
+    assert entries[-1].directory == f"raft/{DIRECTORY}"
+
+
+@pytest.mark.parametrize(
+    "name", ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"]
+)
+def test_half_an_identity_is_rejected(name: str) -> None:
+    """No client is created, so none can fall back to the Node's identity."""
+    with pytest.raises(StoreError, match=r"no credentials.*Amazon EKS"):
+        client(S3Place(bucket="backups", endpoint="http://127.0.0.1:1"), {name: "set"})
+
+
+@pytest.mark.parametrize(
+    "identity",
+    [
+        {"AWS_WEB_IDENTITY_TOKEN_FILE": "/token", "AWS_ROLE_ARN": "role"},
+        {
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI": "http://127.0.0.1:1",
+            "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": "/token",
+        },
+    ],
+)
+def test_a_complete_identity_configures_the_client(identity: dict[str, str]) -> None:
+    """The client sends no request."""
+    made = client(S3Place(bucket="backups", endpoint="http://127.0.0.1:1"), identity)
+    assert set(identity.values()) <= set(made.config.values())
+
+
+@pytest.mark.parametrize(("hosted", "url"), [(False, "s3.invalid/backups/a?"), (True, "backups.s3.invalid/a?")])
+def test_the_bucket_is_in_the_path_or_the_host_name(s3: server.Server, hosted: bool, url: str) -> None:
+    """Signing a URL sends no request."""
+    made = client(S3Place(bucket="backups", endpoint="https://s3.invalid", virtual_hosted_style=hosted), s3.environment)
+    assert obstore.sign(made, "GET", "a", timedelta(minutes=1)).startswith(f"https://{url}")
