@@ -77,6 +77,8 @@ class TestMember:
     progress: Counter[tuple[NodeId, str]] = field(default_factory=Counter)
     on_message: Callable[[PeerMessage], None] | None = None
     certificate: Path | None = None  # PEM, key and certificate; it is also the only authority that is trusted
+    scope: str = ""
+    process_id: str = ""  # Older releases send none.
 
     def __post_init__(self) -> None:
         self.id = f"{self.name}-{self.name.encode().hex():0>16}"
@@ -91,7 +93,8 @@ class TestMember:
         return Member(self.id, self.peer_url or self.url, "http://unused:1")
 
     def identity(self) -> LocalIdentity:
-        return LocalIdentity(self.id, self.cluster_id, self.peer_url or self.url, self.ip, 1)
+        url = self.peer_url or self.url
+        return LocalIdentity(self.id, self.cluster_id, url, self.ip, 1, scope=self.scope, process_id=self.process_id)
 
     async def judge(self, hello: Hello) -> Verdict:
         if self.verdict is Verdict.OK and not self.cluster_id and hello.kind in ("control", "data"):

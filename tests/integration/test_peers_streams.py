@@ -373,18 +373,6 @@ async def test_who_started_a_member_may_say_where_others_are() -> None:
             assert a.transport.counters.refused["wrong_target"], "c said that it was not meant"
 
 
-async def test_two_processes_under_one_id_are_told() -> None:
-    """Not a member that moves, also where its old stream has not ended yet."""
-    a, b = TestMember("a"), TestMember("b")
-    async with running(a, b):
-        await meet(a, b)
-        copy = msgspec.structs.replace(b.hello_to(a, HelloKind.DATA), peer_url="http://127.0.0.1:9")
-        _, writer = await open_raw(a, "/raft/stream?kind=data", copy)
-        assert ("double", b.id) not in a.events
-        await until(lambda: ("double", b.id) in a.events, "the other one takes its stream back")
-        writer.close()
-
-
 async def test_what_a_third_says_is_not_believed_of_a_member_that_is_heard() -> None:
     a, b, c = TestMember("a"), TestMember("b"), TestMember("c")
     async with running(a, b, c):

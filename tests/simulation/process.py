@@ -113,6 +113,7 @@ class Process:
         self.wall_offset_ms = 0
         self._swaps = itertools.count()
         self._pods = itertools.count()
+        self._starts = itertools.count()
         self.deaths: list[Callable[[], None]] = []  # called once, by the next end of this process
         network.processes[name] = self
 
@@ -173,6 +174,7 @@ class Process:
             log_thread=log_thread_of(self.disk),
             peer_client=lambda tokens: Client(self.network, self, tokens),
             settled=lambda: None,
+            process_id=lambda: f"{self.name}.{next(self._starts)}",
         )
         settings = NodeSettings(
             name=self.name,

@@ -88,6 +88,8 @@ def _raft(node: Node, status: MemberStatus) -> Iterator[Metric]:
     yield info
     yield _one_hot("oarlock_member_state", "1 for the member's state", "state", [s.value for s in State], status.state)
     yield _gauge("oarlock_member_ready", "1 if the ready probe succeeds", float(status.ready))
+    text = "Node ids for which a second process or a member of another scope was rejected in the last five minutes"
+    yield _gauge("oarlock_peer_duplicates", text, len(status.duplicates))
     yield _gauge("oarlock_raft_term", "The member's term", status.term)
     yield _one_hot("oarlock_raft_role", "1 for the member's role", "role", [r.value for r in Role], status.role)
     core = node.driver.core if node.driver is not None else None

@@ -82,6 +82,9 @@ def status_answer(
         access_rights=status.access_rights,
         frozen_by=status.frozen_by,
         recovered_from=status.recovered_from,
+        scope=status.scope,
+        copied_from=status.copied_from,
+        duplicates=list(status.duplicates),
         tokens=[token_id(token) for token in tokens.known],
         certificate=_certificate(credentials),
     )

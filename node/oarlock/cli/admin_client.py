@@ -29,6 +29,7 @@ from oarlock.cli.http import (
 )
 from oarlock.cli.output import UNKNOWN, CommandError, say
 from oarlock.cli.token_files import read_token
+from oarlock.scopes import may_follow
 from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusAnswer
 
 Answer = TypeVar("Answer", bound=BaseModel)
@@ -40,7 +41,7 @@ SEARCH_SECONDS = 1.0  # The first timeout for a member while the leader is searc
 MOST_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
 MOST_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
 
-OUTSIDE = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, State.OUTDATED, State.FROZEN)
+OUTSIDE = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, State.OUTDATED, State.FROZEN, State.COPIED)
 """States without a leader, however long one waits."""
 
 Edit = Callable[[ConfigurationModel], tuple[list[MemberModel], list[MemberModel]] | None]
@@ -170,7 +171,8 @@ class Admin:
             configuration = status.configuration
             if configuration is None:
                 raise CommandError(f"{url} leads without a configuration: this should not be")
-            self.urls = list(dict.fromkeys([url, *(m.peer_url for m in configuration.voters), *self.urls]))
+            voting = [m.peer_url for m in configuration.voters if may_follow(status.peer_url, m.peer_url)]
+            self.urls = list(dict.fromkeys([url, *voting, *self.urls]))
             desired = edit(configuration)
             if desired is None:
                 return False
@@ -246,7 +248,12 @@ def after(change: str) -> Iterator[None]:
 
 
 def member_of(status: StatusAnswer, *, promote: bool) -> MemberModel:
-    """What to write into a configuration for the member that answered `status`."""
+    """What to write into a configuration for the member that answered `status`. Raises CommandError for a copy."""
+    if status.copied_from is not None:
+        why = f"{status.node_id} at {status.peer_url} cannot join a cluster, because its data is a copy from"
+        raise CommandError(
+            f"{why} {status.copied_from}: detach it, or start it with an empty directory", reason="copied"
+        )
     return MemberModel(id=status.node_id, peer_url=status.peer_url, client_url=status.client_url, promote=promote)
 
 
@@ -260,13 +267,7 @@ def _leaderless(url: str, status: StatusAnswer) -> CommandError:
 
 
 def _peer_url(status: StatusAnswer, node_id: str | None) -> str | None:
-    if status.configuration is None or node_id is None:
-        return None
-    configuration = status.configuration
-    for member in (*configuration.voters, *configuration.learners, *configuration.outgoing):
-        if member.id == node_id:
-            return member.peer_url
-    return None
+    return next((url for named, url in status.peer_urls() if named == node_id), None)
 
 
 # -- edits: pure ------------------------------------------------------------------------------------------------------

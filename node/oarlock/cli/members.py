@@ -93,8 +93,21 @@ def status(
     for url, answer in answers.items():
         if isinstance(answer, CommandError):
             say(str(answer))
-        elif answer.reason:
-            say(f"{url}: {answer.reason}")
+        else:
+            for remark in _remarks(answer):
+                say(f"{url}: {remark}")
+
+
+def _remarks(status: StatusAnswer) -> list[str]:
+    remarks = [status.reason] if status.reason else []
+    if status.copied_from is not None and status.state is not State.COPIED:
+        remarks.append(f"its data directory is a copy from {status.copied_from}")
+    if status.duplicates:
+        remarks.append(
+            f"it recently rejected a duplicate of {', '.join(status.duplicates)}: find the address in its log event"
+            " member_duplicated, and stop that process"
+        )
+    return remarks
 
 
 def _status_cells(answer: StatusAnswer | CommandError) -> tuple[object, ...]:
@@ -121,14 +134,13 @@ def _ask_everybody(admin: Admin) -> dict[str, StatusAnswer | CommandError]:
     while new := [url for url in dict.fromkeys(urls) if url not in answers]:
         with ThreadPoolExecutor(len(new)) as threads:
             answers |= zip(new, threads.map(ask, new), strict=True)
-        known = [one.configuration for one in answers.values() if isinstance(one, StatusAnswer) and one.configuration]
-        urls = [m.peer_url for one in known for m in (*one.voters, *one.learners, *one.outgoing)]
-    seen: set[str] = set()
+        urls = [url for one in answers.values() if isinstance(one, StatusAnswer) for _, url in one.peer_urls()]
+    seen: set[tuple[str, str]] = set()
     for url, said in reversed(list(answers.items())):  # a member that was asked at two addresses is shown once
         if isinstance(said, StatusAnswer):
-            if said.node_id in seen:
+            if (said.node_id, said.peer_url) in seen:
                 del answers[url]
-            seen.add(said.node_id)
+            seen.add((said.node_id, said.peer_url))
     return answers
 
 

@@ -66,11 +66,12 @@ def recover_cluster(
     timeout: Annotated[float, typer.Option(help="Seconds to wait, at most.", min=1.0)] = 300.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Recover a cluster that has lost its quorum for good.
+    """Recover a cluster that has lost its quorum for good, or turn a copy into an independent cluster.
 
     It freezes the members that are left, and shows what they hold. After a question, the one with the newest data
     becomes the first of a new cluster, and the others join that one. Writes that only lost members had are lost. The
-    command can be interrupted and repeated.
+    command can be interrupted and repeated. For members in the state Copied, give --peer the URLs of all members of
+    the copy. The original is not contacted.
 
     Examples:
 
@@ -146,13 +147,33 @@ def _call(admin: Admin, call: Call) -> Said:
 
 def _clusters(found: Found) -> tuple[str, str | None]:
     """(the cluster that it is about, and the one that it was recovered as, if it was). Raises CommandError."""
-    lost, successors = clusters_of([one for one in found.values() if isinstance(one, StatusAnswer)])
+    statuses = {url: one for url, one in found.items() if isinstance(one, StatusAnswer)}
+    if mixed := _copy_and_original(statuses):
+        why = (
+            f"{mixed[0]} is a copy and {mixed[1]} is not: give --peer only the addresses of the copy or of the original"
+        )
+        raise CommandError(why, USAGE)
+    lost, successors = clusters_of(list(statuses.values()))
     if len(lost) > 1:
         raise CommandError(f"these members are of several clusters, {' and '.join(sorted(lost))}: name one's", USAGE)
     if not lost:
         refused = [one.why for one in found.values() if isinstance(one, Refusal)]
         raise CommandError("; ".join(refused) or "these members are Idle, and hold nothing of a cluster")
     return lost[0], successors.get(lost[0])
+
+
+def _copy_and_original(statuses: Mapping[str, StatusAnswer]) -> tuple[str, str] | None:
+    """Returns the URLs of a copy and of a member that a recovery of this copy must not freeze, if both were named.
+
+    A member that has no configuration yet does not know whether it is a copy, so its scope decides.
+    """
+    for url, copy in statuses.items():
+        for other_url, other in statuses.items():
+            if copy.copied_from is None or other.cluster_id != copy.cluster_id:
+                continue
+            if other.scope != copy.scope or (other.copied_from is None and other.configuration is not None):
+                return url, other_url
+    return None
 
 
 def _cancel(

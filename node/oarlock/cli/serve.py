@@ -27,6 +27,7 @@ from oarlock.cli.logs import LogFormat, LogLevel, configure
 from oarlock.cli.machine import machine_of, watch_commands
 from oarlock.cli.output import USAGE, CommandError, fail
 from oarlock.cli.token_files import follow, read_tokens
+from oarlock.scopes import check_scope
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin import NODE_ID
 
@@ -286,7 +287,7 @@ def serve(
             snapshot_entries=snapshot_entries,
             snapshot_wal_bytes=snapshot_wal_mib << 20,
             pod_uid=argument_text(pod_uid, "--pod-uid"),
-            scope=argument_text(scope, "--scope"),
+            scope=_checked_scope(scope),
             further_peers=_further(peers),
         )
         runs = machine_of(machine, frozenset(skip or ()))
@@ -452,6 +453,15 @@ def _checked_name(name: str, data_dir: Path) -> str:
     if re.fullmatch(NODE_ID, name) and not (data_dir / "identity").exists():
         raise CommandError(f"{name} is a member's id: --name takes its name, {name.rpartition('-')[0]}", USAGE)
     return name
+
+
+def _checked_scope(scope: str) -> str:
+    scope = argument_text(scope, "--scope")
+    try:
+        check_scope(scope)
+    except ValueError as e:
+        raise CommandError(f"--scope: {e}", USAGE) from None
+    return scope
 
 
 def _checked_directory(path: Path) -> Path:

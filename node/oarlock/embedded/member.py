@@ -35,6 +35,7 @@ from oarlock.runtime.errors import Refused
 from oarlock.runtime.host import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
+from oarlock.scopes import check_scope
 from oarlock.storage.errors import StorageError
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calling import call_of, payload_of, value_of
@@ -80,13 +81,15 @@ class Member(Generic[M]):
         token_file: str | Path | None = None,
         join: Sequence[str] = (),
         timeout: float = REQUEST_SECONDS,
+        scope: str = "",
     ) -> None:
-        """Raises ValueError for settings that cannot work."""
+        """Raises ValueError for settings that cannot work. `scope` is that of `oarlock serve --scope`."""
+        check_scope(scope)
         self._machine = TypedMachine(machine)
         self._url, self._join = url.rstrip("/"), [one.rstrip("/") for one in join]
         self._token = _token(token, token_file, [self._url, *self._join])
         self._timeout = timeout
-        self._settings = NodeSettings(name, Path(data_dir), self._url, self._url, self._token)
+        self._settings = NodeSettings(name, Path(data_dir), self._url, self._url, self._token, scope=scope)
         self._node: Node | None = None
         self._app: PeerApp | None = None
         self._tasks: list[asyncio.Task[None]] = []

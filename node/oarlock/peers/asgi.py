@@ -49,6 +49,8 @@ _WHY = {
     Verdict.WRONG_TARGET: "this is another member than the one that was meant; its own hello tells which",
     Verdict.WRONG_SENDER: "the opener has this member's id; two processes must not run on copies of one data directory",
     Verdict.WRONG_MACHINE: "this member runs another state machine than the opener",
+    Verdict.WRONG_SCOPE: "the opener is in a different scope than this member; check --scope, or detach the copy",
+    Verdict.DUPLICATE: "another process is connected under the opener's id; stop the one that runs on a copy",
     Verdict.REMOVED: "the opener was removed from this cluster; its id never returns",
     Verdict.TOO_MANY: "too many members that no configuration names are connected; try again later",
     Verdict.NOT_READY: "this member is not ready yet; try again later",
@@ -64,6 +66,7 @@ class Served(Protocol):
     def local_identity(self) -> LocalIdentity: ...
     def hello_for(self, peer: NodeId, kind: HelloKind) -> Hello: ...
     async def judge(self, hello: Hello) -> Verdict: ...
+    def note_rejected(self, hello: Hello, verdict: Verdict) -> None: ...
     def is_removed(self, node_id: NodeId) -> bool: ...
     def open_outbox(self, hello: Hello, kind: StreamKind) -> Outbox: ...
     def close_outbox(self, outbox: Outbox) -> None: ...
@@ -128,6 +131,7 @@ class PeerApp:
         if verdict is Verdict.OK:
             return hello
         self._served.counters.rejected[verdict.value] += 1
+        self._served.note_rejected(hello, verdict)
         await self._refuse(send, STATUS[verdict], verdict.value, _WHY[verdict], hello=hello)
         return None
 

@@ -15,7 +15,16 @@ from dataclasses import dataclass
 import httpx
 import msgspec
 
-from oarlock.peers.hello import HEADER_NAME, BadHello, Hello, Verdict, decode_hello, encode_hello, split_url
+from oarlock.peers.hello import (
+    HEADER_NAME,
+    BadHello,
+    Hello,
+    Verdict,
+    decode_hello,
+    encode_hello,
+    in_other_scope,
+    split_url,
+)
 from oarlock.peers.stream_client import StreamBroken, StreamConnection, connect
 from oarlock.peers.tokens import Tokens
 from oarlock.raft.types import NodeId
@@ -186,7 +195,10 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
 
 
 def check_answer(asked: Hello, answer: Hello) -> None:
-    """An accepting answer must come from the member that was meant. Raises OpeningRefused (wrong_target)."""
+    """An accepting answer must come from the member that was meant, and not from its copy in another scope, which
+    an older release would not reject by itself. Raises OpeningRefused (wrong_scope, wrong_target)."""
+    if in_other_scope(asked, answer):
+        raise OpeningRefused(409, Verdict.WRONG_SCOPE, f"{answer.peer_url} is in a different scope", answer)
     if answer.node_id != asked.target_node_id:
         raise OpeningRefused(409, "wrong_target", f"{answer.node_id} answered for {asked.target_node_id}", answer)
 
@@ -197,7 +209,7 @@ def removed_by(asked: Hello, refusal: OpeningRefused) -> NodeId | None:
     hello = refusal.hello
     if refusal.status != 410 or refusal.code != "removed" or hello is None:
         return None
-    if not asked.cluster_id or hello.cluster_id != asked.cluster_id:
+    if not asked.cluster_id or hello.cluster_id != asked.cluster_id or in_other_scope(asked, hello):
         return None
     return hello.node_id
 
@@ -210,6 +222,7 @@ def stale_by(asked: Hello, refusal: OpeningRefused) -> bool:
         and hello is not None
         and hello.node_id == asked.target_node_id
         and hello.cluster_id not in ("", asked.cluster_id)
+        and not in_other_scope(asked, hello)
     )
 
 

@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.raft.types import NodeId
+from oarlock.scopes import scopes_differ
 
 FORMAT_VERSION = 1
 """Of frames, messages and this hello together (rule 34)."""
@@ -40,6 +41,10 @@ class HelloKind(StrEnum):
     SNAPSHOT = "snapshot"
 
 
+Process = tuple[str, str, str]
+"""The peer URL, IP and process id of a hello. Older releases send no process id, so only their addresses differ."""
+
+
 class Hello(Struct, frozen=True):
     """`cluster_id` is the effective one (rule 16), "" when Idle. `version`: the highest cluster version this member can
     speak (rule 34). `ip` is tried before the name in `peer_url`; "" when unknown.
@@ -49,6 +54,9 @@ class Hello(Struct, frozen=True):
 
     `machine`: the name of the state machine; `class_version`: of a user's one, else 0. `access_at`: the entry that
     turned access rights on or off last, as far as the sender knows; 0 for none.
+
+    `scope` is the sender's scope (rule 38), and `process_id` is random for each start (rule 39). Older releases send
+    neither.
     """
 
     format_version: int
@@ -64,6 +72,12 @@ class Hello(Struct, frozen=True):
     machine: str = STORE
     class_version: int = 0
     access_at: int = 0
+    scope: str = ""
+    process_id: str = ""
+
+    @property
+    def process(self) -> Process:
+        return self.peer_url, self.ip, self.process_id
 
 
 class LocalIdentity(Struct, frozen=True):
@@ -77,6 +91,8 @@ class LocalIdentity(Struct, frozen=True):
     machine: str = STORE
     class_version: int = 0
     access_at: int = 0
+    scope: str = ""
+    process_id: str = ""
 
 
 class Verdict(StrEnum):
@@ -88,6 +104,8 @@ class Verdict(StrEnum):
     WRONG_TARGET = "wrong_target"
     WRONG_SENDER = "wrong_sender"
     WRONG_MACHINE = "wrong_machine"
+    WRONG_SCOPE = "wrong_scope"
+    DUPLICATE = "duplicate"
     REMOVED = "removed"
     UNKNOWN_FORMAT = "unknown_format"
     TOO_MANY = "too_many"
@@ -101,6 +119,8 @@ STATUS = {
     Verdict.WRONG_TARGET: 409,
     Verdict.WRONG_SENDER: 409,
     Verdict.WRONG_MACHINE: 409,
+    Verdict.WRONG_SCOPE: 409,
+    Verdict.DUPLICATE: 409,
     Verdict.REMOVED: 410,
     Verdict.UNKNOWN_FORMAT: 426,
     Verdict.TOO_MANY: 503,
@@ -146,6 +166,8 @@ def make_hello(
         local.machine,
         local.class_version,
         local.access_at,
+        local.scope,
+        local.process_id,
     )
 
 
@@ -200,12 +222,26 @@ def split_url(url: str) -> tuple[str, str, int, str]:
     return parts.scheme, host, port, path
 
 
+def in_other_scope(own: LocalIdentity | Hello, other: Hello) -> bool:
+    return scopes_differ(own.scope, own.peer_url, other.scope, other.peer_url)
+
+
+def is_twin(own: LocalIdentity | Hello, other: Hello) -> bool:
+    """Returns True if `other` comes from a different process with the same node id and cluster id."""
+    same_member = (own.node_id, own.cluster_id) == (other.node_id, other.cluster_id)
+    return same_member and other.process != (own.peer_url, own.ip, own.process_id)
+
+
 def judge_identity(local: LocalIdentity, hello: Hello) -> Verdict:
     """What follows from the two identities alone; the runtime's own judgement (tombstones, readiness) comes after OK.
 
-    The target is compared first: an Idle member, whose cluster id is "", takes any cluster's word, but only when it is
+    The scope is compared first, so that a member of another scope is not even told that its id was removed.
+
+    The target is compared next: an Idle member, whose cluster id is "", takes any cluster's word, but only when it is
     the very member that was meant (rule 16). An opener without a cluster has nothing to say to anybody.
     """
+    if in_other_scope(local, hello):
+        return Verdict.WRONG_SCOPE
     if hello.target_node_id != local.node_id:
         return Verdict.WRONG_TARGET
     if hello.node_id == local.node_id:

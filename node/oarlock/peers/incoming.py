@@ -25,7 +25,7 @@ from oarlock.peers.client import (
     stale_by,
 )
 from oarlock.peers.frames import FrameError, FrameReader
-from oarlock.peers.hello import Hello, HelloKind
+from oarlock.peers.hello import Hello, HelloKind, Process
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.peers.stream_client import StreamBroken
@@ -43,6 +43,7 @@ class LinkOwner(Protocol):
     def hello_for(self, peer: NodeId, kind: HelloKind) -> Hello: ...
     def addresses_of(self, peer: NodeId) -> list[Address]: ...
     def deliver(self, message: PeerMessage) -> None: ...
+    def admit_answer(self, answer: Hello) -> None: ...
     def heard_hello(self, hello: Hello) -> None: ...
     def unheard(self, peer: NodeId, kind: StreamKind) -> None: ...
     def nobody_at(self, addresses: Collection[Address], peer: NodeId) -> None: ...
@@ -57,6 +58,7 @@ class Link:
         self.peer = peer
         self.kind = kind
         self.connected = False
+        self.process: Process | None = None  # that sends on the stream, while `connected`
         self.last_failure = ""  # for status: why there is no stream
         self._owner = owner
         self._reader = FrameReader()
@@ -159,6 +161,7 @@ class Link:
                 self._owner.client.open_stream(address, f"/raft/stream?kind={self.kind}", hello) as (stream, answer),
             ):
                 check_answer(hello, answer)
+                self._owner.admit_answer(answer)
                 opened = True
                 self._opened(timeout, answer)
                 await stream.read(self._take_chunk)
@@ -187,7 +190,7 @@ class Link:
         self._heard = True
         self._quiet_ticks = 0
         self._opened_at = asyncio.get_running_loop().time()
-        self.connected = True
+        self.connected, self.process = True, answer.process
         self.last_failure = ""
         self._owner.counters.streams_opened += 1
         self._owner.heard_hello(answer)

@@ -22,6 +22,7 @@ class PeerOptions:
     fetch_stall_seconds: float = 30.0  # a fetch without a new byte for so long fails
     max_guests: int = 64  # openers that no configuration names yet
     max_snapshot_streams: int = 8
+    duplicate_seconds: float = 300.0  # how long a rejected duplicate is remembered and reported
 
 
 @dataclass(slots=True)

@@ -11,10 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from oarlock.peers.client import Address, addresses
-from oarlock.peers.hello import BadHello, Hello
-
-Origin = tuple[str, str]
-"""Peer URL and IP of a hello: two processes differ in one of them."""
+from oarlock.peers.hello import BadHello
 
 
 @dataclass(slots=True)
@@ -24,8 +21,6 @@ class Places:
     peer_url: str
     ip: str = ""  # of its last hello
     said: str = ""  # its URL, by its own last hello or a third member's word
-    origin: Origin | None = None  # of the process whose streams are in use
-    displaced: Origin | None = None  # of the one whose streams it took
 
     def all(self, further: Sequence[str] = ()) -> list[Address]:
         """In the order in which to try them, each once. A URL that is none has no address."""
@@ -46,13 +41,3 @@ class Places:
         """It says that it is there. Is that news?"""
         before, self.said = self.moved_to, peer_url
         return self.moved_to != before
-
-    def opened(self, hello: Hello, *, taking: bool) -> bool:
-        """A process has opened a stream; `taking`: from one that is open. Did it lose it to that very process before?
-        Then two run under one id: who moves does not come back."""
-        origin = (hello.peer_url, hello.ip)
-        if origin == self.origin:
-            return False
-        back = taking and origin == self.displaced
-        self.origin, self.displaced = origin, self.origin if taking else None
-        return back

@@ -128,7 +128,8 @@ async def _one_range(
     except OpeningRefused as refusal:
         if refusal.status in (404, 412, 416):
             raise SnapshotFetchFailed("gone", str(refusal)) from refusal
-        if refusal.status == 503 or refusal.code == "wrong_target":  # busy; or another member has that IP by now
+        # The peer is busy, or another member has that IP by now.
+        if refusal.status == 503 or refusal.code in ("wrong_target", "wrong_scope"):
             raise _Broken(str(refusal)) from refusal
         raise SnapshotFetchFailed("refused", str(refusal)) from refusal
     except (TimeoutError, httpx.HTTPError) as error:

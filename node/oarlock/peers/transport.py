@@ -24,7 +24,8 @@ from random import Random
 
 from oarlock.peers.asgi import PeerApp
 from oarlock.peers.client import Address, OpeningRefused, PeerClient, PeerUnreachable, check_answer
-from oarlock.peers.hello import Hello, HelloKind, LocalIdentity, Verdict, make_hello
+from oarlock.peers.duplicates import Duplicates
+from oarlock.peers.hello import Hello, HelloKind, LocalIdentity, Process, Verdict, in_other_scope, is_twin, make_hello
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, Forward, PeerMessage, StreamKind, encode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
@@ -43,6 +44,7 @@ class _Peer:
     links: dict[StreamKind, Link] = field(default_factory=dict)
     outboxes: dict[StreamKind, Outbox] = field(default_factory=dict)
     path_open: bool = False
+    process: Process | None = None  # that reads the outboxes
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +79,7 @@ class Transport:
     * `on_hello(hello)`: every acceptable hello, of openers and of those we open (its cluster version counts, rule 34).
     * `on_removed(by)`: a member of our own cluster says that our id is tombstoned (rule 10).
     * `on_stale(by)`: a member of our configuration answered that it belongs to another cluster.
-    * `on_double(hello)`: its process and another one take one id's streams from each other.
+    * `on_double(hello)`: a second process with a member's id, or a member of another scope, was rejected (rule 39).
     * `snapshot_file(digest)`: a finished file to serve. `on_snapshot_progress(id, digest)`: some of it was sent.
     """
 
@@ -124,9 +126,14 @@ class Transport:
         self._on_connected = on_connected
         self._on_disconnected = on_disconnected
         self._on_unheard = on_unheard
-        self._on_double = on_double
         self._further = tuple(further)
         self._silence_ticks = max(2, math.ceil(self.options.silence_seconds / self.options.heartbeat_seconds))
+        self.duplicates = Duplicates(
+            self._connected_process,
+            on_double,
+            confirm_ticks=2 * self._silence_ticks,
+            keep_ticks=math.ceil(self.options.duplicate_seconds / self.options.heartbeat_seconds),
+        )
         self._peers: dict[NodeId, _Peer] = {}
         self._pumps: dict[Outbox, asyncio.Timeout] = {}
         self._stopping: set[asyncio.Task[None]] = set()
@@ -239,6 +246,20 @@ class Transport:
                 failure = error
         raise failure
 
+    async def runs_at(self, url: str) -> bool:
+        """Returns True if a different process with this member's id and scope responds at `url` (rule 39).
+
+        Every release rejects a request from its own id without side effects, and sends its hello with the rejection.
+        """
+        own = self.local_identity()
+        try:
+            await self.dial(Member(own.node_id, url, ""))
+        except OpeningRefused as refusal:
+            return refusal.hello is not None and is_twin(own, refusal.hello) and not in_other_scope(own, refusal.hello)
+        except PeerUnreachable:
+            pass
+        return False
+
     async def fetch_snapshot(
         self, source: Member, meta: SnapshotMeta, destination: Path, on_progress: Callable[[int], None] = _nothing
     ) -> None:
@@ -254,6 +275,13 @@ class Transport:
         known = {p.node_id: p.places.ip for p in hearing if p.places.ip}
         moved = {p.node_id: p.places.moved_to for p in hearing if p.places.moved_to}
         return make_hello(self.local_identity(), peer, kind, known, moved)
+
+    def admit_answer(self, answer: Hello) -> None:
+        """Raises OpeningRefused if a second process responded, so that both streams come from one process."""
+        if self.duplicates.rejects(answer):
+            raise OpeningRefused(409, Verdict.DUPLICATE, f"{answer.peer_url} is a second process with this id", answer)
+        if (peer := self._peers.get(answer.node_id)) is not None and peer.process != answer.process:
+            self._drop_outboxes(peer)
 
     def heard_hello(self, hello: Hello) -> None:
         """Learn too where those are now that we have lost, or never found."""
@@ -298,6 +326,8 @@ class Transport:
     async def judge(self, hello: Hello) -> Verdict:
         if self._closed or self._ticker is None:
             return Verdict.NOT_READY
+        if self.duplicates.rejects(hello):
+            return Verdict.DUPLICATE
         verdict = await self._judge(hello)
         if verdict is not Verdict.OK:
             return verdict
@@ -309,8 +339,22 @@ class Transport:
                 return Verdict.TOO_MANY
         return Verdict.OK
 
+    def note_rejected(self, hello: Hello, verdict: Verdict) -> None:
+        """Reports an opener whose identity alone shows that it is a copy of a member of this cluster."""
+        own = self.local_identity()
+        of_this_cluster = bool(own.cluster_id) and hello.cluster_id == own.cluster_id
+        if of_this_cluster and (verdict is Verdict.WRONG_SCOPE or is_twin(own, hello)):
+            self.duplicates.report(hello)
+
     def open_outbox(self, hello: Hello, kind: StreamKind) -> Outbox:
         """The opener hears us from now on; the newest stream of a kind replaces the one before."""
+        window = self.options.data_window_bytes if kind is StreamKind.DATA else self.options.control_window_bytes
+        outbox = Outbox(
+            hello.node_id, kind, window_bytes=window, chunk_bytes=self.options.chunk_bytes, counters=self.counters
+        )
+        if self._closed or self.duplicates.rejects(hello):  # between the verdict and now
+            outbox.close()
+            return outbox
         peer = self._peers.get(hello.node_id)
         if peer is None:
             peer = self._peers[hello.node_id] = _Peer(hello.node_id, Places(hello.peer_url))
@@ -320,19 +364,13 @@ class Transport:
         if not peer.configured:
             places.peer_url = hello.peer_url
         moved |= places.heard(hello.peer_url)
-        if places.opened(hello, taking=previous is not None):
-            self._on_double(hello)
         self.counters.streams_accepted += 1
-        if previous is not None:
+        if peer.process != hello.process:
+            self._drop_outboxes(peer)
+        elif previous is not None:
             previous.abandon()
             self._detach(previous)
-        window = self.options.data_window_bytes if kind is StreamKind.DATA else self.options.control_window_bytes
-        outbox = Outbox(
-            hello.node_id, kind, window_bytes=window, chunk_bytes=self.options.chunk_bytes, counters=self.counters
-        )
-        if self._closed:  # between the verdict and now
-            outbox.close()
-            return outbox
+        peer.process = hello.process
         self._peers[hello.node_id] = peer  # once more: detaching the stream before may have forgotten a guest
         peer.outboxes[kind] = outbox
         outbox.greet()
@@ -366,6 +404,17 @@ class Transport:
         link = self._peers[node_id].links.get(StreamKind.DATA)
         return link is not None and link.connected
 
+    def _connected_process(self, node_id: NodeId) -> Process | None:
+        """Only a stream from the peer shows that it lives: a stream to a host without power stays open for long."""
+        peer = self._peers.get(node_id)
+        return next((link.process for link in peer.links.values() if link.connected), None) if peer else None
+
+    def _drop_outboxes(self, peer: _Peer) -> None:
+        """Ends the streams to a process that a different one has replaced."""
+        for outbox in list(peer.outboxes.values()):
+            outbox.abandon()
+            self._detach(outbox)
+
     def _detach(self, outbox: Outbox) -> None:
         peer = self._peers.get(outbox.peer)
         if peer is None or peer.outboxes.get(outbox.kind) is not outbox:
@@ -383,6 +432,7 @@ class Transport:
         for peer in list(self._peers.values()):
             for link in peer.links.values():
                 link.tick(self._silence_ticks)
+        self.duplicates.tick()
         for outbox in list(self._pumps):
             if outbox.tick() >= self._silence_ticks:
                 self._pumps.pop(outbox).reschedule(loop.time())

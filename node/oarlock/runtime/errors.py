@@ -53,7 +53,7 @@ OUTDATED = (UnknownEntry, NewerState, NewerFormat, CannotApply)
 class OutOfOrder:
     """Why a member takes no part until somebody helps. `why` ends with what helps."""
 
-    state: Literal["Corrupt", "Outdated", "Frozen"]
+    state: Literal["Corrupt", "Outdated", "Frozen", "Copied"]
     why: str
     lasting: bool = False  # the next start would not see it by itself: it is to be remembered
 

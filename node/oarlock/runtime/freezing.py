@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from oarlock.logs import log
 from oarlock.raft.types import NodeId
+from oarlock.runtime import copies
 from oarlock.runtime.errors import FROZEN, OUTDATED, Refused, disk_refused, out_of_order, stopping
 from oarlock.runtime.held import Held, read_held
 from oarlock.runtime.recovery import drop_states
@@ -83,13 +84,15 @@ async def hold(node: Shared, with_space: Callable[[Callable[[], Awaitable[Held]]
         return await asyncio.to_thread(read_held, node.directory, node.settings.segment_bytes, node.host.nonce)
 
     if (diverged := node.directory.identity.diverged) is not None:
-        node.held = Held(failure=diverged)
+        held = Held(failure=diverged)
     else:
         try:
-            node.held = await with_space(read)
+            held = await with_space(read)
         except (Corrupt, *OUTDATED) as e:
             found = out_of_order(e)
-            node.held = Held(failure=found.why, outdated=found.state == "Outdated")
+            held = Held(failure=found.why, outdated=found.state == "Outdated")
+    await copies.examine(node, held.configurations)
+    node.held = copies.presented(node, held)
     node.announce()
 
 

@@ -1,17 +1,24 @@
-"""What the log of a frozen member holds, read from the disk while nothing of the member is at work (rule 37).
+"""What the log of a frozen or copied member holds, read while nothing of the member is at work (rules 37 and 38).
 
-Rule of this module: what it says is durable, and nobody changes it afterwards.
+What `read_held` returns is durable, and nobody changes it afterwards. `peek_held` writes nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
-from oarlock.raft.types import PlacedConfiguration
-from oarlock.runtime.recovery import Opened, open_log
+from oarlock.raft.types import Entry, HardState, PlacedConfiguration, SnapshotMeta
+from oarlock.runtime import restored
+from oarlock.runtime.errors import out_of_order
+from oarlock.runtime.recovery import entries_after, open_log
+from oarlock.storage import inspect
 from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import Corrupt, NewerFormat
+from oarlock.storage.recovery import scan
+from oarlock.storage.snapshots import readable_metas
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,16 +38,51 @@ def read_held(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[
     """Raises as `recovery.recover` does."""
     opened = open_log(directory, segment_bytes, new_nonce)
     opened.wal.close()
-    return held_in(opened)
+    return held_in(opened.snapshot, opened.log.hard_state, opened.entries)
 
 
-def held_in(opened: Opened) -> Held:
-    snapshot, hard_state, last_index = opened.snapshot, opened.log.hard_state, opened.last_index
-    commit = min(max(hard_state.commit, opened.base_index), last_index)
-    last_term = opened.entries[-1].term if opened.entries else snapshot.term if snapshot is not None else 0
+def peek_held(directory: DataDirectory) -> Held:
+    """Reads the log without modifying any file, and without verifying the snapshot's digest.
+
+    If the log cannot be read, the result has the failure and the latest configuration that is still readable. Raises
+    OSError.
+    """
+    files = directory.files
+    snapshot = restored.pending_meta(directory) or max(
+        readable_metas(directory.snapshots, files), key=lambda meta: meta.index, default=None
+    )
+    try:
+        found = scan(directory.wal, files) if files.exists(directory.wal) else None
+        if found is None or not found.segments:
+            raise Corrupt("this member belongs to a cluster, and its log is gone")
+    except (Corrupt, NewerFormat) as e:
+        broken = out_of_order(e)
+        salvaged = _salvaged(directory, snapshot)
+        return Held(configurations=salvaged, failure=broken.why, outdated=broken.state == "Outdated")
+    log = found.recovered
+    if log.marker is not None and (snapshot is None or snapshot.index < log.marker.index):
+        snapshot = log.marker
+    return held_in(snapshot, log.hard_state, entries_after(snapshot, log.entries))
+
+
+def _salvaged(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[PlacedConfiguration, ...]:
+    found = [snapshot.placed] if snapshot is not None else []
+    with suppress(Corrupt, NewerFormat, FileNotFoundError):
+        for _, _, frame in inspect.scan(directory.wal, directory.files):
+            found += placed_in(frame.entries)
+    return (max(found, key=lambda placed: (placed.term, placed.index)),) if found else ()
+
+
+def held_in(snapshot: SnapshotMeta | None, hard_state: HardState, entries: Sequence[Entry]) -> Held:
+    """`entries` are those after the snapshot."""
+    base_index = snapshot.index if snapshot is not None else 0
+    last_index = entries[-1].index if entries else base_index
+    commit = min(max(hard_state.commit, base_index), last_index)
+    last_term = entries[-1].term if entries else snapshot.term if snapshot is not None else 0
     base = snapshot.placed if snapshot is not None else NOTHING_PLACED
-    committed = Configurations(base, placed_in(opened.entries)).at(commit)
-    in_force = [one for one in (base, *placed_in(opened.entries)) if one.index >= committed.index]
+    later = placed_in(entries)
+    committed = Configurations(base, later).at(commit)
+    in_force = [one for one in (base, *later) if one.index >= committed.index]
     return Held(
         term=max(hard_state.term, last_term),
         last_term=last_term,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import gc
 import random
+import secrets
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -40,6 +41,7 @@ class Host:
     log_thread: type[WalThread] = WalThread
     peer_client: Callable[[Tokens], PeerClient] = PeerClient
     settled: Callable[[], None] = quiet_gc  # after a start has made its garbage
+    process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # drawn once per start (rule 39)
 
     def nonce(self) -> bytes:
         """Of a log's segment."""

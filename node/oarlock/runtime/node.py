@@ -23,11 +23,12 @@ from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
-from oarlock.runtime import admin, freezing, guarding, joining, resetting, restoring, succession
+from oarlock.runtime import admin, copies, freezing, guarding, joining, resetting, restoring, succession
 from oarlock.runtime.changes import Events
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import OUTDATED, OutOfOrder, Refused, out_of_order
 from oarlock.runtime.handover import hand_over
+from oarlock.runtime.held import Held, held_in
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
 from oarlock.runtime.recovery import Recovered, recover
@@ -35,6 +36,7 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.shared import Shared
 from oarlock.runtime.status import MemberStatus, is_ready, status_of
 from oarlock.runtime.turn import ResultWaiter
+from oarlock.scopes import scope_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -60,6 +62,7 @@ class Node(Shared):
         host: Host,
     ) -> None:
         super().__init__(settings, machine, directory, on_fatal, host)
+        self._process_id = host.process_id()
         self.transport = Transport(
             local=self._identity,
             local_id=lambda: self.directory.identity.node_id,
@@ -119,12 +122,16 @@ class Node(Shared):
             self.fatal(f"the member failed: {e!r}")
 
     async def _recover(self) -> None:
-        if self.settings.pod_uid:
+        copy = await self._with_space(lambda: copies.look_before_opening(self))
+        if self.settings.pod_uid and copy is None:
             await self._with_space(lambda: self._amend(None, {"pod_uid": self.settings.pod_uid}))
         if self.directory.identity.frozen is not None:
             await freezing.hold(self, self._with_space)
             return
         if self.broken is not None:  # found before a reset that the disk refused, and not noted yet
+            return
+        if copy is not None:
+            copies.hold(self, copy)
             return
         if (why := self.directory.identity.diverged) is not None:
             self._found_out_of_order(OutOfOrder("Corrupt", why))
@@ -137,6 +144,9 @@ class Node(Shared):
             recovered = await self._with_space(self._recovered)
         except (Corrupt, *OUTDATED) as e:
             self._found_out_of_order(out_of_order(e))
+            return
+        if (copy := await self._bind_scope(recovered)) is not None:
+            copies.hold(self, copy)
             return
         events = Events(
             *(self.on_applied, lambda: guarding.look(self), self.announce),
@@ -157,6 +167,19 @@ class Node(Shared):
         await finish_bootstrap(self)
         self.host.settled()
         self.announce()
+
+    async def _bind_scope(self, recovered: Recovered) -> Held | None:
+        """Binds the directory to this member's scope. If it is a copy, closes it instead and returns what it holds."""
+        with contextlib.ExitStack() as unless_bound:
+            unless_bound.callback(recovered.close)
+            held = held_in(recovered.snapshot, recovered.hard_state, recovered.entries)
+            await copies.examine(self, held.configurations)
+            if self.copied_from is not None:
+                return held
+            if (scope := copies.unbound_scope(self, held.configurations)) is not None:
+                await self._with_space(lambda: self._amend(None, {"scope": scope}))
+            unless_bound.pop_all()
+        return None
 
     async def _with_space(self, work: Callable[[], Awaitable[T]]) -> T:
         """Waits for room where the machine has none (rule 5). A thread is never left behind: if this task is cancelled,
@@ -361,6 +384,7 @@ class Node(Shared):
         return LocalIdentity(
             *(identity.node_id, identity.cluster_id or "", settings.peer_url, settings.advertise_ip),
             *(machine.version, machine.name, machine.class_version, self.access_at),
+            *(settings.effective_scope, self._process_id),
         )
 
     def _received(self, message: PeerMessage) -> None:
@@ -414,7 +438,8 @@ class Node(Shared):
             member=hello.node_id,
             one_of_them_at=hello.peer_url,
             ip=hello.ip,
-            remedy="stop the process whose data directory is a copy",
+            scope=hello.scope or scope_of(hello.peer_url) or None,
+            remedy="the process at this address was rejected: stop it, or detach it if it is a copy that you need",
         )
 
     # -- inside -----------------------------------------------------------------------------------------------------

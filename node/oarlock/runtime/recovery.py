@@ -91,7 +91,7 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
         wal.close()
         raise
     begins_restored = begins_restored and log.marker is None and not log.entries
-    return Opened(wal, log, store, snapshot, _after(snapshot, log.entries), begins_restored)
+    return Opened(wal, log, store, snapshot, entries_after(snapshot, log.entries), begins_restored)
 
 
 def recover(
@@ -138,7 +138,7 @@ def _base(store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entr
     return None
 
 
-def _after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
+def entries_after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
     """The log after the snapshot; nothing of it if the log disagrees with what the snapshot says of its index."""
     if snapshot is None:
         return entries

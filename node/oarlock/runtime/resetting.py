@@ -114,6 +114,8 @@ async def cease(node: Shared, life: Life) -> None:
 def begin_again(node: Shared, life: Life, broken: OutOfOrder | None = None) -> None:
     """With what the directory holds now."""
     node.held, node.stale, node.received = None, None, ""
+    if node.examined_id != node.node_id:  # The copied data is in a quarantine now.
+        node.copied_from, node.examined_id = None, node.node_id
     node.broken = broken if node.directory.identity.frozen is None else FROZEN
     node.access_at = node.directory.identity.access_at
     guarding.look(node)

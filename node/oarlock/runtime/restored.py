@@ -16,6 +16,7 @@ from oarlock.machine.protocol import Machine
 from oarlock.machine.restoring import Restored, restore
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.files import read_file, remove_tree, write_file
 from oarlock.storage.snapshots import META_FILE, STATE_FILE, SnapshotStore, decode_meta, digest_file, encode_meta
 
@@ -71,6 +72,17 @@ def prepare(
     files.sync_directory(home)
     files.sync_directory(directory.path)
     return restored
+
+
+def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
+    """Describes the restored state that the next start will publish, if there is a readable one. Raises OSError."""
+    plan = directory.identity.bootstrap
+    if plan is None or plan.restored is None or plan.done:
+        return None
+    try:
+        return decode_meta(read_file(directory.files, directory.path / _HOME / META_FILE))
+    except (Corrupt, NewerFormat, FileNotFoundError):
+        return None
 
 
 def settle(directory: DataDirectory, store: SnapshotStore) -> bool:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from oarlock.scopes import scope_of
+
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
@@ -26,3 +28,8 @@ class NodeSettings:
     scope: str = ""  # where this cluster is installed; if empty, it is derived from `peer_url` where possible
     accepted_tokens: tuple[str, ...] = field(default=(), repr=False)  # besides, while a token is replaced
     further_peers: tuple[str, ...] = ()  # peer URLs where members may be that do not answer at the configured ones
+
+    @property
+    def effective_scope(self) -> str:
+        """The member's scope (rule 38), or "" if it has none."""
+        return self.scope or scope_of(self.peer_url)

@@ -23,6 +23,7 @@ from oarlock.runtime.errors import OutOfOrder, Refused, disk_refused
 from oarlock.runtime.held import Held
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.origin import foreign_origin
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.turn import ReadWaiter
 from oarlock.storage.directory import DataDirectory
@@ -52,7 +53,9 @@ class Shared:
         self.metrics = Counters()
         self.driver: Driver | None = None
         self.broken: OutOfOrder | None = None
-        self.held: Held | None = None  # what is in the log of a frozen member, once that has been read
+        self.held: Held | None = None  # what is in the log of a frozen or copied member, once that has been read
+        self.copied_from = foreign_origin(directory.identity, settings)  # see `copies`
+        self.examined_id = directory.identity.node_id  # the node id whose data `copied_from` describes
         self.stale: str | None = None
         self.removed = False
         self.alarmed: frozenset[tuple[NodeId, bool]] = frozenset()  # whose divergence has been told, and is it judged
@@ -161,6 +164,8 @@ class Shared:
             if expected is not None and identity != expected:
                 return False
             changed = msgspec.structs.replace(identity, **changes)
+            if identity.cluster_id is None and changed.cluster_id is not None:  # by a join, bootstrap or restore
+                changed = msgspec.structs.replace(changed, scope=self.settings.effective_scope or None)
             if changed != identity:
                 await asyncio.to_thread(self.directory.save, changed)
             return True

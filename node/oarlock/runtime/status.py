@@ -84,6 +84,9 @@ class MemberStatus:
     access_rights: bool
     frozen_by: str | None  # the request that holds the latch
     recovered_from: str | None  # the lost cluster whose data this one began with, if this member was its first
+    scope: str | None = None
+    copied_from: str | None = None
+    duplicates: tuple[NodeId, ...] = ()
 
 
 def status_of(node: Shared) -> MemberStatus:
@@ -135,11 +138,14 @@ def status_of(node: Shared) -> MemberStatus:
         ),
         snapshot=snapshots.newest if snapshots is not None else None,
         snapshot_failure=snapshots.failure if snapshots is not None else None,
-        pod_uid=identity.pod_uid,
+        pod_uid=(node.settings.pod_uid if node.copied_from else None) or identity.pod_uid,  # a copy does not store it
         volume_uid=identity.volume_uid,
         access_rights=node.access.on and 0 < node.access.switched_at <= identity.access_at,
         frozen_by=identity.frozen.request_id if identity.frozen is not None else None,
         recovered_from=identity.succession.old_cluster_id if identity.succession is not None else None,
+        scope=node.settings.effective_scope or None,
+        copied_from=node.copied_from,
+        duplicates=node.transport.duplicates.recent,
     )
 
 

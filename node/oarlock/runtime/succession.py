@@ -99,7 +99,8 @@ async def _succeed(node: Shared, life: Life, request_id: str, node_id: NodeId, c
     before = node.directory.identity
     async with node.amending:  # or a note that is being saved would bring the old id back
         try:
-            await asyncio.to_thread(node.directory.succeed, request_id, node_id, cluster_id, access_at)
+            scope = node.settings.effective_scope
+            await asyncio.to_thread(node.directory.succeed, request_id, node_id, cluster_id, access_at, scope)
         except OSError as e:
             refused = disk_refused("the new cluster could not take the place of the old one", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:

@@ -178,7 +178,7 @@ class DataDirectory:
         self.identity = fresh
         self.identity = _finish_quarantine(self.path, self.files, fresh)
 
-    def succeed(self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int) -> None:
+    def succeed(self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int, scope: str = "") -> None:
         """Put all data aside, and become `node_id`, the first member of another cluster, with what `successor` holds.
 
         Log and environment must be closed, and the successor's durable. Crash-safe as `quarantine` is. Raises OSError.
@@ -195,6 +195,7 @@ class DataDirectory:
                 volume_uid=old.volume_uid,
                 reset_requests=old.reset_requests,
                 access_at=access_at,
+                scope=scope or None,
                 states_alike=old.states_alike,
                 succession=SuccessionRecord(request_id, old.node_id, old.cluster_id or "", target.name),
                 pending_quarantine=target.name,

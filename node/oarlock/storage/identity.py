@@ -86,6 +86,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     succession: SuccessionRecord | None = None
     pending_successor: bool = False  # the data of this node id is still to be moved into its place
     frozen: FreezeRecord | None = None  # it takes part in nothing (rule 37)
+    scope: str | None = None  # in which it joined its cluster (rule 38); releases ignore this field, and may drop it
 
     @property
     def incarnation(self) -> str:

@@ -100,6 +100,18 @@ def decode_meta(data: bytes) -> SnapshotMeta:
         raise Corrupt(f"the meta file of a snapshot is damaged: {error}") from error
 
 
+def readable_metas(directory: Path, files: FileSystem) -> list[SnapshotMeta]:
+    """Describes the published snapshots without modifying anything, and skips unreadable ones. Raises OSError."""
+    found = []
+    for name in files.listdir(directory) if files.exists(directory) else ():
+        if _NAME.fullmatch(name):
+            try:
+                found.append(decode_meta(read_file(files, directory / name / META_FILE)))
+            except (Corrupt, NewerFormat, FileNotFoundError):
+                continue
+    return found
+
+
 def _order(meta: SnapshotMeta) -> tuple[int, int]:
     return meta.term, meta.index
 

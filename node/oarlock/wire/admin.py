@@ -11,6 +11,8 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from oarlock.scopes import may_follow
+
 
 class State(StrEnum):
     """What a member is, from outside. The operator's gates count only `Participating`."""
@@ -285,3 +287,9 @@ class StatusAnswer(_Answer):
     scope: str | None = None  # the member's own; NAMESPACE/NAME under the operator. None: it has none, or is older
     copied_from: str | None = None  # the scope of its data, if that differs; also set while Frozen or Corrupt
     duplicates: list[str] = []  # node ids of second processes, or of members of other scopes, rejected recently
+
+    def peer_urls(self) -> list[tuple[str, str]]:
+        """Returns the node ids and peer URLs in its configuration that a tool may contact (rule 38)."""
+        known = self.configuration
+        members = (*known.voters, *known.learners, *known.outgoing) if known is not None else ()
+        return [(m.id, m.peer_url) for m in members if may_follow(self.peer_url, m.peer_url)]

@@ -22,6 +22,7 @@ from typing import NamedTuple, TypeAlias, TypeVar
 
 from pydantic import BaseModel
 
+from oarlock.scopes import may_follow
 from oarlock.wire.admin import (
     BarrierAnswer,
     FreezeRequest,
@@ -80,8 +81,7 @@ def survey(urls: Iterable[str]) -> Steps[dict[str, StatusAnswer | Refusal]]:
         said = yield Call(url, "/admin/status", None, StatusAnswer)
         if isinstance(said, StatusAnswer):
             found[url] = said
-            if said.configuration is not None:
-                queue += [m.peer_url for m in members_of(said.configuration)]
+            queue += [named for _, named in said.peer_urls()]
         else:
             found[url] = _refusal(said)
     return found
@@ -103,7 +103,8 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> Steps[Every
             if isinstance(said, FrozenAnswer):
                 frozen[url] = said
                 if not again:
-                    queue += [m.peer_url for configuration in said.configurations for m in members_of(configuration)]
+                    named = [m.peer_url for configuration in said.configurations for m in members_of(configuration)]
+                    queue += [one for one in named if may_follow(url, one)]
             else:
                 frozen.pop(url, None)
                 refused[url] = _refusal(said)

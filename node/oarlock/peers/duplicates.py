@@ -1,0 +1,97 @@
+"""Second processes that use a member's node id, and members of other scopes (rule 39).
+
+A process that is rejected once is not yet a duplicate. It may be the restarted member, whose previous process lost
+power and left a stream open. That stream falls silent within an election timeout. If it is still open after two, both
+processes were alive at the same time.
+
+Time is counted in the transport's ticks, as the silence of a stream is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple, TypeVar
+
+from oarlock.peers.hello import Hello, Process
+from oarlock.raft.types import NodeId
+
+MAX_TRACKED = 64  # Rule 33: the oldest record is dropped for a new one.
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class _Suspect(NamedTuple):
+    hello: Hello
+    first: Process  # the process that was connected when this one arrived
+    since: int
+
+
+class Duplicates:
+    """`connected(id)` returns the process from which a stream is open, if any. `on_found(hello)` is called once for
+    each duplicate process, however often that process retries."""
+
+    def __init__(
+        self,
+        connected: Callable[[NodeId], Process | None],
+        on_found: Callable[[Hello], None],
+        *,
+        confirm_ticks: int,
+        keep_ticks: int,
+    ) -> None:
+        self._connected, self._on_found = connected, on_found
+        self._confirm_ticks, self._keep_ticks = confirm_ticks, keep_ticks
+        self._now = 0
+        self._suspects: dict[tuple[NodeId, Process], _Suspect] = {}
+        self._found: dict[tuple[NodeId, Process], int] = {}  # the tick of the last rejection
+
+    @property
+    def recent(self) -> tuple[NodeId, ...]:
+        """The node ids for which a duplicate was rejected within `keep_ticks`."""
+        return tuple(sorted({node_id for node_id, _ in self._found}))
+
+    def rejects(self, hello: Hello) -> bool:
+        """Returns True if the sender must be rejected, because a different process has its node id.
+
+        A known duplicate stays rejected while the first process restarts, because it lacks the entries that the first
+        process has acknowledged. An older release sends no process id, so its record also matches a later process at
+        that address. Such a record is only renewed while the first process is connected.
+        """
+        key = hello.node_id, hello.process
+        first = self._connected(hello.node_id)
+        if first == hello.process:
+            return False
+        if key in self._found:
+            if first is not None or hello.process_id:
+                self.report(hello)
+            return True
+        if first is not None and key not in self._suspects:
+            _put(self._suspects, key, _Suspect(hello, first, self._now))
+        return first is not None
+
+    def report(self, hello: Hello) -> None:
+        """Records a sender that is known to be a duplicate."""
+        key = hello.node_id, hello.process
+        known = self._found.pop(key, None) is not None
+        _put(self._found, key, self._now)
+        if not known:
+            self._on_found(hello)
+
+    def tick(self) -> None:
+        """Call this once per heartbeat."""
+        self._now += 1
+        if self._suspects:
+            for key, suspect in list(self._suspects.items()):
+                if self._connected(suspect.hello.node_id) != suspect.first:
+                    del self._suspects[key]
+                elif self._now - suspect.since >= self._confirm_ticks:
+                    del self._suspects[key]
+                    self.report(suspect.hello)
+        if self._found:
+            self._found = {key: at for key, at in self._found.items() if self._now - at < self._keep_ticks}
+
+
+def _put(records: dict[K, V], key: K, value: V) -> None:
+    if len(records) >= MAX_TRACKED:
+        del records[next(iter(records))]
+    records[key] = value

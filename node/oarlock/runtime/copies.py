@@ -1,0 +1,85 @@
+"""Detects at startup that a data directory is a copy, before the member contacts or accepts a peer (rules 38 and 39).
+
+A copy gets no driver, so it has no peers and cannot vote. It leaves that state through the recovery of rule 37.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Sequence
+
+from oarlock.logs import log
+from oarlock.raft.types import PlacedConfiguration
+from oarlock.runtime.errors import OutOfOrder
+from oarlock.runtime.held import Held, peek_held
+from oarlock.runtime.origin import foreign_origin, previous_url, without_original_urls
+from oarlock.runtime.shared import Shared
+from oarlock.scopes import address_of
+
+DETACH = (
+    "To turn the copy into an independent cluster, run `kubectl raft detach`, or without Kubernetes `oarlock cluster"
+    " recover` with the peer URLs of the copy"
+)
+
+
+async def look_before_opening(node: Shared) -> Held | None:
+    """Returns what a copied directory holds, without modifying it. Returns None if it is not known to be a copy.
+
+    This reads the log an additional time, so it is skipped for a directory that is bound to this scope, and for a
+    member without any scope. `examine` checks those when their log is open.
+    """
+    identity = node.directory.identity
+    needs_binding = identity.cluster_id is not None and not identity.scope and node.settings.effective_scope
+    if node.copied_from is None and not needs_binding:
+        return None
+    held = await asyncio.to_thread(peek_held, node.directory)
+    node.copied_from = node.copied_from or foreign_origin(identity, node.settings, held.configurations)
+    return held if node.copied_from is not None else None
+
+
+async def examine(node: Shared, configurations: Sequence[PlacedConfiguration]) -> None:
+    """Sets `node.copied_from` if the configurations show that the data is a copy.
+
+    A member that runs at a new address has either moved or been copied. It is a copy if a different process responds
+    under its node id at the previous address.
+    """
+    node.copied_from = node.copied_from or foreign_origin(node.directory.identity, node.settings, configurations)
+    previous = previous_url(node.node_id, node.settings, configurations)
+    if node.copied_from is None and previous is not None and await node.transport.runs_at(previous):
+        node.copied_from = address_of(previous)
+
+
+def unbound_scope(node: Shared, configurations: Sequence[PlacedConfiguration]) -> str | None:
+    """Returns the scope to store in a directory that is not a copy, or None if there is nothing to store.
+
+    A member without a configuration has no evidence of its origin, so it is bound at a later start.
+    """
+    identity, scope = node.directory.identity, node.settings.effective_scope
+    return scope if scope and scope != identity.scope and identity.cluster_id and configurations else None
+
+
+def presented(node: Shared, held: Held) -> Held:
+    """Returns what the member reports about its log."""
+    if node.copied_from is None:
+        return held
+    configurations = tuple(without_original_urls(one, node.node_id, node.settings) for one in held.configurations)
+    return dataclasses.replace(held, configurations=configurations)
+
+
+def hold(node: Shared, held: Held) -> None:
+    """Puts the member into the state Copied, or into Corrupt or Outdated if the copy cannot be read."""
+    scope = node.settings.effective_scope
+    here = f"in the scope {scope}" if scope else "without a scope"
+    cause = f"its data directory is a copy from {node.copied_from}, and it runs at {node.settings.peer_url} {here}"
+    remedy = (
+        f"{DETACH}. If this is not a copy, restart the member with its previous scope, as the only process with its id"
+    )
+    log.error("member_copied", copied_from=node.copied_from, scope=scope or None, why=cause, remedy=remedy)
+    if (failure := node.directory.identity.diverged or held.failure) is not None:
+        held = dataclasses.replace(held, failure=failure)
+        node.broken = OutOfOrder("Outdated" if held.outdated else "Corrupt", failure)
+    else:
+        node.broken = OutOfOrder("Copied", f"{cause}, so it contacts no peer and serves no client. {remedy}")
+    node.held = presented(node, held)
+    node.announce()

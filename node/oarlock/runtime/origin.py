@@ -1,0 +1,74 @@
+"""Which scope a data directory belongs to, and how a copy presents its configuration (rule 38). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from oarlock.raft.types import Member, NodeId, PlacedConfiguration
+from oarlock.runtime.settings import NodeSettings
+from oarlock.scopes import address_of, scope_of, sibling_url
+from oarlock.storage.identity import Identity
+
+
+def foreign_origin(
+    identity: Identity, settings: NodeSettings, configurations: Sequence[PlacedConfiguration] = ()
+) -> str | None:
+    """Returns the origin of the data if it is not this member's scope, and None otherwise.
+
+    `configurations` are those that may be active, oldest first. They only matter for a directory without a stored
+    scope: a release wrote it, or rewrote its identity file during a rollback, or its cluster had no scope. The origin
+    of a directory that had no scope is its member's previous address.
+    """
+    if identity.cluster_id is None:
+        return None
+    here = (settings.scope, scope_of(settings.peer_url))
+    if identity.scope:
+        return None if identity.scope in here else identity.scope
+    previous = previous_url(identity.node_id, settings, configurations)
+    own = stored_member(identity.node_id, configurations)
+    if settings.scope and own is not None and previous is None:
+        return None  # The member has not moved, and is given a scope for the first time.
+    for member in (*([own] if own else []), *members_in(configurations)):
+        if (found := scope_of(member.peer_url)) and found not in here:
+            return found
+    if settings.effective_scope and previous is not None and not scope_of(previous):
+        return address_of(previous)
+    return None
+
+
+def members_in(configurations: Sequence[PlacedConfiguration]) -> list[Member]:
+    """Returns the voters, outgoing voters and learners, beginning with those of the latest configuration."""
+    latest_first = [placed.configuration for placed in reversed(configurations)]
+    return [member for one in latest_first for member in (*one.voters, *one.learners, *one.outgoing)]
+
+
+def stored_member(node_id: NodeId, configurations: Sequence[PlacedConfiguration]) -> Member | None:
+    return next((member for member in members_in(configurations) if member.id == node_id), None)
+
+
+def previous_url(node_id: NodeId, settings: NodeSettings, configurations: Sequence[PlacedConfiguration]) -> str | None:
+    """Returns the peer URL that the configuration has for this member, if the member now runs at a different one."""
+    own = stored_member(node_id, configurations)
+    moved = own is not None and address_of(own.peer_url) != address_of(settings.peer_url)
+    return own.peer_url if own is not None and moved else None
+
+
+def without_original_urls(placed: PlacedConfiguration, node_id: NodeId, settings: NodeSettings) -> PlacedConfiguration:
+    """Returns the configuration with the URLs that its members have in the copy.
+
+    Commands, clients and the operator follow the URLs that a member reports, and so do their older releases. A copy
+    that never reports the original's URLs cannot lead any of them there.
+    """
+
+    def moved(member: Member) -> Member:
+        if member.id == node_id:
+            return replace(member, peer_url=settings.peer_url, client_url=settings.client_url)
+        name = member.id.rpartition("-")[0]
+        peer_url, client_url = sibling_url(settings.peer_url, name), sibling_url(settings.client_url, name)
+        return replace(member, peer_url=peer_url, client_url=client_url)
+
+    stored = placed.configuration
+    groups = {name: tuple(map(moved, getattr(stored, name))) for name in ("voters", "learners", "outgoing")}
+    return replace(placed, configuration=replace(stored, **groups))

@@ -1,0 +1,67 @@
+"""Scopes, which tell a copy of a cluster from its original (rule 38). Pure; imports nothing else of this project.
+
+A scope names one installation of a cluster. The empty string means that there is none.
+"""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import urlsplit
+
+MAX_SCOPE_BYTES = 256
+_POD_HOST = re.compile(r"(?P<name>[^.]+)-[0-9]+\.(?P=name)-peers\.(?P<namespace>[^.]+)\.svc(\..*)?")
+_UNKNOWN_DOMAIN = ".copied.invalid"  # RFC 6761 reserves .invalid, so these names never resolve.
+
+
+def check_scope(scope: str) -> None:
+    """Raises ValueError unless the text can be a scope."""
+    if not scope.isprintable() or scope != scope.strip() or len(scope.encode()) > MAX_SCOPE_BYTES:
+        raise ValueError(
+            f"{scope!r} is not a valid scope: use at most {MAX_SCOPE_BYTES} bytes of printable text, without spaces"
+            " at its ends"
+        )
+
+
+def scope_of(url: str) -> str:
+    """Returns `NAMESPACE/NAME` for the URL of a pod that the operator manages, and "" for any other URL."""
+    match = _POD_HOST.fullmatch(_host(url))
+    return f"{match['namespace']}/{match['name']}" if match else ""
+
+
+def scopes_differ(scope: str, url: str, other_scope: str, other_url: str) -> bool:
+    """Returns True if two members, each given by its scope and peer URL, are known to be in different scopes.
+
+    A member that reports no scope runs an older release or has not been restarted with one yet, so its URL decides.
+    For the same reason, a default scope matches an explicit one if both URLs have that default.
+    """
+    default, other_default = scope_of(url), scope_of(other_url)
+    ours, theirs = scope or default, other_scope or other_default
+    if not ours or not theirs or ours == theirs:
+        return False
+    return not (default == other_default and default in (ours, theirs))
+
+
+def address_of(url: str) -> str:
+    """Returns the URL without its scheme, because enabling TLS does not move a member."""
+    return url.partition("://")[2].rstrip("/").lower()
+
+
+def sibling_url(own_url: str, name: str) -> str:
+    """Returns the URL of the member `name` in the installation of `own_url`, or a placeholder if it is unknown."""
+    host = _host(own_url)
+    pod, _, domain = host.partition(".")
+    if scope_of(own_url) and scope_of(f"//{name}.{domain}"):
+        return own_url.lower().replace(f"//{pod}.", f"//{name}.", 1)
+    return f"http://{name}{_UNKNOWN_DOMAIN}:1"
+
+
+def may_follow(own_url: str, url: str) -> bool:
+    """Returns whether a tool may contact `url`, which the member at `own_url` has named in its configuration."""
+    return not _host(url).endswith(_UNKNOWN_DOMAIN) and not scopes_differ("", own_url, "", url)
+
+
+def _host(url: str) -> str:
+    try:
+        return urlsplit(url).hostname or ""
+    except ValueError:
+        return ""
