@@ -69,6 +69,14 @@ spec:
       jsonPath: .status.version
       name: Version
       type: string
+    - description: What the operator does, or why it cannot
+      jsonPath: .status.conditions[?(@.type=="Progressing")].reason
+      name: Progress
+      type: string
+    - description: Why the cluster is degraded, or not
+      jsonPath: .status.conditions[?(@.type=="Degraded")].reason
+      name: Health
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -1242,6 +1250,10 @@ spec:
     - description: Whether its Secret holds a token
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
+      type: string
+    - description: Why it is ready, or not
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age

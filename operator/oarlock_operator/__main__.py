@@ -8,19 +8,35 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import os
 import signal
 import sys
 from importlib.metadata import version
 
+import structlog
 from pydantic import ValidationError
 
 from oarlock import stdio
 
 from . import logs
-from .settings import PREFIX, CannotStart, Settings
+from .settings import PREFIX, CannotStart, MustRestart, Settings
 
 EXTRA = ("cronsim", "kopf", "kubernetes", "yaml")
 """What the extra installs, by the names that are imported."""
+
+
+log = structlog.get_logger(__name__)
+
+
+async def _run(settings: Settings) -> None:
+    from .operate import operate
+
+    try:
+        await operate(settings)
+    except MustRestart as error:
+        log.error("operator_restarting", why=str(error), exc_info=error.__cause__)
+        stdio.flush()
+        os._exit(1)  # asyncio.run would wait forever for the tasks that kopf leaves behind
 
 
 def main() -> None:
@@ -37,10 +53,8 @@ def main() -> None:
         parser.error("; ".join(wrong))
     logs.configure(settings.log_level, settings.log_format)
     try:
-        from .operate import operate
-
         with contextlib.suppress(asyncio.CancelledError):  # it was told to end
-            asyncio.run(operate(settings))
+            asyncio.run(_run(settings))
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in EXTRA:
             raise

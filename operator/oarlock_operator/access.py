@@ -11,7 +11,7 @@ import os
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from aiohttp import ClientHandlerType, ClientRequest, ClientResponse, ClientSession, TCPConnector
+from aiohttp import ClientHandlerType, ClientMiddlewareType, ClientRequest, ClientResponse, ClientSession, TCPConnector
 from kubernetes.aio import client as aio_client
 from kubernetes.aio.config import load_incluster_config
 from kubernetes.aio.config.kube_config import KUBE_CONFIG_DEFAULT_LOCATION, KubeConfigLoader, KubeConfigMerger
@@ -74,7 +74,7 @@ def _proxy(configuration: aio_client.Configuration) -> str | None:
     return proxy
 
 
-def session(configuration: aio_client.Configuration) -> ClientSession:
+def session(configuration: aio_client.Configuration, *middlewares: ClientMiddlewareType) -> ClientSession:
     """For requests that the library's client does not make: the same way, trust and credentials."""
 
     async def named(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
@@ -86,5 +86,5 @@ def session(configuration: aio_client.Configuration) -> ClientSession:
         connector=TCPConnector(limit=0, ssl=aio_client.ApiClient(configuration).rest_client.ssl_context),
         headers={"Authorization": token} if token else {},
         proxy=configuration.proxy,
-        middlewares=(named,),
+        middlewares=(named, *middlewares),
     )

@@ -8,16 +8,16 @@ from functools import partial
 
 from oarlock.wire.admin import State
 
-from . import certificates, names, rollout, snapshots
+from . import certificates, names, rollout, snapshots, wording
 from .absence import away
-from .actions import Action, Decision, KeepRights, TakeSnapshot, Wait
+from .actions import Decision, KeepRights, TakeSnapshot, Wait
 from .classes import differs, progress
 from .diagnose import Diagnosis, Verdict, answers, blocked_claims, differing, holds_data
 from .ensure import taken
 from .resources.claims import growing, shrinks, too_small
 from .rules import states
 from .rules.volumes import obstacle
-from .world import Pod, World, quorum, voters_of
+from .world import Pod, Volume, World, quorum, voters_of
 
 RECENT_SECONDS = 600.0
 HIBERNATED = "The cluster hibernates, as spec.hibernated says: no member runs, and all volumes are kept."
@@ -92,7 +92,7 @@ def progressing(world: World, diagnosis: Diagnosis, decision: Decision, error: s
         decision = decision.calm  # nobody waits for it, and it must not flicker with each
     if not isinstance(decision, Wait):
         latch = world.cluster.status.operation
-        return say(True, latch.type if latch is not None else type(decision).__name__, _doing(decision))
+        return say(True, latch.type if latch is not None else wording.reason(decision), wording.sentence(decision))
     if decision.reason != "Idle":
         refused = "" if decision.reason == "TemplateRefused" else rollout.refusal(world)
         return say(not decision.blocked, decision.reason, f"{decision.message} {refused}".strip())
@@ -137,20 +137,24 @@ def degraded(world: World, diagnosis: Diagnosis) -> Judgement:
         verb = "does" if len(away) == 1 else "do"
         hidden = world.around.hidden if world.around is not None else ""
         text = f"{', '.join(away)} {verb} not participate; {rest}."
-        return say(True, "MembersUnhealthy", " ".join(filter(None, (text, _restarted(world), _growing(world), hidden))))
+        return say(
+            True,
+            "MembersUnhealthy",
+            " ".join(filter(None, (text, _restarted(world), _growing(world, diagnosis), hidden))),
+        )
     if found := certificates.trouble(world):
         return say(True, *found)
     if differing(diagnosis):
         return say(True, "StatesDiffer", states.sentence(diagnosis))
     if restarted := _restarted(world):
         return say(True, "MembersRestarted", restarted)
-    if grows := _growing(world):
+    if grows := _growing(world, diagnosis):
         return say(True, "VolumesGrowing", grows)
     if shared := _shared_node(world, voters):
         return say(True, "SharedNode", shared)
     smaller = [
         volume.name
-        for volume in world.volumes
+        for volume in _used(world, diagnosis)
         if volume.cluster_uid == world.cluster.uid and shrinks(world.cluster, volume)
     ]
     if smaller:
@@ -190,8 +194,14 @@ def _remedy(world: World) -> str:
     return f"To go on with what they hold: kubectl raft recover {name} -n {world.cluster.namespace}"
 
 
-def _growing(world: World) -> str:
-    return " ".join(filter(None, map(growing, world.volumes)))
+def _used(world: World, diagnosis: Diagnosis) -> list[Volume]:
+    """Returns the volumes without those that are retained after a scale-in, which no pod mounts."""
+    mounted = {pod.ordinal for pod in world.pods}
+    return [one for one in world.volumes if one.ordinal < diagnosis.target or one.ordinal in mounted]
+
+
+def _growing(world: World, diagnosis: Diagnosis) -> str:
+    return " ".join(filter(None, map(growing, _used(world, diagnosis))))
 
 
 def _even(voters: int) -> str:
@@ -259,8 +269,3 @@ def _class_ignored(world: World) -> str:
             f"(kubectl delete {where} raft/{name}; kubectl delete {where} pvc -l {names.CLUSTER_LABEL}={name})."
         )
     return said
-
-
-def _doing(action: Action) -> str:
-    why = getattr(action, "why", "")
-    return f"{type(action).__name__}: {why}." if why else f"{type(action).__name__}."

@@ -94,6 +94,8 @@ def definition() -> dict[str, Any]:
         ("Leader", "string", ".status.leader", "Pod of the leader"),
         ("Term", "integer", ".status.term", "Term of the leader"),
         ("Version", "string", ".status.version", "Lowest version that a voter runs"),
+        ("Progress", "string", _condition("Progressing", "reason"), "What the operator does, or why it cannot"),
+        ("Health", "string", _condition("Degraded", "reason"), "Why the cluster is degraded, or not"),
     ]
     scale = {
         "specReplicasPath": ".spec.replicas",
@@ -118,6 +120,7 @@ def user_definition() -> dict[str, Any]:
     columns = [
         ("Cluster", "string", ".spec.cluster.name", "The RaftCluster"),
         ("Ready", "string", '.status.conditions[?(@.type=="Ready")].status', "Whether its Secret holds a token"),
+        ("Reason", "string", _condition("Ready", "reason"), "Why it is ready, or not"),
     ]
     return _definition(
         (names.USER_KIND, names.USER_PLURAL, []),

@@ -139,8 +139,18 @@ def _claim(world: World, diagnosis: Diagnosis, volume: Volume) -> Iterator[Step]
         yield Apply(manifest, optional=not coming)
     if differs(world, volume) and _has_room(world, diagnosis, volume):
         return  # it is replaced by one that has the size, and its own class may not let it grow
-    if (manifest := claims.grown(world.cluster, volume, member, new=new)) is not None:
+    if _needed(world, diagnosis, volume) and (manifest := claims.grown(world.cluster, volume, member, new=new)):
         yield Apply(manifest, optional=True)
+
+
+def _needed(world: World, diagnosis: Diagnosis, volume: Volume) -> bool:
+    """Returns True if the volume must have the requested size. A retained volume grows when it is used again.
+
+    The volume of a leaving member grows only if it is short of space, since a full disk could block the scale-in.
+    """
+    seen = world.at(volume.ordinal)
+    short = seen is not None and seen.status is not None and seen.status.storage.low_on_space
+    return volume.ordinal < diagnosis.target or short
 
 
 def _untouched(world: World, volume: Volume) -> bool:
@@ -242,7 +252,8 @@ def _renewed(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
         return
     if rollout.live_hash(world) != rollout.rendered(world).hash:
         return
-    growing = any(claims.grows(cluster, one) and not differs(world, one) for one in world.volumes)
+    needed = [one for one in world.volumes if _needed(world, diagnosis, one)]
+    growing = any(claims.grows(cluster, one) and not differs(world, one) for one in needed)
     if statefulset.claims_outlived(cluster, live) and not growing:
         yield DeleteChild(live, orphan=True)
 

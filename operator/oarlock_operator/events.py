@@ -7,7 +7,7 @@ from datetime import datetime
 
 import structlog
 
-from . import names
+from . import names, wording
 from .actions import (
     Action,
     KeepRights,
@@ -55,13 +55,13 @@ def of(action: Action | TakeSnapshot | KeepRights) -> list[Happening]:
     """What an act that was done tells people. Changes that show in the status have their own (`status.happenings`)."""
     match action:
         case WriteOperation(operation=None, before=before) if before is not None:
-            return [Happening(f"{before.type}Finished", f"{before.type} to {before.target} is done.")]
+            return [Happening(f"{before.type}Finished", wording.sentence(action))]
         case WriteOperation(operation=begun) if begun is not None:
-            return [Happening(f"{begun.type}Started", f"{begun.type} to {begun.target}: {action.why}.")]
+            return [Happening(f"{begun.type}Started", wording.sentence(action))]
         case WriteRollout(rollout=latch) if latch.failed_hash:
             return [Happening("RolledBack", f"{action.why}.", type="Warning")]
         case WriteRecovery(recovery=latch) if latch is not None and latch.outcome:
-            return [Happening("RecoveryFinished", f"{latch.outcome}: {action.why}.")]
+            return [Happening("RecoveryFinished", f"The recovery has finished: {action.why}.")]
         case WriteRecovery(recovery=latch) if latch is not None:
             lost = f" The disks of {', '.join(latch.lost)} are lost." if latch.lost else ""
             return [Happening("RecoveryStarted", f"{action.why}.{lost}", type="Warning")]

@@ -19,10 +19,12 @@ import kopf
 
 from . import access, names
 from .backups.news import BackupNews
+from .liveness import Watches
 from .loops import Loops
 from .usernews import UserNews
 
 CHILDREN = (("apps", "v1", "statefulsets"), ("", "v1", "pods"), ("", "v1", "persistentvolumeclaims"))
+REQUIRED = (names.PLURAL, *(plural for _, _, plural in CHILDREN))  # no cluster is managed well without these watches
 
 
 class Backoffs:
@@ -33,11 +35,26 @@ class Backoffs:
 
 
 def registry(
-    loops: Loops, on_exit: Callable[[], Awaitable[None]], *, users: bool, backups: Loops | None = None
+    loops: Loops,
+    on_exit: Callable[[], Awaitable[None]],
+    *,
+    users: bool,
+    backups: Loops | None = None,
+    watches: Watches | None = None,
+    waiting: Loops | None = None,
 ) -> kopf.OperatorRegistry:
     """Every handler of the operator. `on_exit` runs when kopf ends, before it cancels what it finds running."""
     found = kopf.OperatorRegistry()
     heard = BackupNews(backups) if backups is not None else None
+    watches = watches or Watches(time.monotonic)
+    of_backups = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL) if heard is not None else ()
+    watches.expect((*REQUIRED, *((names.USER_PLURAL,) if users else ()), *of_backups))
+
+    changes = itertools.count()
+
+    def wake_waiting() -> None:
+        if waiting is not None:
+            waiting.cluster_seen("", names.USER_PLURAL, "", next(changes))
 
     @kopf.on.startup(registry=found)
     async def configure(settings: kopf.OperatorSettings, **_: Any) -> None:
@@ -64,7 +81,8 @@ def registry(
             configuration = await access.load()
         except access.NoAccess as error:
             raise kopf.TemporaryError(str(error), delay=access.RENEW_SECONDS) from error
-        return kopf.AiohttpSession(server=configuration.host, aiohttp_session=access.session(configuration))
+        session = access.session(configuration, watches.middleware)
+        return kopf.AiohttpSession(server=configuration.host, aiohttp_session=session)
 
     @kopf.on.cleanup(registry=found)
     async def cleanup(**_: Any) -> None:
@@ -77,9 +95,11 @@ def registry(
             heard.cluster(body, gone=type == "DELETED")
         if type == "DELETED":
             loops.cluster_gone(namespace, name, uid)
+            wake_waiting()
             return
         mark = (meta.get("generation"), dict(meta.get("annotations") or {}), meta.get("deletionTimestamp"))
-        loops.cluster_seen(namespace, name, uid, mark)
+        if loops.cluster_seen(namespace, name, uid, mark):
+            wake_waiting()
 
     for group, version, plural in CHILDREN:
 
@@ -91,7 +111,12 @@ def registry(
             loops.child_seen(meta["namespace"], meta["labels"][names.CLUSTER_LABEL], pod=pod)
 
     if users:
-        news = UserNews(lambda namespace, cluster: loops.child_seen(namespace, cluster, pod=True))
+
+        def user_changed(namespace: str, cluster: str) -> None:
+            loops.child_seen(namespace, cluster, pod=True)
+            wake_waiting()
+
+        news = UserNews(user_changed)
 
         @kopf.on.event(names.GROUP, names.VERSION, names.USER_PLURAL, registry=found, id="user")
         async def user_event(type: str | None, body: Any, **_: Any) -> None:
@@ -115,12 +140,16 @@ async def run(
     *,
     users: bool = True,
     backups: Loops | None = None,
+    watches: Watches | None = None,
+    waiting: Loops | None = None,
 ) -> None:
     """Watch until SIGTERM or SIGINT, one namespace or, when it is empty, all.
 
     Call only once the custom resource is served: a watch of nothing stays blind. `users`: RaftUsers are served too.
-    `backups`: the loops of backups, where those are served.
+    `backups`: the loops of backups, where those are served. `watches` is told of each watch request.
+    `waiting` runs the one loop for RaftUsers that no cluster serves.
     """
     logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # each event would say that its handler succeeded
     where: dict[str, Any] = {"namespaces": [namespace]} if namespace else {"clusterwide": True}
-    await kopf.operator(registry=registry(loops, on_exit, users=users, backups=backups), standalone=True, **where)
+    found = registry(loops, on_exit, users=users, backups=backups, watches=watches, waiting=waiting)
+    await kopf.operator(registry=found, standalone=True, **where)

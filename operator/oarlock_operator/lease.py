@@ -47,7 +47,10 @@ class Lease:
         return self._held_since is not None and self._monotonic() - self._held_since < DURATION_SECONDS
 
     async def ensure(self) -> bool:
-        """Acquire or renew if it is time; True while we hold it. A conflict or an error means: not now."""
+        """Acquire or renew if it is time; True while we hold it. A conflict or an error means: not now.
+
+        Raises KubeError if the request is forbidden, because nobody would manage the cluster or say why.
+        """
         began = self._monotonic()
         if self._held_since is not None and began - self._held_since < RENEW_SECONDS:
             return True
@@ -60,7 +63,9 @@ class Lease:
             else:
                 self._held_since = None
                 return False
-        except KubeError:
+        except KubeError as error:
+            if error.status == 403 and not self.held:
+                raise
             return self.held
         self._held_since, self._foreign = began, None
         return True

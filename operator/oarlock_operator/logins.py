@@ -18,7 +18,7 @@ from pydantic import ValidationError
 from oarlock.wire.access import AccessRequest, TokenRequest
 from oarlock.wire.token import draw_client_token
 
-from . import names, userstatus
+from . import failures, names, userstatus
 from .actions import KeepRights
 from .diagnose import Diagnosis
 from .kube import Kube, KubeError, Manifest
@@ -43,10 +43,13 @@ class Logins:
         self._kube, self._members, self._namespace, self._monotonic = kube, members, namespace, monotonic
         self._failures: dict[Key, tuple[float, str]] = {}
         self._turn = 0
+        self._unread_since: float | None = None
+        self.error = ""  # why tokens and RaftUsers have not been readable for some time, for the cluster's status
 
     async def look(self, world: World, diagnosis: Diagnosis) -> Access | None:
         """None where there is nothing to look at, or nobody who answers. Never raises: the cluster must be carried."""
         cluster, leader = world.cluster, diagnosis.leader
+        since, self._unread_since, self.error = self._unread_since, None, ""
         if cluster.spec.auth is None or not may_ask(world, diagnosis):
             return None
         if leader is None or leader.status is None or leader.status.cluster_version < 2:
@@ -57,6 +60,9 @@ class Logins:
             tokens = (await self._members.tokens(world.endpoint(leader.pod))).tokens
         except (KubeError, MemberError) as error:
             log.warning("tokens_not_read", cluster=cluster.name, why=str(error))
+            self._unread_since = self._monotonic() if since is None else since
+            if self._monotonic() - self._unread_since >= failures.LASTING_SECONDS:
+                self.error = f"Reading the client tokens failed, so none is issued or revoked: {error}."
             return None
         found = replace(found, tokens={one.name: one for one in tokens}, admin=admin)
         chosen = self._chosen([one for one in found.users or () if accepted(cluster, one) and not one.deleting], found)
@@ -69,7 +75,7 @@ class Logins:
         whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None
         try:
             return await self._do(action, world, world.endpoint(diagnosis.leader.pod))
-        except (KubeError, MemberError) as error:
+        except Exception as error:
             if isinstance(error, KubeError) and error.status == 409:
                 return f"the Secret has been changed meanwhile ({error.why}): it is read again"
             if whose is None:
@@ -82,7 +88,11 @@ class Logins:
         access, written = world.access, 0
         for one in (access.users or ()) if access is not None else ():
             assert access is not None
-            wanted = userstatus.status(world, access, one, now)
+            try:
+                wanted = userstatus.status(world, access, one, now)
+            except Exception as error:
+                self._fail(one, error)
+                wanted = userstatus.of(one, userstatus.failed(self._failed()[one.key]), now)
             if one.deleting or wanted == one.status or written == TOLD:
                 continue
             written += 1
@@ -170,7 +180,11 @@ class Logins:
             return None
 
     def _fail(self, whose: User, error: Exception) -> None:
-        self._failures[whose.key] = self._monotonic(), f"{error}".rstrip(". ") + "."
+        why = str(error)
+        if not isinstance(error, KubeError | MemberError):
+            log.exception("reconcile_crashed", user="/".join(whose.key))
+            why = f"Issuing the token failed: {failures.describe(error)}"
+        self._failures[whose.key] = self._monotonic(), why.rstrip(". ") + "."
 
     def _failed(self) -> dict[Key, str]:
         """Whose last step failed a short while ago, and why."""

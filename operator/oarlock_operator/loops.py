@@ -21,7 +21,7 @@ from .kube import KubeError
 
 log = structlog.get_logger(__name__)
 
-PASS_SECONDS = 60.0
+PASS_SECONDS = 90.0  # a cluster's reconcile times out earlier, and then needs time to report that
 STALE_SECONDS = 180.0
 FIRST_RETRY_SECONDS, LAST_RETRY_SECONDS = 1.0, 30.0
 
@@ -44,6 +44,7 @@ class Loop:
         self._news = True  # something has changed since the last pass began
         self._rouse = asyncio.Event()  # ends the wait
         self.beat = monotonic()
+        self.died = False  # its task ended although its object still exists
         self.task: asyncio.Task[None] | None = None
 
     def wake(self, *, at_once: bool = True) -> None:
@@ -107,9 +108,9 @@ class Loops:
         self._loops: dict[tuple[str, str], Loop] = {}
         self._marks: dict[tuple[str, str], Any] = {}
 
-    def cluster_seen(self, namespace: str, name: str, uid: str, mark: Any) -> None:
-        """The object exists. `mark` is what of it may wake us; the same mark again is silence."""
-        key = (namespace, name)
+    def cluster_seen(self, namespace: str, name: str, uid: str, mark: Any) -> bool:
+        """The object exists. `mark` is what of it may wake us. Returns True if a loop was started or woken."""
+        key, news = (namespace, name), True
         loop = self._loops.get(key)
         if loop is None or loop.uid != uid or loop.task is None or loop.task.done():
             if loop is not None and loop.task is not None:
@@ -117,7 +118,10 @@ class Loops:
             self._start(key, uid)
         elif self._marks.get(key) != mark:
             loop.wake()
+        else:
+            news = False
         self._marks[key] = mark
+        return news
 
     def cluster_gone(self, namespace: str, name: str, uid: str) -> None:
         key = (namespace, name)
@@ -137,7 +141,8 @@ class Loops:
     def stale(self) -> list[str]:
         """Clusters whose loop has not finished a pass for too long, or has died: "namespace/name"."""
         now = self._monotonic()
-        return ["/".join(key) for key, loop in list(self._loops.items()) if now - loop.beat > STALE_SECONDS]
+        loops = list(self._loops.items())
+        return ["/".join(key) for key, loop in loops if loop.died or now - loop.beat > STALE_SECONDS]
 
     async def stop(self) -> None:
         """Cancel all and wait; each gives its Lease back."""
@@ -155,7 +160,8 @@ class Loops:
         self._on_count(len(self._loops))
 
     def _ended(self, key: tuple[str, str], loop: Loop, task: asyncio.Task[None]) -> None:
-        """A loop that found its object gone is forgotten; one that died stays, and goes stale."""
+        """A loop that found its object gone is forgotten; one that died stays, and counts as stale."""
+        loop.died = task.cancelled() or task.exception() is not None
         if not task.cancelled() and task.exception() is None and self._loops.get(key) is loop:
             del self._loops[key]
             self._on_count(len(self._loops))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import signal
 import time
@@ -18,6 +19,7 @@ from . import handlers, names
 from .backups.passes import BackupPasses, ask_over_http
 from .kube import Kube, KubeClient, KubeError, Manifest
 from .lease import Lease
+from .liveness import Watches, supervise
 from .loops import STALE_SECONDS, Loops
 from .members import Members
 from .metrics import Metrics
@@ -25,13 +27,15 @@ from .readiness import Readiness
 from .reconcile import Reconciler
 from .rules.roll import ROLLING
 from .serving import serve
-from .settings import CannotStart, Settings
+from .settings import CannotStart, MustRestart, Settings
 from .turns import Turns
+from .waiting_users import WaitingUsers
 
 log = structlog.get_logger(__name__)
 
 
 SERVED_SECONDS = 5
+ENDING_SECONDS = 10.0  # kopf needs up to 5 s after its cleanup handlers
 
 
 class Pulse:
@@ -96,9 +100,26 @@ async def _unserved(kube: Kube, plural: str, otherwise: str) -> str:
             return ""  # nobody knows
         await asyncio.sleep(1)
     return (
-        f"{plural}.{names.GROUP} is not served: install its CustomResourceDefinition, and restart the operator. Until "
-        f"then RaftClusters are managed as ever, and {otherwise}."
+        f"{plural}.{names.GROUP} is not served: install its CustomResourceDefinition. Until then "
+        f"RaftClusters are managed as ever, and {otherwise}."
     )
+
+
+async def restart_when_served(kube: Kube, missing: Iterable[tuple[str, ...]]) -> None:
+    """Raises MustRestart once all resources of one of the `missing` groups are served. Watches are set up only once."""
+    while True:
+        await asyncio.sleep(SERVED_SECONDS)
+        for plurals in missing:
+            with contextlib.suppress(KubeError):  # the readiness probe reports an API server that is away
+                if all([await kube.served(plural) for plural in plurals]):
+                    raise MustRestart(f"{plurals[0]}.{names.GROUP} is served now, and must be watched")
+
+
+async def restart_when_hung(ended: asyncio.Event) -> None:
+    """Raises MustRestart if kopf does not return after its watches have ended, which happens after a failed watch."""
+    await ended.wait()
+    await asyncio.sleep(ENDING_SECONDS)
+    raise MustRestart("the watches have ended; the preceding log lines have the cause")
 
 
 def take_up(clusters: Iterable[Manifest], turns: Turns, loops: Loops) -> None:
@@ -122,7 +143,10 @@ def end_on_signals() -> None:
 
 
 async def operate(settings: Settings) -> None:
-    """Until SIGTERM or SIGINT: then it returns, or is cancelled where it was still starting. Raises CannotStart."""
+    """Until SIGTERM or SIGINT: then it returns, or is cancelled where it was still starting.
+
+    Raises CannotStart and MustRestart. After MustRestart, tasks of kopf may be left that cannot be cancelled.
+    """
     end_on_signals()
     kube = await KubeClient.connect()
     http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_keepalive_connections=50))
@@ -162,19 +186,47 @@ async def operate(settings: Settings) -> None:
 
     backups = Loops(make_backups, monotonic=time.monotonic, rng=random.Random())
 
+    waiting = Loops(
+        lambda *_: WaitingUsers(kube, settings.watch_namespace, lambda: datetime.now(UTC)),
+        monotonic=time.monotonic,
+        rng=random.Random(),
+    )
+    watches, ended = Watches(time.monotonic), asyncio.Event()
+
+    async def stop_loops() -> None:
+        await asyncio.gather(loops.stop(), backups.stop(), waiting.stop())
+
+    async def on_exit() -> None:
+        try:
+            await stop_loops()
+        finally:
+            ended.set()
+
     def sick() -> str:
+        if ended.is_set():
+            return "the watches have ended"
+        if why := watches.dead():
+            return why
         if pulse.stale():
             return "the event loop is blocked"
-        stale = [*loops.stale(), *backups.stale()]
+        stale = [*loops.stale(), *backups.stale(), *waiting.stale()]
         return f"no pass finished for too long: {', '.join(stale)}" if stale else ""
 
     readiness = Readiness(time.monotonic)
+
+    def unready() -> str:
+        return readiness.unready() or watches.rejected(handlers.REQUIRED)
+
     try:
-        _, stop_serving = serve(settings.host, settings.port, metrics.registry, sick, readiness.unready)
+        _, stop_serving = serve(settings.host, settings.port, metrics.registry, sick, unready)
     except OSError as error:
         raise CannotStart(f"cannot listen on {settings.host}:{settings.port}: {error.strerror}") from None
     ready = readiness.run(lambda: kube.unreadable(settings.watch_namespace))
-    beside = [asyncio.create_task(pulse.run()), asyncio.create_task(ready)]
+    beside = [
+        asyncio.create_task(pulse.run(), name="pulse"),
+        asyncio.create_task(ready, name="readiness"),
+        asyncio.create_task(restart_when_hung(ended), name="end of the watches"),
+    ]
     try:
         log.info(
             "operator_started", version=version("oarlock"), identity=settings.identity, node_image=settings.node_image
@@ -182,10 +234,21 @@ async def operate(settings: Settings) -> None:
         take_up(await until_served(kube, settings.watch_namespace), turns, loops)
         users = await users_served(kube)
         served = backups if await backups_served(kube) else None
-        await handlers.run(loops, loops.stop, settings.watch_namespace, users=users, backups=served)
+        optional = {(names.USER_PLURAL,): users, (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL): served is not None}
+        missing = [plurals for plurals, watched in optional.items() if not watched]
+        beside.append(asyncio.create_task(restart_when_served(kube, missing), name="missing resources"))
+        watching = handlers.run(
+            loops,
+            on_exit,
+            settings.watch_namespace,
+            users=users,
+            backups=served,
+            watches=watches,
+            waiting=waiting if users else None,
+        )
+        await supervise(asyncio.create_task(watching, name="watches"), beside)
     finally:
-        await loops.stop()  # where kopf has not done it: it was not watching yet
-        await backups.stop()
+        await stop_loops()  # where kopf has not done it: it was not watching yet
         for task in beside:
             task.cancel()
         await members.close()

@@ -7,13 +7,14 @@ the same pass does it.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import datetime
 
 import structlog
 
-from . import act, ensure, events, names, observe, operation, plan, status
+from . import act, ensure, events, failures, names, observe, operation, plan, status, stuck, wording
 from .actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation
 from .admission import new_defaults
 from .api.status import OperationStatus, Status
@@ -32,6 +33,7 @@ from .world import World
 
 log = structlog.get_logger(__name__)
 
+TIMEOUT_SECONDS = 60.0
 REREAD_SECONDS = 30.0
 QUIET_SECONDS = 5.0  # between questions to the members of a quiet cluster
 BUSY_SECONDS = 1.0  # while something is under way, and less and less often if nothing comes of it
@@ -79,16 +81,40 @@ class Reconciler:
         self._logins = Logins(kube, members, watch_namespace, monotonic)
         self._read: _Read | None = None
         self._backoff = Backoff()
+        self._progress = stuck.Progress()
+        self._failing_since: float | None = None
         self._told: tuple[Status, Status] | None = None  # the last status written, and as it was stored
         metrics.introduce(namespace, name)
 
     async def one_pass(self, *, woken: bool) -> float | None:
-        """Returns the seconds until the next pass, or None when the cluster is gone. Raises KubeError."""
+        """Returns the seconds until the next pass, or None when the cluster is gone.
+
+        Whatever it raises is reported in the status first. The caller retries with backoff.
+        """
         began = self._monotonic()
         try:
-            return await self._pass(woken)
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                delay = await self._pass(woken)
+        except Exception as error:
+            await self._report(error, began)
+            raise
         finally:
             self._metrics.duration.labels(self._namespace, self._name).observe(self._monotonic() - began)
+        self._failing_since = None
+        return delay
+
+    async def _report(self, error: Exception, began: float) -> None:
+        self._read = None
+        self._metrics.failures.labels(self._namespace, self._name).inc()
+        self._metrics.reconciles.labels(self._namespace, self._name, "error").inc()
+        if self._failing_since is None:
+            self._failing_since = began
+        if isinstance(error, KubeError):
+            brief = began - self._failing_since < failures.LASTING_SECONDS
+            if brief or not (self._lease.held or error.status == 403):  # another operator may have taken over
+                return
+        self._metrics.note_served(self._namespace, self._name, None)
+        await failures.report(self._kube, self._namespace, self._name, self._uid, error, self._wall())
 
     async def _pass(self, woken: bool) -> float | None:
         if not await self._lease.ensure():
@@ -122,6 +148,7 @@ class Reconciler:
                 world = self._placed(replace(world, access=access, refused=refused))  # others may have begun meanwhile
             steps = ensure.ensure(world, diagnosis)
             decision = operation.latched(world, diagnosis, plan.plan(world, diagnosis))
+            self._progress.observe(world, diagnosis, decision, self._monotonic())
             if fresh or (
                 not steps and isinstance(decision, Wait) and not self._status_differs(world, diagnosis, decision)
             ):
@@ -168,7 +195,7 @@ class Reconciler:
                     error = f"{doing} failed: {failed}."
             if not isinstance(decision, Wait) and not required:  # an action is planned on children that match the spec
                 self._guard()
-                doing = type(decision).__name__
+                doing = wording.activity(decision)
                 if isinstance(decision, TakeSnapshot):
                     world = replace(world, tried=await act.try_snapshot(decision, world, self._members))
                     done.append(f"{decision.node_id}: {decision.why}")
@@ -177,13 +204,21 @@ class Reconciler:
                 else:
                     done.append(await act.act(decision, world, self._kube, self._members))
                 acted = True
-                self._metrics.actions.labels(self._namespace, self._name, doing).inc()
+                self._metrics.actions.labels(self._namespace, self._name, type(decision).__name__).inc()
                 log.info("action_done", cluster=self._name, what=done[-1])
                 await events.post(self._kube, world.cluster, events.of(decision), self._wall())
         except NotNow as later:
             decision, refused = later.wait, True
         except (KubeError, MemberError) as failed:
             error = f"{doing} failed: {failed}."
+        except Exception as failed:  # the cluster was observed, so the rest of the status is still right
+            log.exception("reconcile_crashed", cluster=self._name)
+            error = f"{doing} failed: {failures.describe(failed)}."
+        if done and not isinstance(decision, TakeSnapshot):
+            applied = [step.manifest for step in steps if isinstance(step, ensure.Apply)]
+            self._progress.wrote(", ".join(done), hash(repr((done, applied))), self._monotonic())
+        elif not error and stuck.is_idle(world, diagnosis, decision):
+            self._progress.forget()
         if error:
             self._metrics.failures.labels(self._namespace, self._name).inc()
             log.warning("reconcile_failed", cluster=self._name, why=error)
@@ -194,23 +229,35 @@ class Reconciler:
             await self._write_status(world, diagnosis, decision, error)
         if steps or acted or error:
             self._read = None  # what we know is older than what we did
-        outcome = (done, error, decision if isinstance(decision, Wait) else type(decision))
+        delay = self._delay(decision, done, error, required=bool(required), acted=acted, refused=refused)
+        return max(delay, self._progress.delay_seconds()) if done else delay
+
+    def _delay(
+        self, decision: Decision, done: list[str], error: str, *, required: bool, acted: bool, refused: bool
+    ) -> float:
+        """Returns the seconds until the next pass. The text of an error is ignored, because it may differ each time."""
+        outcome = (done, bool(error), decision.reason if isinstance(decision, Wait) else type(decision))
         if acted or (required and not error):
             return self._backoff.after(outcome, AT_ONCE_SECONDS)
         if error:
             slowly = not required and isinstance(decision, Wait)
-            return self._backoff.after(outcome, QUIET_SECONDS if slowly else BUSY_SECONDS)
+            return self._backoff.after("error", QUIET_SECONDS if slowly else BUSY_SECONDS)
         quiet = isinstance(decision, Wait) and (decision.blocked or decision.reason in QUIET_REASONS)
         # Whoever only waits asks nobody but the members, and asks them as often as those of a quiet cluster.
         most = LONGEST_SECONDS if refused else QUIET_SECONDS
-        return self._backoff.after(outcome, QUIET_SECONDS if quiet else BUSY_SECONDS, most)
+        waiting = outcome if refused else (outcome, decision)
+        return self._backoff.after(waiting, QUIET_SECONDS if quiet else BUSY_SECONDS, most)
 
     def _guard(self) -> None:
         if not self._lease.held:
             raise KubeError(0, "the Lease was lost in the middle of a pass")
 
     def _status_differs(self, world: World, diagnosis: Diagnosis, decision: Decision) -> bool:
-        return status.status(world, diagnosis, decision, "", self._wall()) != self._known(world.cluster.status)
+        return self._status(world, diagnosis, decision, "") != self._known(world.cluster.status)
+
+    def _status(self, world: World, diagnosis: Diagnosis, decision: Decision, error: str) -> Status:
+        stall = self._progress.stall(self._monotonic())
+        return status.status(world, diagnosis, decision, error or self._logins.error, self._wall(), stall)
 
     def _known(self, live: Status) -> Status:
         """The status in the object; or what was written, where an older CRD has dropped a part of that."""
@@ -220,7 +267,7 @@ class Reconciler:
     async def _write_status(self, world: World, diagnosis: Diagnosis, decision: Decision, error: str) -> None:
         now = self._wall()
         live = world.cluster.status
-        wanted, before = status.status(world, diagnosis, decision, error, now), self._known(live)
+        wanted, before = self._status(world, diagnosis, decision, error), self._known(live)
         self._metrics.note_served(self._namespace, self._name, status.served(wanted, world.cluster))
         if wanted == before:
             return

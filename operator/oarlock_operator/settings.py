@@ -15,6 +15,10 @@ class CannotStart(Exception):
     """The operator's surroundings keep it from starting. Its text is a sentence for a person."""
 
 
+class MustRestart(Exception):
+    """The operator cannot continue in this process. The message says why."""
+
+
 class Settings(BaseSettings):
     model_config = SettingsConfigDict(env_prefix=PREFIX, frozen=True)
 

@@ -12,7 +12,7 @@ from datetime import datetime
 
 from oarlock.wire.admin import ConfigurationModel
 
-from . import certificates, conditions, names, rollout, snapshots
+from . import certificates, conditions, names, rollout, snapshots, stuck
 from .actions import Decision
 from .api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
 from .conditions import Judgement
@@ -25,7 +25,9 @@ LATCHES = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_ba
 BEHIND_ENTRIES = 10_000  # as in the member's own state Lagging
 
 
-def status(world: World, diagnosis: Diagnosis, decision: Decision, error: str, now: datetime) -> Status:
+def status(
+    world: World, diagnosis: Diagnosis, decision: Decision, error: str, now: datetime, stall: stuck.Stall | None = None
+) -> Status:
     """`error` is what went wrong in this pass, as a sentence, or empty."""
     cluster = world.cluster
     configuration, leader = diagnosis.configuration, diagnosis.leader
@@ -38,7 +40,9 @@ def status(world: World, diagnosis: Diagnosis, decision: Decision, error: str, n
     versions = [member.version for member in members if member.suffrage == "Voter" and member.version]
     judgements = (
         conditions.available(world, diagnosis, decision),
-        conditions.progressing(world, diagnosis, decision, error),
+        stuck.judged(
+            conditions.progressing(world, diagnosis, decision, error), world, diagnosis, stall or stuck.Stall()
+        ),
         conditions.degraded(world, diagnosis),
     )
     before = {condition.type: condition for condition in cluster.status.conditions}
@@ -197,6 +201,10 @@ def _hibernates(status: Status) -> bool:
     return any(one.type == "Available" and one.reason == "Hibernated" for one in status.conditions)
 
 
+def _stuck(status: Status) -> Condition | None:
+    return next((one for one in status.conditions if one.reason in (stuck.STUCK, stuck.PODS_REFUSED)), None)
+
+
 @dataclass(frozen=True, slots=True)
 class Happening:
     """Something that changed between two statuses. `kind` is for the counter, None when it is no membership change."""
@@ -237,6 +245,8 @@ def happenings(before: Status, after: Status) -> list[Happening]:
         found.append(Happening("SnapshotsTaken", message))
     if after.rotate_token and after.rotate_token != before.rotate_token:
         found.append(Happening("TokenReplaced", f"The admin token was replaced, as asked for ({after.rotate_token})."))
+    if (blocked := _stuck(after)) is not None and _stuck(before) is None:
+        found.append(Happening(blocked.reason, blocked.message, type="Warning"))
     if _hibernates(after) and not _hibernates(before):
         found.append(Happening("Hibernated", "All members stop, and their volumes are kept."))
     if after.leader and after.leader != before.leader:

@@ -18,8 +18,11 @@ from .world import World
 def status(world: World, access: Access, user: User, now: datetime) -> UserStatus:
     """As it stands, where nothing new is known."""
     found = ready(world, access, user)
-    if found is None:
-        return user.status
+    return user.status if found is None else of(user, found, now)
+
+
+def of(user: User, found: Judgement, now: datetime) -> UserStatus:
+    """Returns the status with this condition."""
     before = next((one for one in user.status.conditions if one.type == found.type), None)
     made = UserCondition.model_validate(condition(found, before, user.generation, now).model_dump())
     return UserStatus(observed_generation=user.generation, conditions=(made,))
@@ -44,7 +47,7 @@ def ready(world: World, access: Access, user: User) -> Judgement | None:
             "its spec.auth.userNamespaces.",
         )
     if why := access.failures.get(user.key):
-        return say(False, "TokenNotIssued", f"{why} It is tried again every minute.")
+        return failed(why)
     if user.key not in access.secrets:
         return None
     live = access.secrets[user.key]
@@ -55,6 +58,11 @@ def ready(world: World, access: Access, user: User) -> Judgement | None:
         rest = f" RaftCluster {where} does not ask for tokens yet: its spec.auth.enabled is false." if off else ""
         return say(True, "TokenIssued", f"Secret {user.name} holds the endpoint, and a token with these rights.{rest}")
     return say(False, "TokenPending", "The token, or its change, is on its way to the members.")
+
+
+def failed(why: str) -> Judgement:
+    say = partial(Judgement, "Ready")
+    return say(False, "TokenNotIssued", f"{why} It is tried again every minute.")
 
 
 def _taken(user: User, live: Manifest) -> str:

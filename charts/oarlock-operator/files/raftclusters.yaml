@@ -44,6 +44,14 @@ spec:
       type: string
       jsonPath: .status.version
       description: Lowest version that a voter runs
+    - name: Progress
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Progressing")].reason
+      description: What the operator does, or why it cannot
+    - name: Health
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Degraded")].reason
+      description: Why the cluster is degraded, or not
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp

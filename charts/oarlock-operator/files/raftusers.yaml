@@ -26,6 +26,10 @@ spec:
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       description: Whether its Secret holds a token
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      description: Why it is ready, or not
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp

@@ -9,7 +9,7 @@ object, or that it took over, are touched.
 from __future__ import annotations
 
 from .. import names
-from ..quantities import quantity
+from ..quantities import quantity, readable
 from ..world import Cluster, Manifest, Volume
 from .common import owned
 
@@ -109,4 +109,4 @@ def growing(volume: Volume) -> str:
     if capacity is None or quantity(capacity) >= quantity(wanted):
         return ""
     said = [str(one["message"]).rstrip(". ") for one in status.get("conditions") or [] if one.get("message")]
-    return f"{volume.name} has {capacity}, and grows to {wanted}{f': {said[-1]}' if said else ''}."
+    return f"{volume.name} has {readable(capacity)}, and grows to {readable(wanted)}{f': {said[-1]}' if said else ''}."

@@ -3,18 +3,20 @@
 * `login` alone decides what is in them.
 * A token is drawn once. Whoever writes another into the Secret, of the same name, has that one registered.
 * A Secret is ours if it belongs to the object that it is for; or to nobody any more, and holds a token of that name.
+* A Secret that was copied from another namespace is ours too, but its token is not: the original cluster accepts it.
 """
 
 from __future__ import annotations
 
 import base64
 import hashlib
+import re
 
 from oarlock.wire.token import decode_token
 
 from .. import names
 from ..stage import TlsStage, of_spec
-from ..users import User
+from ..users import Key, User
 from ..world import Cluster, Manifest, World
 from .common import child, covers, marked
 
@@ -61,12 +63,42 @@ def token_in(live: Manifest | None, user: User | None) -> str:
     return token if name == token_name(user) and len(rest) >= SHORTEST_SECRET else ""
 
 
+def is_copy(live: Manifest | None, user: User | None) -> bool:
+    """Returns True if the operator made this Secret in another namespace, and it was copied without its owner."""
+    meta = (live or {}).get("metadata", {})
+    if live is None or meta.get("ownerReferences") or names.DESIRED_ANNOTATION not in (meta.get("annotations") or {}):
+        return False
+    if user is None:  # its token has the same name in every cluster
+        found = re.fullmatch(r"https?://[^.]+\.([^.]+)\.svc:\d+", _text(live, ENDPOINT))
+        return found is not None and found[1] != meta["namespace"] and bool(token_in(live, None))
+    found = re.match(rf"{re.escape(names.USER_TOKENS)}([^.]+)\.{re.escape(user.name)}\.", _text(live, TOKEN))
+    return found is not None and found[1] != user.namespace
+
+
+def detached(live: Manifest, cluster: Key, token: str) -> Manifest:
+    """Returns a merge patch that points a copied Secret at `cluster`, with a new token."""
+    scheme = "https" if _text(live, ENDPOINT).startswith("https:") else "http"
+    texts = {ENDPOINT: names.endpoint(cluster[1], cluster[0], scheme), TOKEN: token}
+    meta = {key: live["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
+    data = {key: base64.b64encode(text.encode()).decode() for key, text in texts.items()}
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
+
+
+def kept_token(live: Manifest | None, user: User | None) -> str:
+    """Returns the token that a rewritten Secret keeps, or an empty string if it needs a new one."""
+    return "" if is_copy(live, user) else token_in(live, user)
+
+
+def _text(live: Manifest, key: str) -> str:
+    return base64.b64decode((live.get("data") or {}).get(key) or "").decode("ascii", "replace")
+
+
 def taken(cluster: Cluster, user: User | None, live: Manifest | None) -> bool:
     """Does something else have this name?"""
     if live is None:
         return False
     nobodys = not live["metadata"].get("ownerReferences")
-    return not (_owned(cluster, user, live) or (nobodys and token_in(live, user)))
+    return not (_owned(cluster, user, live) or (nobodys and token_in(live, user)) or is_copy(live, user))
 
 
 def is_right(world: World, user: User | None, live: Manifest | None) -> bool:

@@ -17,7 +17,7 @@ from oarlock.wire.access import TokenModel
 from .. import names
 from ..actions import IDLE, KeepRights, Wait
 from ..diagnose import Diagnosis, Verdict, answers
-from ..resources.logins import digest, is_right, taken, token_in
+from ..resources.logins import digest, is_right, kept_token, taken, token_in
 from ..users import Access, Issue, Revoke, Step, Switch, User, WriteSecret
 from ..world import Cluster, Manifest, World
 
@@ -79,7 +79,7 @@ def _steps(world: World, diagnosis: Diagnosis, access: Access) -> Iterator[tuple
         if taken(world.cluster, user, live):
             continue
         if not is_right(world, user, live):
-            yield WriteSecret(user, live, token_in(live, user)), f"the Secret of RaftUser {who} is not as it shall be"
+            yield WriteSecret(user, live, kept_token(live, user)), f"the Secret of RaftUser {who} is not as it shall be"
         elif not registered(user, live, access):
             yield Issue(user, digest(token_in(live, user))), f"the members do not know the token of RaftUser {who}"
 
@@ -94,7 +94,7 @@ def _switched(world: World, diagnosis: Diagnosis, access: Access) -> Iterator[tu
         return
     if taken(cluster, None, access.admin):
         return
-    token = token_in(access.admin, None)
+    token = kept_token(access.admin, None)
     if not is_right(world, None, access.admin):
         name = names.client_admin(cluster.name)
         yield WriteSecret(None, access.admin, token), f"Secret {name} is not as it shall be"

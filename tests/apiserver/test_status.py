@@ -1,0 +1,67 @@
+"""Statuses on a real API server: field managers, preconditions, and the columns of `kubectl get`."""
+
+from __future__ import annotations
+
+import base64
+from datetime import UTC, datetime
+
+import pytest
+from tests.apiserver.conftest import Port
+from tests.apiserver.server import ApiServer
+from tests.apiserver.test_contract import cluster, manifest
+from tests.apiserver.test_restart import until
+from tests.apiserver.test_users import raftuser
+from tests.operator.test_ending import ends, operator
+
+from oarlock_operator import failures, names
+
+
+def row(server: ApiServer, real: Port, plural: str, name: str) -> dict[str, object]:
+    """Returns what `kubectl get` prints, by column."""
+    path = f"/apis/{names.API_VERSION}/namespaces/{real.namespace}/{plural}/{name}"
+    table = server.http.get(path, headers={"Accept": "application/json;as=Table;v=v1;g=meta.k8s.io"}).json()
+    return dict(zip((one["name"] for one in table["columnDefinitions"]), table["rows"][0]["cells"], strict=True))
+
+
+async def test_a_failure_leaves_the_rest_of_the_status_and_is_overwritten(real: Port, server: ApiServer) -> None:
+    made, now = await real.kube.create(cluster(real)), datetime.now(UTC)
+    good = [{**one, "status": "True", "reason": "Fine"} for one in failures.conditions(made, ValueError(), now)]
+    status = manifest(real, names.API_VERSION, names.KIND, "demo", status={"leader": "demo-0", "conditions": good})
+    await real.kube.apply(status, manager=names.STATUS_MANAGER, subresource="status")
+    await failures.report(real.kube, real.namespace, "demo", made["metadata"]["uid"], ValueError("a bug"), now)
+    found = row(server, real, names.PLURAL, "demo")
+    assert (found["Leader"], found["Status"], found["Progress"]) == ("demo-0", "ReconcileError", "ReconcileError")
+    stored = await real.kube.apply(status, manager=names.STATUS_MANAGER, subresource="status")
+    assert stored["status"]["conditions"] == good
+
+
+async def test_users_follow_their_cluster_and_copied_secrets_are_detached(
+    real: Port, server: ApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The cluster never gets a leader here, like a copy that has not been made independent yet."""
+
+    async def reason(expected: str) -> None:
+        await until(lambda: row(server, real, names.USER_PLURAL, "web")["Reason"] == expected)
+
+    async def texts(name: str) -> dict[str, str]:
+        live = await real.kube.get("v1", "Secret", real.namespace, name) or {}
+        return {key: base64.b64decode(value).decode() for key, value in live["data"].items()}
+
+    monkeypatch.setenv("OARLOCK_OPERATOR_WATCH_NAMESPACE", real.namespace)
+    tokens = {"web": f"raftuser.prod.web.{'x' * 43}", "demo-client-admin": f"{names.ADMIN_TOKEN}.{'x' * 43}"}
+    for name, token in tokens.items():
+        secret = manifest(real, "v1", "Secret", name)
+        secret["metadata"]["annotations"] = {names.DESIRED_ANNOTATION: "0"}
+        await real.kube.create({**secret, "stringData": {"token": token, "endpoint": "https://demo.prod.svc:2379"}})
+    await real.kube.create(raftuser(real))
+    async with operator(server.kubeconfig) as process:
+        await reason("ClusterNotFound")
+        made = await real.kube.create({**cluster(real), "spec": {"auth": {}}})
+        await reason("TokenPending")
+        for name, token in tokens.items():
+            found = await texts(name)
+            assert found["endpoint"] == f"https://demo.{real.namespace}.svc:2379"
+            assert found["token"] != token
+        await real.kube.delete(made, unchanged=False)
+        await reason("ClusterNotFound")
+        await ends(process)
