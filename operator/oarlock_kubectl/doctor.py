@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from oarlock_kubectl import member_checks, object_checks, operator_checks
-from oarlock_kubectl.finding import Finding, on
+from oarlock_kubectl import dependent_checks, member_checks, object_checks, operator_checks
+from oarlock_kubectl.finding import Finding
+from oarlock_kubectl.remedies import remedies
 from oarlock_kubectl.seen import Seen
+from oarlock_operator.api.status import Condition
 
 Check = Callable[[Seen], Iterator[Finding]]
 
@@ -28,6 +30,14 @@ CHECKS: tuple[Check, ...] = (
 WITHOUT_MEMBERS: tuple[Check, ...] = (operator_checks.absent, operator_checks.definition, operator_checks.paused)
 """What can be wrong with a cluster that hibernates."""
 
+OF_DEPENDENTS: tuple[Check, ...] = (dependent_checks.schedules, dependent_checks.backups, dependent_checks.users)
+
+NEEDS_HELP = (
+    *("RestoreFailed", "RecoveryBlocked", "CannotReplace"),
+    *("WaitingForMembers", "PodCreationBlocked", "EvictionRefused"),
+)
+"""Reasons for which Progressing is True although the operator cannot continue on its own."""
+
 TOLD_BY = {
     "DataLost": "DataLost",
     "QuorumLost": "QuorumLost",
@@ -46,10 +56,9 @@ TOLD_BY = {
 
 def examine(seen: Seen) -> list[Finding]:
     """Everything that is wrong, as far as it could be read."""
-    if _hibernates(seen):
-        return [finding for check in WITHOUT_MEMBERS for finding in check(seen)]
-    found = [finding for check in CHECKS for finding in check(seen)]
-    return [*found, *_conditions(seen, {one.code for one in found})]
+    found = [finding for check in (WITHOUT_MEMBERS if _hibernates(seen) else CHECKS) for finding in check(seen)]
+    found += _conditions(seen, {one.code for one in found})
+    return [*found, *(finding for check in OF_DEPENDENTS for finding in check(seen))]
 
 
 def _hibernates(seen: Seen) -> bool:
@@ -59,15 +68,21 @@ def _hibernates(seen: Seen) -> bool:
 
 def _conditions(seen: Seen, known: set[str]) -> Iterator[Finding]:
     """What the operator says is wrong, where no finding above has said it."""
-    if not seen.managed:
-        return
+    failed = any(one.type == "Progressing" and one.reason == "ReconcileError" for one in seen.status.conditions)
     for one in seen.status.conditions:
-        wrong = {
-            "Available": one.status != "True",
-            "Degraded": one.status == "True",
-            "Progressing": one.status == "False" and one.reason not in ("Idle", "Paused"),
-        }
-        if wrong.get(one.type) and TOLD_BY.get(one.reason, "") not in known:
+        if failed and one.type == "Available" and one.reason == "ReconcileError":
+            continue  # it only refers to Progressing
+        current = seen.managed or one.reason == "ReconcileError"  # an operator that gets no Lease still reports why
+        if current and _is_wrong(one) and TOLD_BY.get(one.reason, "") not in known:
             what = f"{one.type} is {one.status}: {one.reason}"
-            look = on(seen, f"describe raft/{seen.name}")
-            yield Finding(one.reason, what, one.message, (look,), f"docs/runbook.md#{one.type.lower()}")
+            yield Finding(one.reason, what, one.message, remedies(seen, one), f"docs/runbook.md#{one.type.lower()}")
+
+
+def _is_wrong(one: Condition) -> bool:
+    if one.type == "Available":
+        return one.status != "True" and one.reason != "Hibernated"
+    if one.type == "Progressing":
+        return one.reason in NEEDS_HELP or (
+            one.status == "False" and one.reason not in ("Idle", "Paused", "Hibernated")
+        )
+    return one.status == "True"

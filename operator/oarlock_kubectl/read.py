@@ -8,12 +8,14 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, TypeVar
 
 from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin import StatusAnswer
+from oarlock_kubectl.dependent_checks import without_cluster
 from oarlock_kubectl.kubectl import CLUSTERS, Found, Kubectl, Manifest, lacking
 from oarlock_kubectl.seen import EXEC, Around, Seen, is_ready, why_absent
 from oarlock_operator import names
@@ -23,6 +25,7 @@ Told = TypeVar("Told")
 
 TOKEN_FILE = "--token-file=/etc/oarlock/token/token"
 PATIENCE = "--timeout=2"  # for each member that does not answer
+DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
 
 
@@ -36,14 +39,20 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
         kubectl.now,
     ]
     if around:
-        questions.append(lambda: read_around(kubectl))
+        questions += [lambda: read_around(kubectl), lambda: _dependents(kubectl, [(one,) for one in DEPENDENTS])]
     clusters, children, shared, now, *rest = together(questions)
-    cluster = chosen(clusters, name)
+    dependents: Found = rest[1] if rest else Found(())
+    cluster = chosen(clusters, name, without_cluster(dependents.items))
     found, denied = (*children.items, *shared.items), {**children.denied, **shared.denied}
     outside = Around()
     if rest:
         outside, more = rest[0]
-        denied = {**more, **denied}
+        others = set((cluster["spec"].get("auth") or {}).get("userNamespaces") or ()) - {
+            cluster["metadata"]["namespace"]
+        }
+        elsewhere = _dependents(kubectl, [(names.USER_PLURAL, "-n", one) for one in sorted(others)])
+        dependents = Found((*dependents.items, *elsewhere.items), {**elsewhere.denied, **dependents.denied})
+        denied = {**more, **dependents.denied, **denied}
     name = cluster["metadata"]["name"]
     pods = _of(found, "Pod", name)
     answers, silent = ask(kubectl, pods)
@@ -61,7 +70,24 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
         silent={pod: str(why) for pod, why in silent.items()},
         denied=denied,
         around=outside,
+        dependents=dependents.items,
     )
+
+
+def _dependents(kubectl: Kubectl, queries: Sequence[tuple[str, ...]]) -> Found:
+    """Each query is a plural and options. A kind whose definition is not installed has no objects."""
+
+    def get(plural: str, *options: str) -> Found:
+        try:
+            return kubectl.get(f"{plural}.{names.GROUP}", *options)
+        except CommandError as error:
+            if error.reason != "not_installed":
+                raise
+            return Found(())
+
+    found = together([partial(get, *query) for query in queries])
+    denied = {what: why for one in found for what, why in one.denied.items()}
+    return Found(tuple(item for one in found for item in one.items), denied)
 
 
 def find(kubectl: Kubectl, name: str | None) -> Manifest:
@@ -69,13 +95,15 @@ def find(kubectl: Kubectl, name: str | None) -> Manifest:
     return chosen(kubectl.get(CLUSTERS, *([name] if name else [])), name)
 
 
-def chosen(found: Found, name: str | None) -> Manifest:
-    """Raises CommandError unless there is exactly one."""
+def chosen(found: Found, name: str | None, orphans: Sequence[str] = ()) -> Manifest:
+    """Raises CommandError unless there is exactly one. `orphans` are objects that name a missing cluster."""
     if found.denied:
         raise lacking(found.denied)
     if not found.items:
         which = f"no RaftCluster {name}" if name else "no RaftCluster"
         text = f"there is {which} in this namespace: choose another with -n; kubectl get raft -A lists them all"
+        if orphans:
+            text += f". These objects name a RaftCluster that does not exist: {', '.join(orphans)}"
         raise CommandError(text, reason="not_found")
     if len(found.items) > 1:
         several = ", ".join(sorted(one["metadata"]["name"] for one in found.items))

@@ -47,6 +47,7 @@ class Seen:
     silent: Mapping[str, str] = field(default_factory=dict)
     denied: Mapping[str, str] = field(default_factory=dict)  # by kind, as in `pods`
     around: Around = field(default_factory=Around)
+    dependents: tuple[Manifest, ...] = ()  # RaftBackups, schedules and RaftUsers of any cluster; only for `doctor`
 
     @property
     def name(self) -> str:

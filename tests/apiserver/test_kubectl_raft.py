@@ -61,6 +61,28 @@ def test_a_cluster_that_is_not_there_is_no_traceback(shell: Shell, namespace: st
         assert '"code": "not_found"' in done.stderr
 
 
+def test_the_doctor_reads_backups_schedules_and_users(shell: Shell, server: ApiServer, namespace: str) -> None:
+    """Here the test writes the conditions that the operator would."""
+    path, merge = f"/apis/{names.API_VERSION}/namespaces/{namespace}", {"content-type": "application/merge-patch+json"}
+    taking = {"cluster": {"name": "three"}, "destination": {"persistentVolumeClaim": {"claimName": "backups"}}}
+    for kind, spec, type_, reason in (
+        ("RaftBackup", taking, "Succeeded", "StorageFailed"),
+        ("RaftBackupSchedule", {**taking, "schedule": "30 2 * * *"}, "Ready", "BackupFailed"),
+        ("RaftUser", {"cluster": {"name": "gone"}}, "Ready", "ClusterNotFound"),
+    ):
+        where = f"{path}/{kind.lower()}s"
+        server.make(where, {"apiVersion": names.API_VERSION, "kind": kind, "metadata": {"name": "x"}, "spec": spec})
+        times = {"observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z"}
+        patch = {
+            "status": {"conditions": [{"type": type_, "status": "False", "reason": reason, "message": "", **times}]}
+        }
+        server.http.patch(f"{where}/x/status", content=json.dumps(patch), headers=merge).raise_for_status()
+    done = shell.run(f"kubectl raft doctor three -n {namespace} -o json")
+    codes = {one["code"] for one in json.loads(done.stdout)["findings"]}
+    assert {"BackupFailed", "ScheduleNotReady", "UserNotReady"} <= codes
+    assert "does not exist: RaftUser x" in shell.run(f"kubectl raft doctor gone -n {namespace}").stderr
+
+
 def test_backup_waits_for_what_it_has_ordered(shell: Shell, server: ApiServer, namespace: str) -> None:
     """Where the schedule keeps its backups; here the test is the operator that says how it ended."""
     path = f"/apis/{names.API_VERSION}/namespaces/{namespace}"

@@ -144,6 +144,17 @@ EMPTIED = [
 ]
 STALE = {"lease": beat(names.lease(NAME), 600)}
 
+
+def dependent(kind: str, *conditions: tuple[str, str, str], cluster: str = NAME, age: float = 0, **meta: Any) -> Any:
+    """A RaftBackup, RaftBackupSchedule or RaftUser."""
+    status = {"conditions": [{**condition(*one), "lastTransitionTime": stamp(age)} for one in conditions]}
+    return thing(kind, "x", {"cluster": {"name": cluster}}, status, creationTimestamp=stamp(age), **meta)
+
+
+def having(*dependents: Any) -> Seen:
+    return replace(HEALTHY, dependents=dependents)
+
+
 CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, and words of the remedy
     "two members away": (replace(HEALTHY, **NO_LEADER), "QuorumUncertain", f"describe pod {NAME}-1"),
     "members that cannot be asked": (
@@ -226,6 +237,22 @@ CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, 
         "describe secret",
     ),
     "clocks that differ": (around(heartbeats=(beat("node-0", 0), beat("node-1", 300))), "ClocksDiffer", "date -u"),
+    "a failed backup": (
+        having(dependent("RaftBackup", ("Succeeded", "False", "StorageFailed"))),
+        *("BackupFailed", "describe raftbackup/x"),
+    ),
+    "a Job whose pod is refused": (
+        having(dependent("RaftBackup", ("Succeeded", "Unknown", "PodWaiting"), ("Stalled", "True", "PodRefused"))),
+        *("BackupStalled", "describe resourcequota,limitrange"),
+    ),
+    "a schedule whose backups fail": (
+        having(dependent("RaftBackupSchedule", ("Ready", "False", "BackupFailed"))),
+        *("ScheduleNotReady", "edit raftbackupschedule/x"),
+    ),
+    "a user without a cluster": (
+        having(dependent("RaftUser", ("Ready", "False", "ClusterNotFound"), cluster="misspelt")),
+        *("UserNotReady", "edit raftuser/x"),
+    ),
     "what the operator says": (
         changed(status={"conditions": [condition("Progressing", "False", "RolledBack")]}),
         *("RolledBack", f"describe raft/{NAME}"),

@@ -1,0 +1,117 @@
+"""What the conditions of a cluster's backups, schedules and users report. Pure; each check yields its findings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime, timedelta
+
+from oarlock_kubectl.finding import Finding, on, raft
+from oarlock_kubectl.seen import Manifest, Seen
+from oarlock_operator import names
+
+GRACE = timedelta(minutes=1)  # a new or changed object is normally pending for a few seconds
+RUNNING = ("Starting", "Running", "LookingUp")
+INTENDED = ("Suspended", "ClusterPaused", "ClusterHibernated")
+_BACKUPS = "docs/runbook.md#raftbackup"
+_UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "No operator has reported on it."}
+
+
+def backups(seen: Seen) -> Iterator[Finding]:
+    """Backups that have failed or cannot continue. A schedule's failure is over once it has succeeded again."""
+    ours = _of(seen, names.BACKUP_KIND)
+    for one in ours:
+        name, result = one["metadata"]["name"], _condition(one, "Succeeded")
+        look, removed = on(seen, f"describe raftbackup/{name}"), _condition(one, "Removed")
+        if (stalled := _condition(one, "Stalled"))["status"] == "True" or removed["status"] == "False":
+            why = _why(stalled if stalled["status"] == "True" else removed)
+            limits = on(seen, "describe resourcequota,limitrange")
+            commands = (look, limits, on(seen, f"edit raftbackup/{name}")) if "Refused" in why else (look,)
+            yield Finding("BackupStalled", f"RaftBackup {name} cannot continue.", why, commands, _BACKUPS)
+        elif one["metadata"].get("deletionTimestamp") or result["status"] == "True":
+            continue
+        elif result["status"] == "False":
+            if not _superseded(one, ours):
+                commands = (look, raft(seen, "backup"), on(seen, f"delete raftbackup/{name}"))
+                yield Finding("BackupFailed", f"RaftBackup {name} has failed.", _why(result), commands, _BACKUPS)
+        elif result["reason"] not in RUNNING and _lasts(seen, one, result):
+            yield Finding("BackupStalled", f"RaftBackup {name} has not started.", _why(result), (look,), _BACKUPS)
+
+
+def schedules(seen: Seen) -> Iterator[Finding]:
+    """Schedules that do not produce backups although they should."""
+    for one in _of(seen, names.SCHEDULE_KIND):
+        name, ready = one["metadata"]["name"], _condition(one, "Ready")
+        if ready["status"] == "True" or ready["reason"] in INTENDED:
+            continue
+        if ready["status"] == "False" or _lasts(seen, one, ready):
+            made = on(seen, f"get raftbackups -l {names.SCHEDULE_LABEL}={name}")
+            commands = (made, on(seen, f"edit raftbackupschedule/{name}"))
+            what = f"RaftBackupSchedule {name} does not produce backups."
+            yield Finding("ScheduleNotReady", what, _why(ready), commands, _BACKUPS)
+
+
+def users(seen: Seen) -> Iterator[Finding]:
+    """RaftUsers without a valid token."""
+    for one in _of(seen, names.USER_KIND):
+        name, namespace, ready = one["metadata"]["name"], one["metadata"]["namespace"], _condition(one, "Ready")
+        pending = ready["reason"] in ("TokenPending", _UNSEEN["reason"])
+        if ready["status"] == "True" or (pending and not _lasts(seen, one, ready)):
+            continue
+        remedy = {
+            "ClusterNotFound": f"kubectl -n {namespace} edit raftuser/{name}",
+            "SecretTaken": f"kubectl -n {namespace} describe secret {name}",
+            "AuthNotConfigured": on(seen, f"edit raft/{seen.name}"),
+            "NotAccepted": on(seen, f"edit raft/{seen.name}"),
+        }.get(ready["reason"], f"kubectl -n {namespace} describe raftuser/{name}")
+        what = f"RaftUser {namespace}/{name} has no valid token."
+        yield Finding("UserNotReady", what, _why(ready), (remedy,), "docs/runbook.md#raftusers")
+
+
+def without_cluster(found: Iterable[Manifest]) -> list[str]:
+    """Returns those objects, as "Kind name", whose conditions report that their RaftCluster does not exist."""
+    return [f"{one['kind']} {one['metadata']['name']}" for one in found if _is_orphan(one)]
+
+
+def _of(seen: Seen, kind: str) -> list[Manifest]:
+    """Returns the objects of this cluster, and those of its namespace whose cluster is missing or misspelt."""
+
+    def belongs(one: Manifest) -> bool:
+        named, namespace = one["spec"]["cluster"], one["metadata"]["namespace"]
+        ours = (named.get("namespace") or namespace, named["name"]) == (seen.namespace, seen.name)
+        return ours or (namespace == seen.namespace and _is_orphan(one))
+
+    return [one for one in seen.dependents if one["kind"] == kind and belongs(one)]
+
+
+def _is_orphan(one: Manifest) -> bool:
+    return any(_condition(one, type_)["reason"] == "ClusterNotFound" for type_ in ("Ready", "Succeeded"))
+
+
+def _condition(one: Manifest, type_: str) -> Manifest:
+    return next((found for found in (one.get("status") or {}).get("conditions", ()) if found["type"] == type_), _UNSEEN)
+
+
+def _why(condition: Manifest) -> str:
+    return f"{condition['reason']}: {condition['message']}"
+
+
+def _lasts(seen: Seen, one: Manifest, condition: Manifest) -> bool:
+    since = condition.get("lastTransitionTime") or one["metadata"]["creationTimestamp"]
+    return seen.now - datetime.fromisoformat(since) > GRACE
+
+
+def _superseded(failed: Manifest, others: Iterable[Manifest]) -> bool:
+    def schedule(one: Manifest) -> str | None:
+        return (one["metadata"].get("labels") or {}).get(names.SCHEDULE_LABEL)
+
+    def due(one: Manifest) -> datetime:
+        """A restore from a backup tool gives all objects the same creation time, but keeps the annotation."""
+        meta = one["metadata"]
+        stamp = (meta.get("annotations") or {}).get(names.SCHEDULED_ANNOTATION)
+        try:
+            return datetime.fromisoformat(stamp or "").astimezone()
+        except ValueError:
+            return datetime.fromisoformat(meta["creationTimestamp"])
+
+    later = [one for one in others if schedule(one) == schedule(failed) and due(one) > due(failed)]
+    return schedule(failed) is not None and any(_condition(one, "Succeeded")["status"] == "True" for one in later)
