@@ -75,13 +75,17 @@ class Logins:
         whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None
         try:
             return await self._do(action, world, world.endpoint(diagnosis.leader.pod))
-        except Exception as error:
+        except (KubeError, MemberError) as error:
             if isinstance(error, KubeError) and error.status == 409:
                 return f"the Secret has been changed meanwhile ({error.why}): it is read again"
             if whose is None:
                 raise
             self._fail(whose, error)
             return f"RaftUser {'/'.join(whose.key)} has to wait for its token: {error}"
+        except Exception as error:
+            if whose is not None:
+                self._fail(whose, error)  # the next pass tells this user, and continues with the others
+            raise
 
     async def tell(self, world: World, now: datetime) -> None:
         """Write the statuses that differ. Never raises: no RaftUser is worth a pass over its cluster."""
@@ -91,6 +95,7 @@ class Logins:
             try:
                 wanted = userstatus.status(world, access, one, now)
             except Exception as error:
+                log.exception("reconcile_crashed", user="/".join(one.key))
                 self._fail(one, error)
                 wanted = userstatus.of(one, userstatus.failed(self._failed()[one.key]), now)
             if one.deleting or wanted == one.status or written == TOLD:
@@ -182,7 +187,6 @@ class Logins:
     def _fail(self, whose: User, error: Exception) -> None:
         why = str(error)
         if not isinstance(error, KubeError | MemberError):
-            log.exception("reconcile_crashed", user="/".join(whose.key))
             why = f"Issuing the token failed: {failures.describe(error)}"
         self._failures[whose.key] = self._monotonic(), why.rstrip(". ") + "."
 

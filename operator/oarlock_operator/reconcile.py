@@ -8,6 +8,7 @@ the same pass does it.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -83,6 +84,7 @@ class Reconciler:
         self._backoff = Backoff()
         self._progress = stuck.Progress()
         self._failing_since: float | None = None
+        self._reported: Exception | None = None  # the last exception that a complete status has reported
         self._told: tuple[Status, Status] | None = None  # the last status written, and as it was stored
         metrics.introduce(namespace, name)
 
@@ -109,6 +111,8 @@ class Reconciler:
         self._metrics.reconciles.labels(self._namespace, self._name, "error").inc()
         if self._failing_since is None:
             self._failing_since = began
+        if error is self._reported:
+            return
         if isinstance(error, KubeError):
             brief = began - self._failing_since < failures.LASTING_SECONDS
             if brief or not (self._lease.held or error.status == 403):  # another operator may have taken over
@@ -212,8 +216,10 @@ class Reconciler:
         except (KubeError, MemberError) as failed:
             error = f"{doing} failed: {failed}."
         except Exception as failed:  # the cluster was observed, so the rest of the status is still right
-            log.exception("reconcile_crashed", cluster=self._name)
-            error = f"{doing} failed: {failures.describe(failed)}."
+            with contextlib.suppress(Exception):  # then `_report` writes the original error
+                await self._write_status(world, diagnosis, decision, f"{doing} failed: {failures.describe(failed)}.")
+                self._reported = failed
+            raise
         if done and not isinstance(decision, TakeSnapshot):
             applied = [step.manifest for step in steps if isinstance(step, ensure.Apply)]
             self._progress.wrote(", ".join(done), hash(repr((done, applied))), self._monotonic())

@@ -9,7 +9,6 @@ import typing
 from typing import Any
 
 import pytest
-from structlog.testing import capture_logs
 from tests.operator.sim import NAME, NAMESPACE, Sim
 from tests.operator.test_recovery import ask
 from tests.operator.test_volumes import told
@@ -88,19 +87,24 @@ async def test_an_unexpected_exception_appears_in_the_status(
     assert (told(sim, "Available").status, progress(sim)) == ("True", ("False", "Idle"))
 
 
-async def test_an_exception_in_a_write_appears_in_the_status_and_backs_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The text of the error differs each time, as that of a webhook with a request id does."""
-    sim, attempts = Sim(1), itertools.count()
+async def test_an_exception_in_a_write_leaves_the_other_conditions(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, operator = await running()
+    monkeypatch.setattr(act, "make", bug)
+    sim.scale(3)
+    with pytest.raises(ValueError, match="a bug"):
+        await operator.one_pass(woken=True)
+    assert (told(sim, "Available").status, progress(sim)) == ("True", ("False", "ReconcileError"))
+    assert "ValueError: a bug" in told(sim, "Progressing").message
 
-    def fail(*_: object) -> None:
-        raise ValueError(f"attempt {next(attempts)}")
 
-    monkeypatch.setattr(act, "make", fail)
-    with capture_logs() as logs:
-        assert await delays(sim, sim.reconciler(), 7) == [1, 2, 4, 8, 16, 30, 30]
-    assert logs[0]["event"] == "reconcile_crashed"
-    assert progress(sim) == ("False", "ReconcileError")
-    assert "ValueError: attempt 6" in told(sim, "Progressing").message
+async def test_a_rejection_backs_off_although_its_text_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, requests = Sim(1), itertools.count()
+
+    def reject(*_: object) -> None:
+        raise KubeError(400, f"the webhook denied request {next(requests)}")
+
+    monkeypatch.setattr(act, "make", reject)
+    assert await delays(sim, sim.reconciler(), 7) == [1, 2, 4, 8, 16, 30, 30]
 
 
 async def test_a_reconcile_that_times_out_appears_in_the_status(monkeypatch: pytest.MonkeyPatch) -> None:
