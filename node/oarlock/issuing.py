@@ -19,6 +19,9 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from .tls import loaded
 
+MAX_COMMON_NAME_BYTES = 64  # RFC 5280
+MAX_INTERMEDIATES = 10  # in one chain
+
 
 class Pair(NamedTuple):
     """A certificate, and the key that belongs to it."""
@@ -46,19 +49,30 @@ def signs(pair: Pair) -> bool:
     return belongs(pair) and isinstance(serialization.load_pem_private_key(pair.key, None), ec.EllipticCurvePrivateKey)
 
 
-@lru_cache(maxsize=4096)
 def vouched_for(certificate: bytes, authorities: bytes) -> bool:
     """Does a chain lead from the first certificate of one file, over its others, to one of the other file?"""
-    shown, *between = loaded(certificate)
-    known = loaded(authorities) if authorities else []
-    for _ in range(len(between) + 1):
-        if any(_has_signed(one, shown) for one in known):
-            return True
-        above = next((one for one in between if _has_signed(one, shown)), None)
-        if above is None:
-            return False
-        shown = above
-    return False
+    return chain_expiry(certificate, authorities) is not None
+
+
+@lru_cache(maxsize=4096)
+def chain_expiry(certificate: bytes, authorities: bytes) -> datetime.datetime | None:
+    """Returns when the longest-lived chain from the first certificate to a CA expires, or None if there is no chain.
+
+    A chain expires with the first of its certificates, which may be a CA or an intermediate. Raises ValueError.
+    """
+    first, *intermediates = loaded(certificate)
+    trusted = loaded(authorities) if authorities else []
+    reached, ends = {first: first.not_valid_after_utc}, []
+    for _ in range(min(len(intermediates), MAX_INTERMEDIATES) + 1):
+        above: dict[x509.Certificate, datetime.datetime] = {}
+        for signed, until in reached.items():
+            ends += [min(until, one.not_valid_after_utc) for one in trusted if _has_signed(one, signed)]
+            for one in intermediates:
+                if _has_signed(one, signed):
+                    end = min(until, one.not_valid_after_utc)
+                    above[one] = max(end, above.get(one, end))
+        reached = above
+    return max(ends, default=None)
 
 
 def _has_signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
@@ -125,7 +139,9 @@ def _signed(made: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, k
 
 
 def _named(name: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+    """A name that is too long is cut. That is harmless, because key identifiers tell two CAs apart."""
+    fitting = name.encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore")
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, fitting)])
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:

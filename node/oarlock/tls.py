@@ -13,6 +13,7 @@ import datetime
 import hashlib
 import ipaddress
 import os
+import re
 import ssl
 from collections.abc import Iterator, Mapping
 from enum import StrEnum
@@ -39,6 +40,8 @@ REMEDIES = {
     26: "The member needs a certificate that allows the usage serverAuth",
 }
 """By OpenSSL's verification code (dates, names, usage), for the errors that a different CA file does not fix."""
+
+_CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
 
 class Mode(StrEnum):
@@ -122,7 +125,9 @@ def credentials_of(files: TlsFiles, pem: TlsPem) -> Credentials:
             load_pair(context, pem.certificate, pem.key)
         except OSError as e:
             raise TlsError(_why_not_loaded(files, pem, e)) from None
-    trusted = tuple(sorted(map(id_of, to_openers.get_ca_certs(binary_form=True))))
+    # `get_ca_certs` omits a certificate without CA:TRUE, such as a self-signed one, although OpenSSL trusts it.
+    listed = map(ssl.PEM_cert_to_DER_cert, _CERTIFICATE.findall(pem.authority.decode()))
+    trusted = tuple(sorted({*map(id_of, (*listed, *to_openers.get_ca_certs(binary_form=True)))}))
     return Credentials(to_clients, to_openers, to_members, shown, trusted)
 
 

@@ -9,13 +9,26 @@ from __future__ import annotations
 import contextlib
 import datetime
 import ssl
+from functools import lru_cache
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from oarlock.issuing import vouched_for
-from oarlock.tls import TlsFiles, TlsPem, client_context, is_for, load_pair, loaded, server_context, shown_by
+from oarlock.tls import (
+    TlsError,
+    TlsFiles,
+    TlsPem,
+    client_context,
+    credentials_of,
+    is_for,
+    load_pair,
+    loaded,
+    server_context,
+    shown_by,
+)
 
 EXPIRED: Final = "expired"
 SELF_RENEWED: Final = "self-renewed"
@@ -73,6 +86,17 @@ def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
     return found
 
 
+@lru_cache(maxsize=1024)
+def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
+    """Returns why members could not load or verify this chain, whatever the date, or an empty string."""
+    try:
+        credentials_of(TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt")), pem)
+    except TlsError as e:
+        return str(e)
+    error = _rejection(pem, check_dates=False, as_client=as_client)
+    return _reason(error) if error else ""
+
+
 def missing_usages(certificate: bytes) -> list[str]:
     """Returns which of serverAuth and clientAuth the first certificate excludes. Without the extension, it has both."""
     try:
@@ -102,13 +126,15 @@ def _name_problems(subject: str, certificate: x509.Certificate, names: tuple[str
     """Clients fall back to the common name if there is no subjectAltName. Members never do."""
     common = tuple(str(one.value) for one in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME))
     has = f"is for {', '.join(names)}" if names else "has no subjectAltName"
+    if short := [name for name in names if name.startswith("*.") and name.count(".") < 2]:
+        has += f" (OpenSSL ignores {short[0]}, because a wildcard needs two labels after it)"
     return {
         option: f"{subject} {has}, but the host of {option} is {host}; add {host} to its subjectAltName"
         for option, host, accepted in (
             ("--peer-url", hosts.peer, names),
             ("--client-url", hosts.client, names or common),
         )
-        if host and not is_for(accepted, host)
+        if host and not is_for(tuple(name for name in accepted if name not in short), host)
     }
 
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from oarlock import pem as pem_files
-from oarlock.issuing import Pair, vouched_for
-from oarlock.tls import Shown, TlsError, is_for, loaded, shown_by
-from oarlock.tls_checks import missing_usages
+from oarlock.issuing import Pair, chain_expiry
+from oarlock.tls import Shown, TlsError, TlsPem, is_for, loaded, shown_by
+from oarlock.tls_checks import chain_rejection, missing_usages
 
 from . import names
 from .encryption import needed, wanted
@@ -29,7 +29,8 @@ AUTHORITY_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)
 DAYS, ENDS = 90, timedelta(days=30)  # how long one lasts, and how long before its end it is renewed
 MISSING = "CertificateMissing"
 SOON = timedelta(days=14)  # then something is wrong
-LAST_MOMENT = timedelta(days=2)
+LAST_MOMENT = timedelta(days=2)  # For a short-lived certificate it is a sixth of its lifetime.
+NAMED_PODS = 9  # the largest `spec.replicas`
 CLOCK_SKEW = timedelta(minutes=5)  # An issuer's clock may be ahead by this much; members wait until the start.
 PUBLISHED = timedelta(hours=24)
 
@@ -93,7 +94,7 @@ def next_step(world: World) -> MakeAuthority | WriteCertificate | None:
         return WriteCertificate(live, issuer.given, issuer.signer, hosts(cluster), authorities, annotations)
     before = _shown(shown.certificate)[0]
     another = signed_by != issuer.id
-    waits = another and not _trusted(world, issuer, before, now)
+    waits = another and not _urgent(shown, _authorities(live), now) and not _trusted(world, issuer, now)
     taken_up = another and not waits
     if waits:
         new, pair = False, shown
@@ -121,7 +122,9 @@ def hosts(cluster: Cluster) -> tuple[str, ...]:
     places = ("", f".{space}", f".{space}.svc", f".{space}.svc.cluster.local")
     further = cluster.spec.tls.alternative_names if cluster.spec.tls is not None else ()
     own = (f"{one}{place}" for one in (name, peers) for place in places)
-    return tuple(dict.fromkeys((*own, "localhost", "127.0.0.1", "::1", *map(_written, further))))
+    # OpenSSL ignores a wildcard that has only one label after it, so these short names are listed one by one.
+    short = (peers.replace("*", names.pod(name, ordinal)) for ordinal in range(NAMED_PODS))
+    return tuple(dict.fromkeys((*own, *short, "localhost", "127.0.0.1", "::1", *map(_written, further))))
 
 
 def _written(host: str) -> str:
@@ -155,12 +158,17 @@ def trouble(world: World) -> tuple[str, str] | None:
         more = f" The members show the one from before, valid until {shown.until:%Y-%m-%d %H:%M} UTC." if shown else ""
         return MISSING, f"Secret {tls.secret_name} (spec.tls.secretName) {why}.{more}"
     speaks = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
-    if shown is None or not speaks or shown.until.timestamp() - world.now > SOON.total_seconds():
+    pair = pair_of(world.certificate)
+    if shown is None or pair is None or not speaks:
         return None
+    until = _expiry(pair, _authorities(world.certificate)) or shown.until
+    if until.timestamp() - world.now > SOON.total_seconds():
+        return None
+    what = "certificate" if until == shown.until else "CA or intermediate CA"
     why = f"renew Secret {tls.secret_name}" if tls is not None and tls.secret_name else "see Progressing for why"
     return (
         "CertificateExpires",
-        f"The members' certificate is valid until {shown.until:%Y-%m-%d %H:%M} UTC, and was not renewed: {why}.",
+        f"The members' {what} is valid until {until:%Y-%m-%d %H:%M} UTC, and was not renewed: {why}.",
     )
 
 
@@ -218,7 +226,8 @@ def _unfit(world: World) -> str:
         return "has no ca.crt, by which members know each other: issue it from an authority that cert-manager has"
     shown = _shown(pair.certificate)[0]
     needed = f"*.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
-    if not is_for(shown.names, needed.replace("*", names.pod(cluster.name, 0))):
+    pods = {*(pod.name for pod in world.pods), *(names.pod(cluster.name, n) for n in range(cluster.spec.replicas))}
+    if not all(is_for(shown.names, needed.replace("*", pod)) for pod in pods):
         return f"holds a certificate {shown}; members need {needed} in it"
     if shown.until.timestamp() <= world.now:
         return f"holds a certificate that has expired: it is {shown}"
@@ -226,9 +235,32 @@ def _unfit(world: World) -> str:
     if (start - CLOCK_SKEW).timestamp() > world.now:
         return f"holds a certificate that is not yet valid: it starts at {start:%Y-%m-%d %H:%M} UTC"
     missing = missing_usages(pair.certificate)
-    if "serverAuth" in missing or (missing and cluster.spec.replicas > 1):
+    # A single member needs no clientAuth, but it does not reload a certificate that has lost that usage.
+    in_use = pair_of(world.certificate)
+    as_client = len(pods) > 1 or (in_use is not None and not missing_usages(in_use.certificate))
+    if "serverAuth" in missing or (missing and as_client):
         return f"holds a certificate without the usage {' and '.join(missing)}; members need serverAuth and clientAuth"
-    return "" if vouched_for(pair.certificate, authorities) else "has a ca.crt that has not signed its tls.crt"
+    return _unfit_chain(pair, authorities, world.now, as_client=as_client)
+
+
+def _unfit_chain(pair: Pair, authorities: bytes, now: float, *, as_client: bool) -> str:
+    """Returns why members would reject the chain from this certificate to these CAs, or an empty string."""
+    until = _expiry(pair, authorities)
+    if until is None:
+        return "has a ca.crt that has not signed its tls.crt, or a tls.crt that lacks an intermediate certificate"
+    if until.timestamp() <= now:
+        return f"has an intermediate certificate in tls.crt that expired at {until:%Y-%m-%d %H:%M} UTC"
+    files = pem_files.certificates(pair.certificate, "tls.crt"), pem_files.private_key(pair.key, "tls.key")
+    why = chain_rejection(TlsPem(*files, authorities), as_client=as_client)
+    return f"holds a certificate that members would reject: {why}" if why else ""
+
+
+def _expiry(pair: Pair, authorities: bytes) -> datetime | None:
+    """Returns until when these CAs can verify the certificate, or None if they cannot."""
+    try:
+        return chain_expiry(pair.certificate, authorities)
+    except ValueError:
+        return None
 
 
 def _unreadable(secret: Manifest, *keys: str) -> str:
@@ -250,10 +282,18 @@ def _given_authorities(world: World) -> bytes:
         return b""
 
 
-def _trusted(world: World, issuer: _Issuer, before: Shown, now: datetime) -> bool:
-    """May a certificate of a new authority be shown? By members who say so, and by applications that had the time."""
-    if before.until - now < LAST_MOMENT:
+def _urgent(shown: Pair, authorities: bytes, now: datetime) -> bool:
+    """Returns whether the certificate in use, or its CA, expires too soon to wait until a new CA is trusted."""
+    until = _expiry(shown, authorities)
+    if until is None:
         return True
+    certificate = loaded(shown.certificate)[0]
+    lifetime = certificate.not_valid_after_utc - certificate.not_valid_before_utc
+    return until - now < min(LAST_MOMENT, lifetime / 6)
+
+
+def _trusted(world: World, issuer: _Issuer, now: datetime) -> bool:
+    """May a certificate of a new authority be shown? By members who say so, and by applications that had the time."""
     ids = set(issuer.id.split(","))
     for seen in world.seen:
         if seen.pod.tls_stage is TlsStage.PLAIN:
