@@ -151,6 +151,7 @@ class Cluster:
         self.scheme = "http" if ca_file is None else "https"
         self.options = list(options)
         self.python = python
+        self.host = "127.0.0.1"  # of the members that are added from now on, as it is written in a URL
         self.members: dict[str, MemberProcess] = {}
         self.token = secrets.token_hex(16)
         self.token_file = root / "token"
@@ -164,7 +165,7 @@ class Cluster:
         await self.http.aclose()
 
     def add(self, name: str) -> MemberProcess:
-        member = MemberProcess(name, self.root, self.token_file, self.options, self.python, scheme=self.scheme)
+        member = MemberProcess(name, self.root, self.token_file, self.options, self.python, self.host, self.scheme)
         self.members[name] = member
         member.start()
         return member

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from aiohttp import web
+from tests.kube.network import host_port
 
 from oarlock_operator import names
 
@@ -27,14 +28,14 @@ KINDS = {
 
 
 @contextlib.asynccontextmanager
-async def api_server(answer: Answer, tls: ssl.SSLContext | None = None) -> AsyncIterator[str]:
+async def api_server(answer: Answer, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1") -> AsyncIterator[str]:
     """Serves every path by `answer`; gives its URL."""
     runner = web.ServerRunner(web.Server(answer), shutdown_timeout=0.1)
     await runner.setup()
     try:
-        site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls)
+        site = web.TCPSite(runner, host, 0, ssl_context=tls)
         await site.start()
-        yield f"http{'s' if tls else ''}://127.0.0.1:{runner.addresses[0][1]}"
+        yield f"http{'s' if tls else ''}://{host_port(host, runner.addresses[0][1])}"
     finally:
         await runner.cleanup()
 

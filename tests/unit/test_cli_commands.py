@@ -16,7 +16,8 @@ from typer.testing import CliRunner
 from oarlock import __version__
 from oarlock.api.server import bind
 from oarlock.cli.app import make
-from oarlock.cli.output import FAILED, UNKNOWN, USAGE
+from oarlock.cli.inputs import ip_argument
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.cli.serve import STOP_SECONDS, Address
 from oarlock.tls import Mode
 
@@ -222,6 +223,12 @@ def test_addresses(text: str, host: str, port: int, url: str) -> None:
     address = Address.parse(text, "--listen-client")
     assert (address.host, address.port, address.url(Mode.PERMISSIVE)) == (host, port, url)
     assert address.url(Mode.REQUIRED) == url.replace("http", "https")
+
+
+@pytest.mark.parametrize("address", ["m1.example", "10.0.0.1,fd00::1", "[fd00::1]:2380", "$(POD_IP)"])
+def test_an_advertised_ip_that_peers_would_reject_is_a_usage_error(address: str) -> None:
+    with pytest.raises(CommandError, match="--advertise-ip takes one IPv4 or IPv6 address"):
+        ip_argument(address, "--advertise-ip")
 
 
 def test_wildcard_is_advertised_by_the_hosts_name(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import os
 import select
 import sys
@@ -25,6 +26,15 @@ def argument_text(argument: str, what: str) -> str:
         return argument_bytes(argument).decode()
     except UnicodeDecodeError:
         raise CommandError(f"{what} must be UTF-8 text, and {argument_bytes(argument)!r} is not", USAGE) from None
+
+
+def ip_argument(argument: str, what: str) -> str:
+    """Returns an IP address without brackets, or an empty string for an empty argument. Raises CommandError."""
+    text = argument_text(argument, what).strip()
+    try:
+        return text and str(ipaddress.ip_address(text.removeprefix("[").removesuffix("]")))
+    except ValueError:
+        raise CommandError(f"{what} takes one IPv4 or IPv6 address without a port, not {text!r}", USAGE) from None
 
 
 def stdin() -> BinaryIO:

@@ -22,7 +22,7 @@ import typer
 from oarlock import stdio
 from oarlock.cli.allowances import check_addresses, check_directory, share_files, start_threads
 from oarlock.cli.certificate_files import Certificates
-from oarlock.cli.inputs import argument_text
+from oarlock.cli.inputs import argument_text, ip_argument
 from oarlock.cli.logs import LogFormat, LogLevel, configure
 from oarlock.cli.machine import machine_of, watch_commands
 from oarlock.cli.output import USAGE, CommandError, fail
@@ -281,7 +281,7 @@ def serve(
             client_url=client_url,
             token=token,
             accepted_tokens=tuple(further_tokens),
-            advertise_ip=argument_text(advertise_ip, "--advertise-ip"),
+            advertise_ip=ip_argument(advertise_ip, "--advertise-ip"),
             election_timeout_seconds=election_timeout_ms / 1000,
             heartbeat_seconds=heartbeat_ms / 1000,
             snapshot_entries=snapshot_entries,
