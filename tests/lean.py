@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
+from collections.abc import Callable
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 from urllib.parse import urlsplit
@@ -14,6 +16,9 @@ from urllib.parse import urlsplit
 import httptools
 
 CONNECT_SECONDS = 1.0
+
+Trust = Callable[[], tuple[ssl.SSLContext, str]]
+"""Returns the context for a new https connection, and the host name that the certificate must have."""
 
 
 class NotSent(Exception):
@@ -86,8 +91,8 @@ class _Connection(asyncio.Protocol):
 class Lean:
     """`async with Lean(seconds) as http: await http.request("GET", url)`."""
 
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
+    def __init__(self, seconds: float, trust: Trust | None = None) -> None:
+        self._seconds, self._trust = seconds, trust
         self._place, self._connection = ("", 0), _Connection()
 
     async def __aenter__(self) -> Self:
@@ -105,7 +110,7 @@ class Lean:
         parts = urlsplit(url)
         place = parts.hostname or "", parts.port or 80
         if place != self._place or self._connection.transport.is_closing():
-            await self._connect(place)
+            await self._connect(place, self._trust if parts.scheme == "https" else None)
         lines = [
             f"{method} {parts.path or '/'}{'?' if parts.query else ''}{parts.query} HTTP/1.1",
             f"host: {parts.netloc}",
@@ -123,11 +128,14 @@ class Lean:
             if not answer.done() or answer.cancelled() or answer.exception() is not None:
                 self._close()
 
-    async def _connect(self, place: tuple[str, int]) -> None:
+    async def _connect(self, place: tuple[str, int], trust: Trust | None) -> None:
         self._close()
+        context, host = trust() if trust else (None, None)
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
-                _, self._connection = await asyncio.get_running_loop().create_connection(_Connection, *place)
+                _, self._connection = await asyncio.get_running_loop().create_connection(
+                    _Connection, *place, ssl=context, server_hostname=host
+                )
         except (OSError, TimeoutError) as error:
             raise NotSent(type(error).__name__) from None
         self._place = place

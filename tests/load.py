@@ -28,7 +28,7 @@ from dataclasses import dataclass, field
 from typing import Self
 
 from tests.judge import ABSENT, Disturbance, Outcome, Read, Seen, Verdict, Write, judge, longest_gap
-from tests.lean import Answer, Lean, Lost, NotSent
+from tests.lean import Answer, Lean, Lost, NotSent, Trust
 
 STEADY_RATE = 100.0  # acknowledgements a second before a disturbance, or its pause could not be measured
 STEADY_WINDOW_SECONDS = 3.0
@@ -74,6 +74,7 @@ class Load:
         timeout_seconds: float = 7.0,
         seed: int = 1,
         prefix: str = "load/",
+        trust: Trust | None = None,
     ) -> None:
         assert clients >= STEADY_CLIENTS, "a load of fewer clients does not count"
         assert keys >= clients, "a key has one writer"
@@ -90,6 +91,7 @@ class Load:
         self._value_bytes = value_bytes
         self._timeout = timeout_seconds
         self._seed = seed
+        self._trust = trust
         self._recent_clients: dict[int, float] = {}
 
     # .. running ..
@@ -143,7 +145,7 @@ class Load:
         """Every key, linearizably, through every member; call it after `running` has ended."""
         final: dict[str, dict[str, Seen]] = {}
         deadline = time.monotonic() + timeout_seconds
-        async with Lean(self._timeout) as http:
+        async with Lean(self._timeout, self._trust) as http:
             for member in list(self.members):
                 final[member] = {}
                 for key in self._names:
@@ -170,7 +172,7 @@ class Load:
     async def _write_on(self, writer: _Writer, stop: asyncio.Event) -> None:
         turn = itertools.count(writer.client)
         due = time.monotonic() + self._interval * random.Random(self._seed + writer.client).random()
-        async with Lean(self._timeout) as http:
+        async with Lean(self._timeout, self._trust) as http:
             endpoint = self.endpoints[next(turn) % len(self.endpoints)]
             for key in itertools.cycle(writer.keys):
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
@@ -232,7 +234,7 @@ class Load:
 
     async def _read_on(self, member: str, stop: asyncio.Event) -> None:
         choice = random.Random(f"{self._seed} {member}")
-        async with Lean(self._timeout) as http:
+        async with Lean(self._timeout, self._trust) as http:
             while not stop.is_set() and member in self.members:
                 await self._read(http, member, self.members[member], choice.choice(self._names))
                 await asyncio.sleep(self._read_interval)

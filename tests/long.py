@@ -34,6 +34,8 @@ E2E = {  # a file, or some of its tests, on a Kubernetes of its own
     "first road": ("tests/e2e/test_first_road.py",),
     "kubectl raft": ("tests/e2e/test_kubectl_raft.py",),
     **rotation.SCENARIOS,
+    "dual stack": ("tests/e2e/scenarios/ipv6.py", "-k", "dual"),
+    "cert-manager": ("tests/e2e/scenarios/cert_manager.py",),  # Its build takes too long for the rotation.
 }
 CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snapshots", "membership")
 PARTS = ("e2e", "chaos", "alerts", "mutants", "soak")
@@ -67,6 +69,7 @@ def main() -> int:
             tiers.prepare_tier(tier)
             if part == "e2e":
                 tiers.next_images()
+                tiers.prepare(sys.executable, "-m", "tests.kube.cert_manager")
     progress = tiers.ROOT / f"build/long-{part}.json"
     results = run(scenarios(part, hours), commit, progress)
     ended = evidence.Run(

@@ -41,6 +41,7 @@ SCENARIOS = {
     "clouds": ("tests/e2e/scenarios/clouds.py",),
     "machines": ("tests/e2e/scenarios/machines.py",),
     "encryption": ("tests/e2e/scenarios/encryption.py",),
+    "IPv6": ("tests/e2e/scenarios/ipv6.py", "-k", "single"),
     "access": ("tests/e2e/scenarios/access.py",),
     "pods": ("tests/e2e/scenarios/pods.py",),
     "backups": ("tests/e2e/scenarios/backups.py",),

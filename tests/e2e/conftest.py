@@ -20,11 +20,17 @@ AUDIT = pathlib.Path(os.environ.get("OARLOCK_AUDIT") or ROOT / "build/audit.log"
 
 
 @pytest.fixture(scope="session")
-def kube() -> Iterator[Kubernetes]:
+def ip_families() -> str:
+    """The value of `kube.py --ip-families`. A scenario overrides this fixture to get IPv6."""
+    return "ipv4"
+
+
+@pytest.fixture(scope="session")
+def kube(ip_families: str) -> Iterator[Kubernetes]:
     """Three nodes, both images loaded, nothing applied."""
     began = time.monotonic()
     binaries, archives = prepared()
-    cluster = Kubernetes(binaries)
+    cluster = Kubernetes(binaries, ip_families=ip_families)
     try:
         cluster.start()
         cluster.load(*archives)
@@ -64,8 +70,8 @@ def found(installed: Kubernetes) -> Iterator[Found]:
     """What it makes is removed after the test, volumes too."""
     made: list[RaftCluster] = []
 
-    def one(name: str, **spec: object) -> RaftCluster:
-        cluster = RaftCluster(installed, name)
+    def one(name: str, *, https: bool = False, **spec: object) -> RaftCluster:
+        cluster = RaftCluster(installed, name, https=https)
         made.append(cluster)
         installed.apply(manifest(name, **spec))
         cluster.wait_available(60)

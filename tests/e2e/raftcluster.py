@@ -8,16 +8,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import ssl
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import httpx
 from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.logs import elected_by_wal
+from tests.kube.network import host_port
 from tests.load import Load
+
+from oarlock.tls import client_context
 
 
 @dataclass(frozen=True)
@@ -25,6 +29,22 @@ class RaftCluster:
     kube: Kubernetes
     name: str
     namespace: str = "default"
+    https: bool = False  # whether the tests' requests use TLS
+    _contexts: list[ssl.SSLContext] = field(default_factory=list, init=False, repr=False, compare=False)
+
+    @property
+    def scheme(self) -> str:
+        return "https" if self.https else "http"
+
+    def trust(self) -> tuple[ssl.SSLContext, str]:
+        """Returns a context with the CAs that were last read from the cluster's ConfigMap, and the Service's name."""
+        if not self._contexts:
+            self.read_authorities()
+        return self._contexts[0], f"{self.name}.{self.namespace}.svc"
+
+    def read_authorities(self) -> None:
+        published = self.kube.get("configmap", f"{self.name}-ca", "-n", self.namespace)["data"]["ca.crt"]
+        self._contexts[:] = [client_context(published.encode())]
 
     def get(self) -> Object:
         return self.kube.get("raftcluster", self.name, "-n", self.namespace)
@@ -96,20 +116,23 @@ class RaftCluster:
 
     def members(self) -> dict[str, str]:
         """Client URL of each pod that is Ready, by the pod's name."""
-        return {name: f"http://{address}:2379" for name, address in self.ready_pods().items()}
+        return {name: f"{self.scheme}://{host_port(address, 2379)}" for name, address in self.ready_pods().items()}
 
     def service(self) -> str:
         """Client URL by the Service's cluster address."""
-        return f"http://{self.kube.get('service', self.name, '-n', self.namespace)['spec']['clusterIP']}:2379"
+        address = self.kube.get("service", self.name, "-n", self.namespace)["spec"]["clusterIP"]
+        return f"{self.scheme}://{host_port(address, 2379)}"
 
     def admin(self, pod: str, method: str, path: str, body: Object | None = None) -> Object:
         """An admin call to one member, with the cluster's token; raises httpx.HTTPStatusError."""
         template = "{{.data.token | base64decode}}"
         where = ("-n", self.namespace, "-o", f"go-template={template}")
         token = self.kube.kubectl("get", "secret", f"{self.name}-admin", *where).strip()
-        url = f"http://{self.ready_pods()[pod]}:2380{path}"
+        url = f"{self.scheme}://{host_port(self.ready_pods()[pod], 2380)}{path}"
         headers = {"Authorization": f"Bearer {token}"}
-        answer = httpx.request(method, url, json=body, headers=headers, timeout=20, trust_env=False)
+        context, host = self.trust() if self.https else (True, "")
+        with httpx.Client(verify=context, timeout=20, trust_env=False) as client:
+            answer = client.request(method, url, json=body, headers=headers, extensions={"sni_hostname": host})
         told: Object = answer.raise_for_status().json()
         return told
 
@@ -153,6 +176,8 @@ class RaftCluster:
                 with contextlib.suppress(RuntimeError):  # there is no Service while there is no cluster
                     load.endpoints = [await asyncio.to_thread(self.service)]
                 load.members = members or load.members
+                if self.https:
+                    await asyncio.to_thread(self.read_authorities)
                 await asyncio.sleep(1.0)
 
         following = asyncio.create_task(follow())

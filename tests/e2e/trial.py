@@ -80,7 +80,8 @@ class Trial:
         """`goal` blocks until the cluster is as it shall be; the operator dies in an operation of the type `kill`."""
         self._count += 1
         disturbed = Disturbed(name + (f", operator killed during {kill}" if kill else ""))
-        load = Load([self.cluster.service()], members=self.cluster.members(), prefix=f"{self._scenario}/{self._count}/")
+        prefix = f"{self._scenario}/{self._count}/"
+        load = Load([self.cluster.service()], members=self.cluster.members(), prefix=prefix, trust=self.cluster.trust)
         try:
             async with load.running(), self.cluster.tracked_by(load), load.disturb(disturbed.name):
                 begun = time.monotonic()

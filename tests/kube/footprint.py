@@ -28,7 +28,8 @@ MADE = ("kube", "containers", "trixie-*", "image-*", "build.lock")  # in CACHE, 
 PACKAGES = (*KUBERNETES, *IMAGES)
 GIGABYTES = 7
 STAYS = f"""\
-Its nodes, pods and services take 10.213.0.0/24, 10.244.0.0/16 and 10.96.0.0/16, which lead nowhere else until a reboot.
+Its nodes, pods and services take 10.213.0.0/24, 10.244.0.0/16, 10.96.0.0/16 and fd6f:6172:6c6b::/48,
+which lead nowhere else until a reboot.
 Up to {GIGABYTES} GB stay below {COMPILED} and {CACHE}, so that the next start takes a minute or two.
 `make kube-clean` gives all of it back.
 """

@@ -34,7 +34,9 @@ def test_consecutive_commits_run_every_scenario_file() -> None:
     names = [rotation.scenario(number) for number in range(900, 900 + len(rotation.SCENARIOS))]
     files = {rotation.ROOT / rotation.SCENARIOS[name][0] for name in names}
     assert len(set(names)) == len(names)
-    assert files == set((rotation.ROOT / "tests/e2e/scenarios").glob("[!_]*.py"))
+    only_long = rotation.ROOT / long.E2E["cert-manager"][0]  # It needs a build for which CI has no time.
+    assert only_long not in files
+    assert files | {only_long} == set((rotation.ROOT / "tests/e2e/scenarios").glob("[!_]*.py"))
 
 
 @pytest.mark.parametrize("number", range(len(rotation.SCENARIOS)))
