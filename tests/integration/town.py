@@ -90,12 +90,16 @@ class Town(Sim):
             self.start(uid, there[uid])
         for uid in there:
             self.write_certificate(uid)
+            member = self.processes[uid]
+            assert member.process is not None
+            assert member.process.poll() is None, f"{member.name} has exited: {member.log.read_text()[-2000:]}"
         self.ready = {uid for uid in there if await self._probe(self.processes[uid])}
         self.settle()
         await self.operator.one_pass(woken=True)
 
     def start(self, uid: str, name: str) -> None:
-        token = self.root / "token"
+        self.write_certificate(uid)
+        token = self.root / uid / "token"  # One file per pod: a member that starts must never read a truncated one.
         token.write_text(simkube.token_of(self))
         volume = self.root / self.objects[("PersistentVolumeClaim", f"data-{name}")]["metadata"]["uid"]
         volume.mkdir(exist_ok=True)
@@ -103,7 +107,6 @@ class Town(Sim):
         options = [f"--pod-uid={uid}", *(arg for arg in container["args"] if arg.startswith(PASSED))]
         options = [arg.replace(CERTIFICATE_DIRECTORY, str(self.root / uid)) for arg in options]
         options = [arg.replace("$(POD_NAME)", self.address(name)) for arg in options]
-        self.write_certificate(uid)
         member = MemberProcess(name, volume, token, options, host=self.address(name), ports=PORTS)
         member.start()
         self.processes[uid] = member
@@ -115,7 +118,8 @@ class Town(Sim):
         for key, value in data.items():
             file, content = self.root / uid / key, base64.b64decode(value)
             if not file.exists() or file.read_bytes() != content:
-                file.write_bytes(content)
+                file.with_suffix(".new").write_bytes(content)
+                file.with_suffix(".new").replace(file)
 
     async def _probe(self, member: MemberProcess) -> bool:
         with contextlib.suppress(httpx.TransportError):
