@@ -46,12 +46,14 @@ from .actions import (
 )
 from .api.base import Model
 from .certificates import AUTHORITY_DAYS, DAYS, SINCE, MakeAuthority, WriteCertificate
+from .copies import our_secret
+from .credentials import ReplaceSecret, ReplaceToken
 from .ensure import Apply, DeleteChild, Step
 from .evictions import remove
 from .kube import Kube, KubeError
 from .members import MemberError, Members
 from .resources import certificates
-from .resources.secret import TOKEN, secret, with_tokens
+from .resources.secret import TOKEN, copy_of, secret, with_tokens
 from .world import Cluster, Manifest, SnapshotTry, World
 
 
@@ -64,6 +66,10 @@ async def make(step: Step, world: World, kube: Kube) -> str:
     if isinstance(step, DeleteChild):
         await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)  # its status may change at any time
         return f"deleted {step.manifest['kind']}/{step.manifest['metadata']['name']}"
+    if isinstance(step, ReplaceSecret):
+        return await _write(step.manifest, step.manifest, kube)
+    if isinstance(step, ReplaceToken):
+        return await _replace_token(world, kube)
     now = datetime.fromtimestamp(world.now, UTC)
     if isinstance(step, MakeAuthority):
         pair = new_authority(f"Oarlock {world.cluster.namespace}/{world.cluster.name}", now, AUTHORITY_DAYS)
@@ -74,6 +80,15 @@ async def make(step: Step, world: World, kube: Kube) -> str:
         made = certificates.certificate(world.cluster, shown, step.authorities, step.annotations)
         return await _write(made, step.live, kube)
     return await _write(secret(world.cluster, {TOKEN: _token()}), None, kube)
+
+
+async def _replace_token(world: World, kube: Kube) -> str:
+    """The spare Secret is written first. Otherwise the old token could be restored from it after a crash."""
+    cluster = world.cluster
+    admin = secret(cluster, {TOKEN: _token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
+    if (spare := our_secret(world, names.admin_copy(cluster.name))) is not None:
+        await _write(copy_of(cluster, admin), spare, kube)
+    return await _write(admin, our_secret(world, names.admin_secret(cluster.name)), kube)
 
 
 def _issued(step: WriteCertificate, world: World, now: datetime) -> Pair:

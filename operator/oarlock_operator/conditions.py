@@ -15,11 +15,15 @@ from .classes import differs, progress
 from .diagnose import Diagnosis, Verdict, answers, blocked_claims, differing, holds_data
 from .ensure import taken
 from .resources.claims import growing, shrinks, too_small
-from .rules import states
+from .rules import detach, states
 from .rules.volumes import obstacle
 from .world import Pod, Volume, World, quorum, voters_of
 
 RECENT_SECONDS = 600.0
+DUPLICATES = (
+    "The members recently rejected a second process that uses the id of {}. It probably runs on a copy of a volume. "
+    "The members log its address. Stop that process, or detach its cluster."
+)
 HIBERNATED = "The cluster hibernates, as spec.hibernated says: no member runs, and all volumes are kept."
 
 
@@ -44,6 +48,11 @@ def available(world: World, diagnosis: Diagnosis, decision: Decision) -> Judgeme
         )
     if diagnosis.verdict is Verdict.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
+    if diagnosis.copied_from:
+        return say(False, detach.COPIED, detach.copied_message(world, diagnosis))
+    recovery = world.cluster.status.recovery
+    if diagnosis.restored and recovery is not None and not recovery.outcome:
+        return say(False, detach.RESTORED, "The members are being frozen, so that the newest volume can be chosen.")
     configuration = diagnosis.configuration
     if diagnosis.leader is not None and configuration is not None:
         if configuration.min_voters:
@@ -118,12 +127,18 @@ def degraded(world: World, diagnosis: Diagnosis) -> Judgement:
             + " Until then Kubernetes creates no pod with that or a higher number, and the operator restarts no other.",
         )
     configuration = diagnosis.configuration
+    if diagnosis.copied_from:
+        return say(True, detach.COPIED, detach.copied_message(world, diagnosis))
+    if diagnosis.restored:
+        return say(True, detach.RESTORED, detach.restored_message(world, diagnosis))
+    if duplicates := sorted({id_ for _, status in answers(world) for id_ in status.duplicates}):
+        return say(True, "DuplicateMember", DUPLICATES.format(", ".join(duplicates)))
+    if configuration is None and (found := certificates.trouble(world)):
+        return say(True, *found)
     if configuration is None and holds_data(world):
         return say(True, "NoLeader", f"No member answers with its data. {_silent(world)}".strip())
     if small := too_small(world.cluster):
         return say(True, "VolumesTooSmall", small)
-    if configuration is None and (found := certificates.trouble(world)):
-        return say(True, *found)
     if configuration is None and (storage := _class_ignored(world)):
         return say(True, "StorageClassIgnored", storage)
     if configuration is None:

@@ -19,6 +19,7 @@ from enum import StrEnum
 from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusAnswer
 
 from .classes import changing
+from .copies import copied_from, restored
 from .encryption import place
 from .evidence import Loss, loss
 from .hibernation import hibernates, replicas_before
@@ -49,6 +50,8 @@ class Diagnosis:
     target: int  # voters that the plan works towards
     replicas: int  # that the StatefulSet shall have now
     losses: Mapping[str, Loss] = field(default_factory=dict)  # of each that is lost: how that is known
+    copied_from: str = ""  # the scope of the original, if this cluster is a copy; a copy never has a leader
+    restored: frozenset[str] = frozenset()  # voters on restored volumes that only a recovery can replace
 
     @property
     def initialised(self) -> bool:
@@ -59,11 +62,10 @@ def diagnose(world: World) -> Diagnosis:
     """The meaning of a world. Never raises."""
     latch = world.cluster.status.bootstrap
     founded = latch.cluster_id if latch else ""
-    claims = sorted(
-        {status.cluster_id for _, status in answers(world) if status.cluster_id and status.state != State.STALE}
-    )
+    claims = _cluster_ids(world, founded)
     cluster_id = founded or (claims[0] if len(claims) == 1 else "")
-    leader = _leader(world, cluster_id)
+    original = copied_from(world, cluster_id)
+    leader = None if original else _leader(world, cluster_id)  # A copy's leader would lead the original's members.
     configuration = _configuration(world, leader, cluster_id)
     if hibernates(world, configuration):
         return _hibernated(world, cluster_id, configuration)
@@ -89,7 +91,16 @@ def diagnose(world: World) -> Diagnosis:
         losses=losses,
         target=target,
         replicas=_replicas(world, configuration, confirmed, target, adopted=bool(founded)),
+        copied_from=original,
+        restored=restored(world, configuration, frozenset(losses)),
     )
+
+
+def _cluster_ids(world: World, founded: str) -> list[str]:
+    """Returns the ids that members report. A retained volume of a recovered cluster does not prevent an adoption."""
+    found = {status.cluster_id for _, status in answers(world) if status.cluster_id and status.state != State.STALE}
+    replaced = set() if founded else {status.recovered_from for _, status in answers(world)}
+    return sorted(found - replaced)
 
 
 def _hibernated(world: World, cluster_id: str, configuration: ConfigurationModel | None) -> Diagnosis:

@@ -8,22 +8,23 @@ that nobody owns, and that an operator made for a RaftCluster of this name, was 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import TypeAlias
 
 from oarlock.wire.admin import State
 
-from . import names, rollout
+from . import copies, credentials, names, rollout
 from .certificates import MakeAuthority, WriteCertificate, next_step
 from .classes import differs
+from .credentials import ReplaceSecret, ReplaceToken
 from .diagnose import Diagnosis, Verdict, blocked_claims, everybody
 from .hibernation import places, replicas_before, resumes
 from .resources import budget, claims, defaults, network, secret, services, statefulset
 from .resources.certificates import published
 from .resources.common import covers, orphaned, owned
 from .rules.grow import joining
-from .world import Manifest, Volume, World
+from .world import Manifest, Pod, Volume, World
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +48,12 @@ class DeleteChild:
     orphan: bool = False
 
 
-Step: TypeAlias = Apply | MakeSecret | DeleteChild | MakeAuthority | WriteCertificate
+Step: TypeAlias = Apply | MakeSecret | DeleteChild | MakeAuthority | WriteCertificate | ReplaceToken | ReplaceSecret
+
+
+def is_optional(step: Step) -> bool:
+    """A failure of an optional step is reported, and stops nothing else."""
+    return isinstance(step, ReplaceSecret) or (isinstance(step, Apply) and step.optional)
 
 
 def taken(world: World) -> list[str]:
@@ -85,8 +91,14 @@ def ensure(world: World, diagnosis: Diagnosis) -> list[Step]:
 
 def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
     cluster = world.cluster
-    yield from _secrets(world)
-    yield from _certificates(world)
+    if replacements := credentials.uninherited(world, diagnosis):
+        yield from replacements  # No pod is created before the credentials are the cluster's own.
+        yield from _restarted(world, world.pods)
+        return
+    yield from list(_secrets(world)) or credentials.amended(
+        world, diagnosis, names.admin_secret(cluster.name), like_volumes=False
+    )
+    yield from _certificates(world, diagnosis)
     resuming = resumes(world) and diagnosis.verdict is not Verdict.HEALTHY
     noted = 0  # replicas, as they were
     if resuming or diagnosis.verdict is Verdict.HIBERNATED:
@@ -113,11 +125,20 @@ def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
             continue
         if live is None or ("deletionTimestamp" not in live["metadata"] and not covers(live, manifest)):
             yield Apply(this(manifest, live))
+    yield from _restarted(world, copies.foreign_pods(world))
     yield from _unwanted_services(world)
     yield from _budget(world, diagnosis)
     for volume in world.volumes:
         yield from _claim(world, diagnosis, volume)
     yield from _renewed(world, diagnosis)
+
+
+def _restarted(world: World, pods: Iterable[Pod]) -> Iterator[Step]:
+    """Deletes pods of a copy. An init container may be restoring the volume, and is not interrupted."""
+    for pod in pods:
+        if not (pod.terminating or pod.initializing):
+            meta = {"name": pod.name, "namespace": world.cluster.namespace, "uid": pod.uid}
+            yield DeleteChild({"apiVersion": "v1", "kind": "Pod", "metadata": meta})
 
 
 def _unwanted_services(world: World) -> Iterator[Step]:
@@ -206,7 +227,7 @@ def _secrets(world: World) -> Iterator[Step]:
         yield Apply(this(secret.copy_of(cluster, live), there), optional=True)
 
 
-def _certificates(world: World) -> Iterator[Step]:
+def _certificates(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
     others = taken(world)
     if any(
         f"Secret/{name(world.cluster.name)}" in others for name in (names.certificate_secret, names.authority_secret)
@@ -215,22 +236,13 @@ def _certificates(world: World) -> Iterator[Step]:
     if (step := next_step(world)) is not None:
         yield step
     else:
-        yield from _adopted(world)
+        for name in (names.certificate_secret, names.authority_secret):
+            yield from credentials.amended(world, diagnosis, name(world.cluster.name), like_volumes=True)
     if world.certified and f"ConfigMap/{names.authority_map(world.cluster.name)}" not in others:
         manifest = published(world.cluster, world.authorities)
         live = world.children.get(f"ConfigMap/{manifest['metadata']['name']}")
         if live is None or not covers(live, manifest):
             yield Apply(this(manifest, live), optional=True)
-
-
-def _adopted(world: World) -> Iterator[Step]:
-    """Secrets that `--cascade=orphan` left: else their keys would outlive this RaftCluster, too."""
-    for name in (names.certificate_secret(world.cluster.name), names.authority_secret(world.cluster.name)):
-        live = world.children.get(f"Secret/{name}")
-        if live is not None and not owned(live, world.cluster):
-            meta = {key: live["metadata"][key] for key in ("name", "namespace", "uid")}
-            meta["ownerReferences"] = [names.owner(world.cluster.name, world.cluster.uid)]
-            yield Apply({"apiVersion": "v1", "kind": "Secret", "metadata": meta}, optional=True)
 
 
 def _renewed(world: World, diagnosis: Diagnosis) -> Iterator[Step]:

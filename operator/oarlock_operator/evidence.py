@@ -29,7 +29,7 @@ from .world import Manifest, Pod, Volume, World
 
 NODE_NAME = "metadata.name"
 _OF_ONE_NODE = ("kubernetes.io/hostname", NODE_NAME)
-_GONE = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED)
+_GONE = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED, State.COPIED)
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,6 +51,8 @@ REPLACE_ANNOTATION = f"{GROUP}/replace"
 """On a RaftCluster: node ids of members whose disks a person says are lost, with commas between them."""
 RECOVER_ANNOTATION = f"{GROUP}/recover"
 """On a RaftCluster, its own uid: a person asks to recover the quorum that it has lost."""
+ORIGIN_ANNOTATION = f"{GROUP}/origin"
+"""On Secrets with the admin token, the CA and the certificate: the scope that they were made for."""
 REFRESHED_ANNOTATION = f"{GROUP}/refreshed"
 """On a disruption budget: changed so that Kubernetes counts its pods anew."""
 MEMBER_ANNOTATION = f"{GROUP}/member"
@@ -204,6 +206,12 @@ def ordinal_of_member(cluster: str, node_id: str) -> int | None:
 
 def host(cluster: str, namespace: str, pod_name: str) -> str:
     return f"{pod_name}.{peers_service(cluster)}.{namespace}.svc"
+
+
+def scope_of_url(url: str) -> str:
+    """Returns `NAMESPACE/NAME` of the cluster whose member has this URL, or an empty string for any other URL."""
+    match = re.search(r"//[^./]+\.([a-z0-9-]+)-peers\.([a-z0-9-]+)\.svc:", url)
+    return f"{match[2]}/{match[1]}" if match else ""
 
 
 def peer_url(cluster: str, namespace: str, pod_name: str, scheme: str = "http") -> str:

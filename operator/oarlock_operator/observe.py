@@ -16,7 +16,7 @@ import structlog
 
 from oarlock.wire.admin import Role
 
-from . import evidence, names, rollout
+from . import copies, evidence, names, rollout
 from .api.spec import Spec
 from .api.status import Status
 from .classes import outlived
@@ -321,7 +321,15 @@ def pod(cluster_name: str, raw: Manifest) -> Pod | None:
         ready_since=_seconds(ready.get("lastTransitionTime")) if ready is not None else 0.0,
         crash=_crash(status) if "deletionTimestamp" not in meta else None,
         tls_stage=of_template(raw),
+        scope=copies.scope_of_pod(raw),
+        initializing=_initializing(raw),
     )
+
+
+def _initializing(raw: Manifest) -> bool:
+    conditions = raw.get("status", {}).get("conditions", [])
+    done = any(one["type"] == "Initialized" and one["status"] == "True" for one in conditions)
+    return bool(raw.get("spec", {}).get("initContainers")) and not done
 
 
 def volume(cluster_name: str, raw: Manifest) -> Volume | None:

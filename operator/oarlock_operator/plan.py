@@ -9,7 +9,8 @@ The order, and why:
 2. two identities under one name: a person must choose;
    pods whose members take no part are renewed when their template is outdated: that needs no quorum, and may be what
    lets one come about;
-3. a cluster that does not exist yet is founded, or adopted;
+3. a copy, and a cluster on restored volumes, wait until a person asks for a recovery;
+   a cluster that does not exist yet is founded, or adopted;
 4. nothing is changed without a leader that passed the barrier;
 5. nothing is changed while another change is not committed: the log serialises, and `if_config` would refuse anyway;
 6. heal (take lost identities out, empty leftover disks) before growing, because it may be what a quorum hangs on;
@@ -33,6 +34,7 @@ from . import names
 from .actions import IDLE, Decision, Wait
 from .diagnose import Diagnosis, Verdict
 from .hibernation import resumes
+from .rules.detach import await_request
 from .rules.encrypt import readdress, uncertified
 from .rules.found import found
 from .rules.grow import catching_up, grow
@@ -129,6 +131,7 @@ RULES: tuple[Rule, ...] = (
     recover,
     _split,
     mend,
+    await_request,
     found,
     _leaderless,
     _uncommitted,

@@ -186,7 +186,7 @@ class Reconciler:
     async def _write(self, world: World, diagnosis: Diagnosis, steps: list[ensure.Step], decision: Decision) -> float:
         """Children, then at most one action, then the status: each only while the lease is held."""
         error, doing, done, acted, refused = "", "Creating the child objects", [], False, False
-        required = [step for step in steps if not (isinstance(step, ensure.Apply) and step.optional)]
+        required = [step for step in steps if not ensure.is_optional(step)]
         try:
             for step in steps:
                 self._guard()

@@ -17,6 +17,7 @@ from oarlock.wire.recovery import Judgement, members_of
 
 from . import names
 from .actions import Recover, Reset, Wait, Wake
+from .copies import is_foreign
 from .evictions import NotNow
 from .evidence import gone_for_good
 from .kube import Kube
@@ -57,6 +58,9 @@ async def recover_cluster(action: Recover, world: World, kube: Kube, members: Me
     lost, request_id = action.latch.cluster_id, f"{action.latch.request_id}.{secrets.token_hex(8)}"
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     everybody = await drive(freeze(request_id, lost, urls), world, members)
+    # The logs of a copy name the original's addresses. Nobody was asked there, and no response is missing.
+    ours = {url: one for url, one in everybody.refused.items() if not is_foreign(world, names.scope_of_url(url))}
+    everybody = everybody._replace(refused=ours)
     told = [configuration for one in everybody.frozen.values() for configuration in one.configurations]
     ids = {member.id for configuration in told for member in members_of(configuration)}
     judgement = everybody.judge(frozenset(id_ for id_ in ids if gone_for_good(world, id_)))

@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 from . import names
+from .copies import has_foreign_template
 from .encryption import follows, stage
 from .hibernation import START_SECONDS, resumes
 from .resources import defaults
@@ -41,6 +42,8 @@ def wanted(world: World) -> Template:
 def to_write(world: World) -> Template:
     """What the StatefulSet shall hold now: the wanted template only where nothing stands, or once it was latched."""
     want, live = wanted(world), world.statefulset
+    if has_foreign_template(world):  # It was copied from another namespace, and no pod can run with it.
+        return rendered(world)
     if live is None or live_hash(world) == want.hash or (latched(world) and not _rests(world)):
         return want
     return Template(live_hash(world), _as_applied(live["spec"]["template"]))

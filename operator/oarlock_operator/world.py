@@ -41,6 +41,10 @@ class Cluster:
         return replace(self, spec=self.spec.model_copy(update=changes))
 
     @property
+    def scope(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+    @property
     def given_up(self) -> frozenset[str]:
         """Node ids of members whose disks a person says are lost."""
         return frozenset(filter(None, map(str.strip, self.annotations.get(names.REPLACE_ANNOTATION, "").split(","))))
@@ -101,6 +105,8 @@ class Pod:
     ready_since: float = 0.0  # Unix seconds; of use while it is Ready
     crash: Crash | None = None
     tls_stage: TlsStage = TlsStage.PLAIN
+    scope: str = ""  # of the cluster that its template was rendered for
+    initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
 
     @property
     def started(self) -> bool:

@@ -226,7 +226,9 @@ def recovers(sim: Sim, disk: Disk, group: Group) -> None:
     if group.successor:
         raise Oracle(f"N28: recovers {group.cluster_id} a second time")
     here = {one.node_id: one for uid, one in sim.disks.items() if _exists(sim, uid)}
-    if awake := [id_ for id_ in group.ids() if id_ in here and not here[id_].frozen and not lost(sim, id_)]:
+    running = {one.node_id for _, one in sim.running()}  # Also a member on a restored volume, which counts as lost.
+    awake = [id_ for id_ in group.ids() if id_ in here and not here[id_].frozen]
+    if awake := [id_ for id_ in awake if id_ in running or not lost(sim, id_)]:
         raise Oracle(f"N28: recovers a cluster beside {sorted(awake)}, which may come back")
     frozen = [one for one in here.values() if one.cluster_id == group.cluster_id and one.frozen and not one.corrupt]
     if disk.log < max(one.log for one in frozen):
@@ -324,14 +326,15 @@ def creates(sim: Sim, eyes: Eyes, manifest: Manifest) -> None:
     known = [sim.tokens[pod["metadata"]["uid"]] for pod, _ in sim.running()]
     admin = manifest["kind"] == "Secret" and manifest["metadata"]["name"] == names.admin_secret(NAME)
     new = tokens_in(manifest).get(TOKEN, "") if admin else ""
-    if new and known and not any(new in tokens for tokens in known):
+    is_copy = any(disk.copied_from for _, disk in sim.running())
+    if new and known and not any(new in tokens for tokens in known) and not is_copy:
         raise Oracle("N21: makes a new token while members run that know another one")
 
 
 def deletes(sim: Sim, eyes: Eyes, live: Manifest, *, orphan: bool = False) -> None:
     _may_act(eyes)
     name = live["metadata"]["name"]
-    if live["kind"] == "Pod":
+    if live["kind"] == "Pod" and not getattr(sim.disk_of(name), "copied_from", ""):  # A copy serves nobody.
         if ready(live):
             raise Oracle(f"N4: deletes {name}, which is Ready, instead of evicting it")
         _removes(sim, eyes, live)

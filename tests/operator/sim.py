@@ -24,6 +24,7 @@ from tests.operator.simtls import Files
 from oarlock.wire import admin
 from oarlock.wire.admin import State
 from oarlock_operator import names
+from oarlock_operator.copies import scope_of_pod
 from oarlock_operator.kube import KubeError, Manifest
 from oarlock_operator.lease import Lease
 from oarlock_operator.members import Members
@@ -62,6 +63,8 @@ class Sim:
         self.tokens: dict[str, tuple[str, ...]] = {}  # that are in a pod's files, by its uid; the first is sent
         self.certificates: dict[str, Files] = {}  # the same of certificates, where a pod has one
         self.old_files: set[str] = set()  # pods whose certificate files the kubelet does not bring up to date
+        self.knows_copies = True  # False: the members run a release that has no state Copied
+        self.duplicates: list[str] = []  # node ids of second processes that the members have rejected
         self.book = Book()
         self.cluster_version = 2
         self.snapshots_fail = False
@@ -246,7 +249,7 @@ class Sim:
             disk.node_id
             for pod, disk in self.running()
             if disk.cluster_id == group.cluster_id
-            and not (disk.corrupt or disk.frozen)
+            and not (disk.corrupt or disk.frozen or disk.copied_from)
             and pod["metadata"]["name"] not in self.cut_off
         }
 
@@ -263,6 +266,8 @@ class Sim:
         node, image = pod["spec"].get("nodeName"), pod["spec"]["containers"][0]["image"]
         if node is None or node in self.nodes_off or ("Node", node) not in self.objects or name in self.down:
             return False
+        if scope_of_pod(pod) not in ("", f"{NAMESPACE}/{NAME}"):
+            return False  # Its token file is at the path of another namespace.
         return bool(pod["status"].get("podIP")) and not self.bad_image(image) and not self.crashing(image)
 
     def is_ready(self, name: str) -> bool:

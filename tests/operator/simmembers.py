@@ -62,7 +62,12 @@ class FakeMembers(AccessCalls):
         disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
         disk.log = 1
         name = pod["metadata"]["name"]
-        place = pod["metadata"]["labels"][names.CLUSTER_LABEL], "default", name, of_template(pod).scheme
+        place = (
+            pod["metadata"]["labels"][names.CLUSTER_LABEL],
+            pod["metadata"]["namespace"],
+            name,
+            of_template(pod).scheme,
+        )
         seed = MemberModel(id=disk.node_id, peer_url=names.peer_url(*place), client_url=names.client_url(*place))
         group = Group(disk.cluster_id, [seed], min_voters=request.min_voters, leader=disk.node_id)
         self.sim.groups = {disk.cluster_id: group}
@@ -137,7 +142,7 @@ class FakeMembers(AccessCalls):
             raise MemberError("is a member still", "still_a_member", 409)
         ordinal = int(pod["metadata"]["name"].rpartition("-")[2])
         disk.node_id, disk.cluster_id, disk.corrupt = self.sim.incarnation(ordinal), "", False
-        disk.log, disk.snapshot = 0, None
+        disk.log, disk.snapshot, disk.copied_from = 0, None, ""
         disk.quarantined += 1
         self._done(f"reset {pod['metadata']['name']}")
         return admin.ResetAnswer(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
@@ -250,6 +255,8 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin.StatusAnswer:
         volume_uid=disk.volume_uid,
         frozen_by=disk.frozen or None,
         recovered_from=disk.recovered_from or None,
+        copied_from=disk.copied_from or None if sim.knows_copies else None,
+        duplicates=sim.duplicates,
         certificate=simtls.said(sim.certificates.get(pod["metadata"]["uid"])),
         tokens=[token_id(token) for token in sim.tokens[pod["metadata"]["uid"]]],
     )
@@ -264,6 +271,8 @@ def state_of(sim: Sim, name: str, disk: Disk, group: Group | None) -> State:
         return State.FROZEN
     if disk.corrupt:
         return State.CORRUPT
+    if disk.copied_from and sim.knows_copies:
+        return State.COPIED
     if disk.node_id in group.tombstones:
         return State.REMOVED
     if disk.node_id not in group.ids():

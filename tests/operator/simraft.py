@@ -37,6 +37,7 @@ class Disk:
     frozen: str = ""  # the request that holds it
     survivor: str = ""  # whose data was chosen to go on
     recovered_from: str = ""  # the cluster that its own began from, if it did so here
+    copied_from: str = ""  # the scope of its data, if that is not the scope of this cluster
 
 
 @dataclass

@@ -55,10 +55,11 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin.RecoverRequest) 
     old = sim.groups[disk.cluster_id]
     oracles.recovers(sim, disk, old)
     name = pod["metadata"]["name"]
-    place = pod["metadata"]["labels"][names.CLUSTER_LABEL], "default", name, of_template(pod).scheme
+    place = pod["metadata"]["labels"][names.CLUSTER_LABEL], pod["metadata"]["namespace"], name, of_template(pod).scheme
     disk.node_id = sim.incarnation(names.ordinal_of_pod(oracles.NAME, name) or 0)
     disk.cluster_id = f"{request.cluster_id}+{sim.rng.getrandbits(64):016x}"
     disk.recovered_from, disk.frozen, disk.survivor = old.cluster_id, "", ""
+    disk.copied_from = ""
     disk.quarantined += 1
     disk.log += 1
     seed = MemberModel(id=disk.node_id, peer_url=names.peer_url(*place), client_url=names.client_url(*place))
@@ -75,7 +76,7 @@ def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin.ResetRequest) -> a
         raise MemberError("is a member still", "still_a_member", 409)
     oracles.resets_recovered(sim, disk, request.recovered_as)
     disk.node_id = sim.incarnation(names.ordinal_of_pod(oracles.NAME, pod["metadata"]["name"]) or 0)
-    disk.cluster_id = disk.frozen = disk.survivor = ""
+    disk.cluster_id = disk.frozen = disk.survivor = disk.copied_from = ""
     disk.corrupt, disk.log, disk.snapshot = False, 0, None
     disk.quarantined += 1
     return admin.ResetAnswer(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")

@@ -280,10 +280,11 @@ async def test_what_belongs_to_others_is_left_alone(kind: str, naming: Callable[
 
 
 async def test_keys_that_were_orphaned_get_an_owner_again() -> None:
-    sim = Sim(3, spec={"tls": {}})
+    spec = {"tls": {}, "storage": {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}}
+    sim = Sim(3, spec=spec)
     await sim.run(30)
     sim.delete_cluster(orphan=True)
-    sim.make_cluster(3, {"tls": {}})
+    sim.make_cluster(3, spec)
     await sim.run(40)
     for naming in (names.certificate_secret, names.authority_secret):
         (owner,) = sim.objects[("Secret", naming(NAME))]["metadata"]["ownerReferences"]

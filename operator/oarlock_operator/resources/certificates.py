@@ -3,6 +3,8 @@
 * Secret `<name>-certificate`: in the members' pods; tls.crt, tls.key, and ca.crt: all authorities that are trusted.
 * Secret `<name>-authority`: the key of the operator's own authority; in no pod.
 * ConfigMap `<name>-ca`: ca.crt alone, for applications.
+
+Both Secrets live as long as the volumes do, so that applications still trust a RaftCluster that is created again.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from oarlock.issuing import Pair
 
 from .. import names
 from ..world import Cluster, Manifest
-from .common import child
+from .common import child, goes_with_volumes
 
 
 def certificate(cluster: Cluster, pair: Pair, authorities: bytes, annotations: Mapping[str, str]) -> Manifest:
@@ -36,4 +38,7 @@ def _secret(
     data = {key: base64.b64encode(value).decode() for key, value in found.items()}
     made = child(cluster, "v1", "Secret", name, type="kubernetes.io/tls", data=data)
     made["metadata"]["annotations"] |= {key: value for key, value in annotations.items() if value}
+    made["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
+    if not goes_with_volumes(cluster):
+        del made["metadata"]["ownerReferences"]
     return made

@@ -50,6 +50,11 @@ def owned(manifest: Manifest, cluster: Cluster) -> bool:
     return any(reference["uid"] == cluster.uid for reference in manifest["metadata"].get("ownerReferences", []))
 
 
+def goes_with_volumes(cluster: Cluster) -> bool:
+    """Are the volumes deleted with the RaftCluster? With `finalBackup` that is decided later (`backups/final.py`)."""
+    return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
+
+
 def covers(live: Any, wanted: Any) -> bool:
     """Is all that is wanted in the live object? Extra keys are the API server's, which also leaves out much of what is
     empty, 0 or false; lists must match item by item."""

@@ -23,6 +23,7 @@ TOKEN, NEXT, PREVIOUS = "token", "next", "previous"
 def secret(cluster: Cluster, tokens: Mapping[str, str], request: str = "") -> Manifest:
     """`request`: the value of the annotation for which the token was replaced last."""
     made = child(cluster, "v1", "Secret", names.admin_secret(cluster.name), type="Opaque", data=_data(tokens))
+    made["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
     if request:
         made["metadata"]["annotations"][names.ROTATE_ANNOTATION] = request
     return made
@@ -31,6 +32,7 @@ def secret(cluster: Cluster, tokens: Mapping[str, str], request: str = "") -> Ma
 def copy_of(cluster: Cluster, live: Manifest) -> Manifest:
     made = child(cluster, "v1", "Secret", names.admin_copy(cluster.name), type="Opaque", data=_data(tokens_in(live)))
     del made["metadata"]["labels"]
+    made["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
     if request := request_of(live):
         made["metadata"]["annotations"][names.ROTATE_ANNOTATION] = request
     return made

@@ -77,6 +77,11 @@ def _goes(world: World, volume: Volume) -> bool:
     return any(owner["uid"] != world.cluster.uid for owner in volume.owners if owner["kind"] == names.KIND)
 
 
+def leaving(world: World) -> list[str]:
+    """Returns the claims that garbage collection deletes together with an earlier RaftCluster."""
+    return [volume.name for volume in world.volumes if _goes(world, volume)]
+
+
 def untouched(world: World, seen: Seen) -> TakeVolume | None:
     """Take over the volume of an Idle member that was made for an earlier RaftCluster, if it never held data."""
     volume = world.volume(seen.pod.ordinal)
@@ -97,7 +102,7 @@ def _foreign_words(world: World, old: list[str], held: dict[str, str]) -> str:
 def _existing(world: World, diagnosis: Diagnosis, latch: BootstrapStatus | None) -> Decision:
     """Somebody holds data already: the cluster we asked for, or one that was here before this object."""
     leader = diagnosis.leader
-    if going := [volume.name for volume in world.volumes if _goes(world, volume)]:
+    if going := leaving(world):
         return Wait("ForeignVolumes", f"{', '.join(going)} are deleted with the RaftCluster that they were made for.")
     if leader is None or leader.status is None:
         reason = "ForeignVolumes" if foreign(world) else "WaitingForLeader"

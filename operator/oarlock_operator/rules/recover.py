@@ -6,6 +6,8 @@
 The request is the annotation `oarlock.dev/recover` with the uid of this very object. It is carried out once: what came
 of it stands in `status.recovery` for as long as the annotation does. Nobody is frozen before every place is accounted
 for: the member in it answers, or its disk is gone for good.
+
+The same request detaches a copy from its original, and makes a cluster on restored volumes manageable (`detach.py`).
 """
 
 from __future__ import annotations
@@ -17,10 +19,11 @@ from oarlock.wire.admin import State
 from .. import names
 from ..absence import away
 from ..actions import Decision, Recover, Wait, Wake, WriteLatch, WriteRecovery
-from ..api.status import RecoveryStatus
-from ..diagnose import Diagnosis, Verdict, answers, everybody
+from ..api.status import BootstrapStatus, RecoveryStatus
+from ..diagnose import Diagnosis, Verdict, answers, everybody, foreign
 from ..evidence import gone_for_good, stranded
 from ..world import Cluster, Seen, World, quorum, voters_of
+from .found import leaving, note_needed
 from .roll import mend, stamp
 
 
@@ -98,23 +101,41 @@ def accounts(world: World, diagnosis: Diagnosis) -> Iterator[str]:
 def _begin(world: World, diagnosis: Diagnosis) -> Decision | None:
     cluster, founded = world.cluster, world.cluster.status.bootstrap
     lost = founded.cluster_id if founded is not None else ""
+    suspect = bool(diagnosis.copied_from or diagnosis.restored)
+    if not lost and foreign(world) and (suspect or diagnosis.leader is None):
+        return _take_over(world, diagnosis)
     latch = RecoveryStatus(
         request_id=f"{_prefix(world)}{cluster.resource_version}",
         cluster_id=lost,
         lost=tuple(sorted(id_ for id_ in diagnosis.losses if gone_for_good(world, id_))),
         started_time=stamp(world.now),
     )
-    if not lost or diagnosis.leader is not None:
+    if not lost or (diagnosis.leader is not None and not suspect):
         return _end(world, latch, "NotNeeded", "the cluster has a quorum" if lost else "there is no cluster yet")
     if successors(world, lost):
         return WriteRecovery(latch, cluster.resource_version, f"{lost} was recovered by hand")
     if diagnosis.verdict is Verdict.DATA_LOST:
         return None
+    if suspect:
+        what = f"is a copy of {diagnosis.copied_from}" if diagnosis.copied_from else "runs on restored volumes"
+        why = f"{lost} {what}, and a person has asked to continue with its data"
+        return _blocked(world, diagnosis) or WriteRecovery(latch, cluster.resource_version, why)
     if diagnosis.verdict is not Verdict.QUORUM_LOST:
         return _blocked(world, diagnosis) or Wait("WaitingForLeader", "Enough members answer to elect a leader.")
     return _blocked(world, diagnosis) or WriteRecovery(
         latch, cluster.resource_version, f"the quorum of {lost} is lost, and a person has asked to recover it"
     )
+
+
+def _take_over(world: World, diagnosis: Diagnosis) -> Decision | None:
+    """A re-created RaftCluster has no status. It must record which cluster is on its volumes before it recovers that."""
+    holders = [(seen, status) for seen, status in answers(world) if status.cluster_id == diagnosis.cluster_id]
+    if not holders or leaving(world):
+        return None
+    seen, status = holders[0]
+    latch = BootstrapStatus(seed=seen.pod.name, node_id=status.node_id, cluster_id=diagnosis.cluster_id, adopted=True)
+    why = f"the volumes hold cluster {diagnosis.cluster_id}, and a person has asked to recover it"
+    return WriteLatch(latch, world.cluster.resource_version, why)
 
 
 def _blocked(world: World, diagnosis: Diagnosis) -> Wait | None:
@@ -131,7 +152,11 @@ def _adopt(world: World, latch: RecoveryStatus, found: dict[str, Seen]) -> Decis
         )
     ((cluster_id, seen),) = found.items()
     assert seen.status is not None
+    if (note := note_needed(world, seen)) is not None:
+        return note  # Its volume was restored. From now on it is the original.
+    volume = world.volume(seen.pod.ordinal)
     changed = {
+        "adopted": founded.adopted or (volume is not None and volume.name in foreign(world)),
         "cluster_id": cluster_id,
         "recovered_from": latch.cluster_id,
         "seed": seen.pod.name,
@@ -145,7 +170,7 @@ def _adopt(world: World, latch: RecoveryStatus, found: dict[str, Seen]) -> Decis
 
 def _has_quorum(world: World, diagnosis: Diagnosis) -> bool:
     """Do so many voters answer with their data that the cluster goes on by itself, once they are awake?"""
-    if diagnosis.configuration is None:
+    if diagnosis.configuration is None or diagnosis.copied_from:
         return False
     halves = [voters_of(diagnosis.configuration), frozenset(m.id for m in diagnosis.configuration.outgoing)]
     sound = {status.node_id for _, status in answers(world) if status.storage.healthy and status.state in _SOUND}
