@@ -35,6 +35,8 @@ SCENARIOS = {
     "nodes": ("tests/e2e/scenarios/nodes.py", "-k", "not killed"),
     "nodes, operator killed": ("tests/e2e/scenarios/nodes.py", "-k", "killed"),
     "recovery": ("tests/e2e/scenarios/recovery.py",),
+    "copies": ("tests/e2e/scenarios/copies.py", "-k", "today or deleted"),
+    "copies of a release": ("tests/e2e/scenarios/copies.py", "-k", "old"),
     "rebirth": ("tests/e2e/scenarios/rebirth.py",),
     "operators": ("tests/e2e/scenarios/operators_at_work.py",),
     "helm": ("tests/e2e/scenarios/helm.py",),

@@ -26,7 +26,7 @@ from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.picture import members, members_rows, summary, tree
 from oarlock_kubectl.read import TOKEN_FILE, find, own_url, read
-from oarlock_kubectl.recover import recover
+from oarlock_kubectl.recover import detach, recover
 from oarlock_kubectl.restore import restore
 from oarlock_kubectl.seen import Seen
 from oarlock_operator import names
@@ -227,6 +227,7 @@ def _annotate(kubectl: Kubectl, name: str | None, value: str) -> str:
 
 
 app.command("recover", cls=Command)(recover)
+app.command("detach", cls=Command)(detach)
 app.command("backup", cls=Command)(backup)
 app.command("restore", cls=Command)(restore)
 

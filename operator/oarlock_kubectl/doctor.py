@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from oarlock_kubectl import dependent_checks, member_checks, object_checks, operator_checks
+from oarlock_kubectl import copy_checks, dependent_checks, member_checks, object_checks, operator_checks
 from oarlock_kubectl.finding import Finding
 from oarlock_kubectl.remedies import remedies
 from oarlock_kubectl.seen import Seen
@@ -13,6 +13,8 @@ from oarlock_operator.api.status import Condition
 Check = Callable[[Seen], Iterator[Finding]]
 
 CHECKS: tuple[Check, ...] = (
+    copy_checks.duplicates,
+    copy_checks.restored,
     member_checks.quorum,
     member_checks.states,
     member_checks.contact,
@@ -39,6 +41,8 @@ NEEDS_HELP = (
 """Reasons for which Progressing is True although the operator cannot continue on its own."""
 
 TOLD_BY = {
+    "DuplicateMember": "DuplicateMember",
+    "VolumesRestored": "VolumesRestored",
     "DataLost": "DataLost",
     "QuorumLost": "QuorumLost",
     "QuorumUncertain": "QuorumUncertain",
@@ -56,6 +60,8 @@ TOLD_BY = {
 
 def examine(seen: Seen) -> list[Finding]:
     """Everything that is wrong, as far as it could be read."""
+    if copy := list(copy_checks.copied(seen)):
+        return [*copy, *(finding for check in WITHOUT_MEMBERS for finding in check(seen))]
     found = [finding for check in (WITHOUT_MEMBERS if _hibernates(seen) else CHECKS) for finding in check(seen)]
     found += _conditions(seen, {one.code for one in found})
     return [*found, *(finding for check in OF_DEPENDENTS for finding in check(seen))]

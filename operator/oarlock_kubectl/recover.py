@@ -1,5 +1,7 @@
 """`kubectl raft recover`: asks the operator to go on with what the last members of a cluster hold, and follows it.
 
+`kubectl raft detach` makes the same request for a copy of another cluster.
+
 Rules of this module: it decides nothing, and touches no member: the operator does both (docs/rules.md, 37). It can be
 interrupted and repeated; the request stands in an annotation, which it takes away once it is carried out.
 """
@@ -23,21 +25,25 @@ from oarlock_operator import names
 from oarlock_operator.api.status import RecoveryStatus, Status
 
 PAUSE_SECONDS = 2.0
+COPIED, RESTORED = "Copied", "VolumesRestored"  # reasons of the condition Degraded
+
+YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask before it begins.")]
+TimeoutOption = Annotated[float, typer.Option(help="Seconds to follow it, at most.", min=1.0)]
 
 
 def recover(
     name: NameArgument = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before it begins.")] = False,
+    yes: YesOption = False,
     cancelling: Annotated[
         bool, typer.Option("--cancel", help="Take the request back, as long as there is no new cluster.")
     ] = False,
-    timeout: Annotated[float, typer.Option(help="Seconds to follow it, at most.", min=1.0)] = 600.0,
+    timeout: TimeoutOption = 600.0,
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Recover a cluster that has lost its quorum for good.
+    """Recover a cluster that has lost its quorum for good, or whose volumes were restored.
 
     It shows which disks are lost, and asks. Then the operator lets the member with the newest data go on, and adds the
     others again. Writes that only lost members had are lost. The command can be interrupted and repeated.
@@ -53,12 +59,45 @@ def recover(
     follow = Follower(kubectl, cluster["metadata"]["name"], cluster["metadata"]["uid"], time.monotonic() + timeout)
     if cancelling:
         _cancel(follow, cluster, output)
-        return
+    else:
+        _request(follow, cluster, _unneeded, output, ask=not yes)
+
+
+def detach(
+    name: NameArgument = None,
+    yes: YesOption = False,
+    timeout: TimeoutOption = 600.0,
+    namespace: NamespaceOption = None,
+    context: ContextOption = None,
+    kubeconfig: KubeconfigOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Turn a copy of a cluster into an independent cluster with the copied data.
+
+    A copy serves no clients until it is detached. It gets a new cluster id and higher revisions, and it has its own
+    admin token and CA. The original is not contacted. The command can be interrupted and repeated.
+
+    Examples:
+
+      kubectl raft detach three -n staging
+    """
+    kubectl = connect(namespace, context, kubeconfig)
+    meta = find(kubectl, name)["metadata"]
+    follow = Follower(kubectl, meta["name"], meta["uid"], time.monotonic() + timeout)
+    if names.PAUSED_ANNOTATION not in (meta.get("annotations") or {}):
+        follow.until(_is_identified)
+    _request(follow, find(kubectl, meta["name"]), _not_a_copy, output, ask=not yes)
+
+
+def _request(
+    follow: Follower, cluster: Manifest, refusal: Callable[[Manifest], str], output: Output, *, ask: bool
+) -> None:
+    """Asks the operator for a recovery unless one is running, and waits for its end. Raises CommandError."""
     latch = _status(cluster).recovery
     if latch is None or latch.outcome:
-        if why := _unneeded(cluster):
+        if why := _paused(cluster) or refusal(cluster):
             raise CommandError(why, reason="not_needed")
-        _confirm(cluster, ask=not yes)
+        _confirm(cluster, ask=ask)
         follow.annotate(None)  # an earlier request may stand there still, and is carried out only once
         follow.until(lambda status: status.recovery is None)
         follow.annotate(follow.uid)
@@ -113,13 +152,19 @@ def _cancel(follow: Follower, cluster: Manifest, output: Output) -> None:
 
 def _confirm(cluster: Manifest, *, ask: bool) -> None:
     """Shows the evidence, and what may be lost. Raises CommandError unless a person agrees."""
-    say(printable(_condition(_status(cluster), "Available")))
-    say("writes that only lost members had will be lost")
+    name, status = cluster["metadata"]["name"], _status(cluster)
+    if _reason(status, "Degraded") in (COPIED, RESTORED):
+        say(printable(_condition(status, "Degraded")))
+        say("the newest volume is kept; the data on the others is moved to a quarantine, and revisions jump ahead")
+        question = f"Continue {name} as a new cluster with this data? This cannot be undone"
+    else:
+        say(printable(_condition(status, "Available")))
+        say("writes that only lost members had will be lost")
+        question = f"Recover {name} from the members that are left? This cannot be undone"
     if not ask:
         return
     if not stdin_is_terminal():
         raise CommandError("nobody can be asked here: add --yes to go on", USAGE)
-    question = f"Recover {cluster['metadata']['name']} from the members that are left? This cannot be undone"
     if not typer.confirm(question, err=True):
         raise CommandError("nothing was recovered", reason="declined")
 
@@ -127,14 +172,37 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
 def _unneeded(cluster: Manifest) -> str:
     """Why there is nothing to recover now; empty where there may be."""
     name, available = cluster["metadata"]["name"], _condition(_status(cluster), "Available")
-    annotations = cluster["metadata"].get("annotations") or {}
-    if names.PAUSED_ANNOTATION in annotations:
-        return f"{name} is paused, and the operator does nothing: kubectl raft resume {name}"
+    if _reason(_status(cluster), "Degraded") in (COPIED, RESTORED):
+        return ""
     if available.startswith("DataLost"):
         return f"{name} has no data left to go on with. {available}"
-    if not available.startswith(("QuorumLost", "QuorumUncertain", "SplitIdentity")):
+    if not available.startswith(("QuorumLost", "QuorumUncertain", "SplitIdentity", "ForeignVolumes")):
         return f"{name} has not lost its quorum. {available}"
     return ""
+
+
+def _not_a_copy(cluster: Manifest) -> str:
+    name, status = cluster["metadata"]["name"], _status(cluster)
+    if _reason(status, "Degraded") == COPIED:
+        return ""
+    said = _condition(status, "Degraded" if _reason(status, "Degraded") == RESTORED else "Available")
+    return f"{name} is not reported as a copy of another cluster, so nothing was detached. {said}"
+
+
+def _paused(cluster: Manifest) -> str:
+    meta = cluster["metadata"]
+    if names.PAUSED_ANNOTATION not in (meta.get("annotations") or {}):
+        return ""
+    return f"{meta['name']} is paused, and the operator does nothing: kubectl raft resume {meta['name']}"
+
+
+def _is_identified(status: Status) -> bool:
+    """Right after a restore, the members have not started yet, and the operator does not know what they hold."""
+    return _reason(status, "Available") not in ("", "QuorumUncertain", "AwaitingBootstrap", "ForeignVolumes")
+
+
+def _reason(status: Status, kind: str) -> str:
+    return next((one.reason for one in status.conditions if one.type == kind), "")
 
 
 def _condition(status: Status, kind: str) -> str:

@@ -1,6 +1,6 @@
 """Recognizes what a backup tool copied from another cluster, or restored in place. Pure.
 
-A cluster's *scope* is `NAMESPACE/NAME`. Data, pod templates and credentials each show the scope that they were made for.
+A cluster's *scope* is `NAMESPACE/NAME`. Data, pod templates and credentials show the scope that they were made for.
 
 * A copy has the member ids and the peer URLs of its original. It is never managed as if it were that cluster.
 * A copy never uses the admin token or the CA of its original. This isolates members of any version.
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from oarlock.scopes import scope_of
 from oarlock.tls import is_for, shown_by
 from oarlock.wire.admin import ConfigurationModel, StatusAnswer
 from oarlock.wire.recovery import members_of
@@ -19,10 +20,11 @@ from .resources.common import orphaned, owned
 from .world import Manifest, Pod, World, pair_of, quorum, voters_of
 
 
-def scope_of_pod(pod: Manifest) -> str:
-    """Returns the scope in the peer URL of a pod or a pod template, or an empty string."""
+def scope_of_pod(pod: Manifest, name: str) -> str:
+    """Returns the scope in the peer URL of a pod or a pod template, or an empty string. `name` is the pod's name."""
     arguments = (argument for one in pod.get("spec", {}).get("containers", []) for argument in one.get("args") or [])
-    return next((names.scope_of_url(one) for one in arguments if one.startswith("--peer-url=")), "")
+    url = next((one.partition("=")[2] for one in arguments if one.startswith("--peer-url=")), "")
+    return scope_of(url.replace("$(POD_NAME)", name))
 
 
 def is_foreign(world: World, scope: str | None) -> bool:
@@ -32,7 +34,8 @@ def is_foreign(world: World, scope: str | None) -> bool:
 
 def has_foreign_template(world: World) -> bool:
     live = world.statefulset
-    return live is not None and is_foreign(world, scope_of_pod(live["spec"]["template"]))
+    first = names.pod(world.cluster.name, 0)
+    return live is not None and is_foreign(world, scope_of_pod(live["spec"]["template"], first))
 
 
 def foreign_pods(world: World) -> list[Pod]:
@@ -54,7 +57,7 @@ def _scopes_of_data(status: StatusAnswer) -> Iterator[str]:
     yield status.copied_from or ""
     for member in members_of(status.configuration) if status.configuration is not None else ():
         if member.id == status.node_id:
-            yield names.scope_of_url(member.peer_url)
+            yield scope_of(member.peer_url)
 
 
 def restored(world: World, configuration: ConfigurationModel | None, lost: frozenset[str]) -> frozenset[str]:

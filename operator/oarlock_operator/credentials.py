@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from . import copies, names
 from .certificates import MakeAuthority, WriteCertificate, next_step
 from .diagnose import Diagnosis
-from .resources.common import goes_with_volumes, owned
+from .resources.common import deletes_volumes, owned
 from .world import Manifest, World
 
 
@@ -54,7 +54,9 @@ def amended(world: World, diagnosis: Diagnosis, name: str, *, like_volumes: bool
     meta = dict(live["metadata"])
     if diagnosis.confirmed:
         meta["annotations"] = meta.get("annotations", {}) | {names.ORIGIN_ANNOTATION: cluster.scope}
-    if like_volumes and owned(live, cluster) != goes_with_volumes(cluster):
+    if like_volumes:
+        meta["annotations"] = names.UNPRUNED | meta.get("annotations", {})
+    if like_volumes and owned(live, cluster) != deletes_volumes(cluster):
         others = [one for one in meta.get("ownerReferences", []) if one["uid"] != cluster.uid]
         meta["ownerReferences"] = others if owned(live, cluster) else [names.owner(cluster.name, cluster.uid)]
     if meta != live["metadata"]:

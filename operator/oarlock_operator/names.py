@@ -208,12 +208,6 @@ def host(cluster: str, namespace: str, pod_name: str) -> str:
     return f"{pod_name}.{peers_service(cluster)}.{namespace}.svc"
 
 
-def scope_of_url(url: str) -> str:
-    """Returns `NAMESPACE/NAME` of the cluster whose member has this URL, or an empty string for any other URL."""
-    match = re.search(r"//[^./]+\.([a-z0-9-]+)-peers\.([a-z0-9-]+)\.svc:", url)
-    return f"{match[2]}/{match[1]}" if match else ""
-
-
 def peer_url(cluster: str, namespace: str, pod_name: str, scheme: str = "http") -> str:
     return f"{scheme}://{host(cluster, namespace, pod_name)}:{PEER_PORT}"
 

@@ -321,7 +321,7 @@ def pod(cluster_name: str, raw: Manifest) -> Pod | None:
         ready_since=_seconds(ready.get("lastTransitionTime")) if ready is not None else 0.0,
         crash=_crash(status) if "deletionTimestamp" not in meta else None,
         tls_stage=of_template(raw),
-        scope=copies.scope_of_pod(raw),
+        scope=copies.scope_of_pod(raw, meta["name"]),
         initializing=_initializing(raw),
     )
 

@@ -17,7 +17,6 @@ from oarlock.wire.recovery import Judgement, members_of
 
 from . import names
 from .actions import Recover, Reset, Wait, Wake
-from .copies import is_foreign
 from .evictions import NotNow
 from .evidence import gone_for_good
 from .kube import Kube
@@ -58,9 +57,10 @@ async def recover_cluster(action: Recover, world: World, kube: Kube, members: Me
     lost, request_id = action.latch.cluster_id, f"{action.latch.request_id}.{secrets.token_hex(8)}"
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     everybody = await drive(freeze(request_id, lost, urls), world, members)
-    # The logs of a copy name the original's addresses. Nobody was asked there, and no response is missing.
-    ours = {url: one for url, one in everybody.refused.items() if not is_foreign(world, names.scope_of_url(url))}
-    everybody = everybody._replace(refused=ours)
+    # Logs also name members that left long ago, and a copy's logs name the original's. Neither has a pod here. If such
+    # a member is still needed, the judgement reports it as missing.
+    asked = {url: one for url, one in everybody.refused.items() if _pod_at(url, world) is not None}
+    everybody = everybody._replace(refused=asked)
     told = [configuration for one in everybody.frozen.values() for configuration in one.configurations]
     ids = {member.id for configuration in told for member in members_of(configuration)}
     judgement = everybody.judge(frozenset(id_ for id_ in ids if gone_for_good(world, id_)))
@@ -120,11 +120,14 @@ async def set_aside(action: Reset, world: World, members: Members) -> str:
     return f"{action.pod.name} put its data into quarantine ({done.quarantine}): {action.why}"
 
 
+def _pod_at(url: str, world: World) -> Pod | None:
+    host, of = urlsplit(url).hostname, world.cluster
+    return next((pod for pod in world.pods if names.host(of.name, of.namespace, pod.name) == host), None)
+
+
 async def _answer(call: Call, world: World, members: Members) -> Said:
-    host = urlsplit(call.url).hostname
-    of = world.cluster
-    pod = next((pod for pod in world.pods if names.host(of.name, of.namespace, pod.name) == host and pod.ip), None)
-    if pod is None:
+    pod = _pod_at(call.url, world)
+    if pod is None or not pod.ip:
         return Refusal("", "there is no pod that runs")
     try:
         return await members.step(world.endpoint(pod), call)

@@ -106,6 +106,9 @@ class Kubernetes:
         items = {"apiVersion": "v1", "kind": "List", "items": list(manifests)}
         self.kubectl("apply", "-f", "-", stdin=json.dumps(items))
 
+    def create(self, manifest: Object) -> None:
+        self.kubectl("create", "-f", "-", stdin=json.dumps(manifest))
+
     def get(self, *arguments: object) -> Object:
         answer: Object = json.loads(self.kubectl("get", "-o", "json", *arguments))
         return answer

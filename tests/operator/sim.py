@@ -266,7 +266,7 @@ class Sim:
         node, image = pod["spec"].get("nodeName"), pod["spec"]["containers"][0]["image"]
         if node is None or node in self.nodes_off or ("Node", node) not in self.objects or name in self.down:
             return False
-        if scope_of_pod(pod) not in ("", f"{NAMESPACE}/{NAME}"):
+        if scope_of_pod(pod, name) not in ("", f"{NAMESPACE}/{NAME}"):
             return False  # Its token file is at the path of another namespace.
         return bool(pod["status"].get("podIP")) and not self.bad_image(image) and not self.crashing(image)
 

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import base64
+from dataclasses import replace
 
 import pytest
 from tests.operator import restoring, simtls
 from tests.operator.restoring import DATA, EVERYTHING, as_written_by_the_last_release, original, restore
 from tests.operator.sim import NAME, NAMESPACE, Crash, Sim
 from tests.operator.simkube import token_of
+from tests.operator.test_kubectl_raft import HEALTHY, away, condition
 from tests.operator.test_recovery import ask, founded, frozen, latch, running, voters
 from tests.operator.test_volumes import told
 
+from oarlock.scopes import scope_of
+from oarlock_kubectl.doctor import examine
 from oarlock_operator import names
 from oarlock_operator.resources.secret import tokens_in
 
@@ -37,7 +41,7 @@ async def recovered(sim: Sim, before: str, replicas: int = 3) -> None:
     assert voters(sim) == list(range(replicas))
     group = sim.group()
     assert group is not None
-    assert {names.scope_of_url(one.peer_url) for one in group.voters} == {f"{NAMESPACE}/{NAME}"}
+    assert {scope_of(one.peer_url) for one in group.voters} == {f"{NAMESPACE}/{NAME}"}
     sim.scale(replicas + 2)
     await sim.run(25, operator)
     assert voters(sim) == list(range(replicas + 2))
@@ -181,6 +185,9 @@ async def test_a_recovered_cluster_is_adopted_although_a_retained_volume_has_the
     await sim.run(15)
     ask(sim)
     await sim.run(50)
+    assert latch(sim)["outcome"] == "Recovered"
+    for ordinal in (3, 4):
+        sim.bind(sim.objects[("PersistentVolumeClaim", names.claim(NAME, ordinal))], "node-0")
     cluster_id = founded(sim)["clusterID"]
     sim.delete_cluster()
     sim.make_cluster(3)
@@ -221,3 +228,31 @@ async def test_an_upgraded_operator_records_the_origin_and_replaces_nothing() ->
     assert (token_of(sim), ca(sim), {one["metadata"]["uid"] for one, _ in sim.running()}) == before
     secrets = [one for (kind, _), one in sim.objects.items() if kind == "Secret"]
     assert [one["metadata"]["annotations"][names.ORIGIN_ANNOTATION] for one in secrets] == [f"{NAMESPACE}/{NAME}"] * 4
+
+
+async def test_a_copied_volume_in_a_healthy_cluster_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.operator.oracles.state", lambda _: None)  # It permits only one cluster id.
+    monkeypatch.setattr("tests.operator.oracles.resets_recovered", lambda *_: None)
+    prod = await original(monkeypatch)
+    sim = Sim(3, seed=1)
+    operator = await sim.run()
+    claim = sim.objects[("PersistentVolumeClaim", names.claim(NAME, 2))]["metadata"]["uid"]
+    sim.disks[claim] = replace(next(iter(prod.disks.values())), copied_from=f"prod/{NAME}")
+    sim.groups |= {id_: replace(group, leader="") for id_, group in prod.groups.items()}
+    await sim.run(20, operator)
+    assert told(sim, "Degraded").reason == "AllHealthy"
+    assert sim.disks[claim].quarantined == 1
+
+
+@pytest.mark.parametrize(("reason", "command"), [("Copied", "detach"), ("VolumesRestored", "recover")])
+def test_the_doctor_names_the_command(reason: str, command: str) -> None:
+    status = {"conditions": [condition("Progressing", "False", reason), condition("Degraded", "True", reason)]}
+    (finding,) = examine(replace(HEALTHY, cluster={**HEALTHY.cluster, "status": status}))
+    assert finding.code == reason
+    assert finding.commands[0].startswith(f"kubectl raft {command} ")
+
+
+def test_the_doctor_reports_a_duplicate_member() -> None:
+    (finding,) = examine(replace(HEALTHY, answers=away(duplicates=["demo-1-0123456789abcdef"])))
+    assert finding.code == "DuplicateMember"
+    assert "demo-1-0123456789abcdef" in finding.what

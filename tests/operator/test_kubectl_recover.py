@@ -6,6 +6,7 @@ import asyncio
 import json
 
 import pytest
+from tests.operator.restoring import original, restore
 from tests.operator.sim import NAME, Sim
 from typer.testing import CliRunner
 
@@ -51,3 +52,22 @@ def test_it_asks_follows_and_takes_the_request_away(monkeypatch: pytest.MonkeyPa
     told = json.loads(done.stdout.splitlines()[-1])  # after what the operator logs here
     assert (told["outcome"], len(told["lost_members"])) == ("Recovered", 2)
     assert names.RECOVER_ANNOTATION not in sim.objects[(names.KIND, NAME)]["metadata"]["annotations"]
+
+
+def test_detach_waits_for_the_members_of_a_copy_and_refuses_anything_else(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = restore(asyncio.run(original(monkeypatch)))
+    kubectl = Kubectl(sim)
+    monkeypatch.setattr(recover, "connect", lambda *_: kubectl)
+    monkeypatch.setattr(recover, "PAUSE_SECONDS", 0.0)
+    run = CliRunner().invoke
+
+    assert run(app, ["detach", NAME]).exit_code != 0, "nobody can be asked"
+    assert not sim.requests
+    done = run(app, ["detach", NAME, "--yes", "-o", "json"])
+    assert done.exit_code == 0, done.output
+    told = json.loads(done.stdout.splitlines()[-1])
+    assert (told["outcome"], told["lost_members"]) == ("Recovered", [])
+
+    again = run(app, ["detach", NAME, "--yes"])
+    assert again.exit_code != 0
+    assert "not reported as a copy" in f"{again.output}{again.exception}"

@@ -16,7 +16,7 @@ from oarlock.issuing import Pair
 
 from .. import names
 from ..world import Cluster, Manifest
-from .common import child, goes_with_volumes
+from .common import child, deletes_volumes
 
 
 def certificate(cluster: Cluster, pair: Pair, authorities: bytes, annotations: Mapping[str, str]) -> Manifest:
@@ -38,7 +38,7 @@ def _secret(
     data = {key: base64.b64encode(value).decode() for key, value in found.items()}
     made = child(cluster, "v1", "Secret", name, type="kubernetes.io/tls", data=data)
     made["metadata"]["annotations"] |= {key: value for key, value in annotations.items() if value}
-    made["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
-    if not goes_with_volumes(cluster):
+    made["metadata"]["annotations"] |= {names.ORIGIN_ANNOTATION: cluster.scope, **names.UNPRUNED}
+    if not deletes_volumes(cluster):
         del made["metadata"]["ownerReferences"]
     return made

@@ -11,7 +11,7 @@ from __future__ import annotations
 from .. import names
 from ..quantities import quantity, readable
 from ..world import Cluster, Manifest, Volume
-from .common import owned
+from .common import deletes_volumes, owned
 
 LEAST = "128Mi"
 """Log, state and reserve of a new member, and the 64 MiB below which it refuses puts."""
@@ -29,7 +29,11 @@ def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = Fa
         return None
     noted = member or volume.member
     temporary = _temporary(cluster, volume, new=new)
-    if (_wants_owner(cluster), noted, temporary) == (owned(volume.manifest, cluster), volume.member, volume.temporary):
+    if (deletes_volumes(cluster), noted, temporary) == (
+        owned(volume.manifest, cluster),
+        volume.member,
+        volume.temporary,
+    ):
         return None
     return _claim(cluster, volume, noted, requested(volume), temporary=temporary)
 
@@ -47,16 +51,11 @@ def _temporary(cluster: Cluster, volume: Volume, *, new: bool) -> bool:
     return volume.ordinal >= cluster.spec.replicas and (volume.temporary or new)
 
 
-def _wants_owner(cluster: Cluster) -> bool:
-    """With `finalBackup` only once that backup exists (`backups/final.py`)."""
-    return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
-
-
 def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary: bool) -> Manifest:
     annotations = {names.MEMBER_ANNOTATION: noted} if noted else {}
     if temporary or volume.temporary:  # said, not left out: who else has applied it would keep it
         annotations[names.TEMPORARY_ANNOTATION] = "true" if temporary else "false"
-    owners = [names.owner(cluster.name, cluster.uid, controller=False)] if _wants_owner(cluster) else []
+    owners = [names.owner(cluster.name, cluster.uid, controller=False)] if deletes_volumes(cluster) else []
     return {
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",

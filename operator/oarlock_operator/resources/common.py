@@ -50,7 +50,7 @@ def owned(manifest: Manifest, cluster: Cluster) -> bool:
     return any(reference["uid"] == cluster.uid for reference in manifest["metadata"].get("ownerReferences", []))
 
 
-def goes_with_volumes(cluster: Cluster) -> bool:
+def deletes_volumes(cluster: Cluster) -> bool:
     """Are the volumes deleted with the RaftCluster? With `finalBackup` that is decided later (`backups/final.py`)."""
     return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
 

@@ -34,7 +34,7 @@ def copied_message(world: World, diagnosis: Diagnosis) -> str:
 def restored_message(world: World, diagnosis: Diagnosis) -> str:
     cluster = world.cluster
     return (
-        f"The volumes of {', '.join(sorted(diagnosis.restored))} were restored, possibly from different moments, so the "
-        "members may disagree. The operator does not scale, update or repair the cluster until you run: "
+        f"The volumes of {', '.join(sorted(diagnosis.restored))} were restored, possibly from different moments, so "
+        "the members may disagree. The operator does not scale, update or repair the cluster until you run: "
         f"kubectl raft recover {cluster.name} -n {cluster.namespace}"
     )

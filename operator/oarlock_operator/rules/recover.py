@@ -128,7 +128,7 @@ def _begin(world: World, diagnosis: Diagnosis) -> Decision | None:
 
 
 def _take_over(world: World, diagnosis: Diagnosis) -> Decision | None:
-    """A re-created RaftCluster has no status. It must record which cluster is on its volumes before it recovers that."""
+    """A re-created RaftCluster has no status. It must record the cluster on its volumes before a recovery."""
     holders = [(seen, status) for seen, status in answers(world) if status.cluster_id == diagnosis.cluster_id]
     if not holders or leaving(world):
         return None

@@ -88,6 +88,9 @@ def reset_leftover(world: World, diagnosis: Diagnosis) -> Decision | None:
         if founded is not None and lost and status.cluster_id == lost:
             why = f"its cluster lost its quorum, and was recovered as {founded.cluster_id}"
             return Reset(seen.pod, status.node_id, why, lost=lost)
+        if status.copied_from and status.cluster_id:  # Such a member must be frozen before it can be reset.
+            why = f"its volume is a copy from {status.copied_from}"
+            return Reset(seen.pod, status.node_id, why, lost=status.cluster_id)
         if status.state not in (State.IDLE, State.REPLAYING, State.DRAINING, State.FROZEN):
             return Reset(seen.pod, status.node_id, f"{status.node_id} was removed and its id may not return")
     return None

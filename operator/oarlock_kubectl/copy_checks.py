@@ -1,0 +1,35 @@
+"""What `doctor` finds about copies, restored volumes and duplicate members. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from oarlock_kubectl.finding import Finding, on, raft
+from oarlock_kubectl.seen import Seen
+
+
+def copied(seen: Seen) -> Iterator[Finding]:
+    """This finding explains why there is no leader, so the doctor reports nothing else about the members."""
+    told = seen.condition("Degraded")
+    if told is not None and told.reason == "Copied":
+        what = f"{seen.name} is a copy of another cluster"
+        yield Finding("Copied", what, told.message, (raft(seen, "detach"),), "docs/velero.md#copy-a-namespace")
+
+
+def restored(seen: Seen) -> Iterator[Finding]:
+    told = seen.condition("Degraded")
+    if told is not None and told.reason == "VolumesRestored":
+        what = f"{seen.name} runs on restored volumes"
+        yield Finding(told.reason, what, told.message, (raft(seen, "recover"),), "docs/velero.md#restore-a-namespace")
+
+
+def duplicates(seen: Seen) -> Iterator[Finding]:
+    """Reads the members' own reports, so it also works while the operator is down."""
+    reporting = {pod: status.duplicates for pod, status in sorted(seen.answers.items()) if status.duplicates}
+    if reporting:
+        ids = ", ".join(sorted({node_id for found in reporting.values() for node_id in found}))
+        why = "It probably runs on a copy of a volume. The members reject it, and their logs have its address."
+        logs = on(seen, f"logs {next(iter(reporting))}")
+        yield Finding(
+            "DuplicateMember", f"a second process uses the id of {ids}", why, (logs,), "docs/velero.md#duplicates"
+        )
