@@ -96,6 +96,8 @@ def progressing(world: World, diagnosis: Diagnosis, decision: Decision, error: s
         last = world.cluster.status.final_backup
         if last is None:
             return say(True, "FinalBackup", "The last backup is about to begin.")
+        if last.reason == "JobStalled":
+            return say(False, "JobStalled", last.message)
         return say(last.reason not in ("Failed", "Hibernated"), "FinalBackup", last.message)
     if isinstance(decision, TakeSnapshot | KeepRights):
         decision = decision.calm  # nobody waits for it, and it must not flicker with each

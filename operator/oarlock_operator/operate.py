@@ -16,7 +16,8 @@ import httpx
 import structlog
 
 from . import handlers, names
-from .backups.passes import BackupPasses, ask_over_http
+from .backups.looking import ask_over_http
+from .backups.passes import BackupPasses
 from .kube import Kube, KubeClient, KubeError, Manifest
 from .lease import Lease
 from .liveness import Watches, supervise

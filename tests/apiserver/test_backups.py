@@ -47,6 +47,14 @@ async def ends(real: Port, name: str, outcome: Outcome) -> None:
     await real.kube.apply(manifest(real, "batch/v1", "Job", name, status=status), subresource="status")
 
 
+async def available(real: Port) -> None:
+    """Writes the status of the RaftCluster as its own loop would."""
+    said = {"type": "Available", "status": "True", "reason": "QuorumHealthy", "message": "", "observedGeneration": 1}
+    status: Manifest = {"conditions": [{**said, "lastTransitionTime": "2026-01-01T00:00:00Z"}]}
+    status |= {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
+    await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, status=status), subresource="status")
+
+
 async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(real: Port) -> None:
     now = datetime.now(UTC)
 
@@ -62,6 +70,7 @@ async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(rea
         return found
 
     await real.kube.apply(cluster(real))
+    await available(real)
     labels = {names.CLUSTER_LABEL: "demo"}
     containers = [{"name": "oarlock", "image": "a:1"}]
     await real.kube.create(
@@ -75,7 +84,7 @@ async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(rea
         await passes.one_pass(woken=True)
     made = await one()
     name = made["metadata"]["name"]
-    assert made["spec"]["destination"] == {"s3": {**S3, "prefix": "", "region": "us-east-1"}}
+    assert made["spec"]["destination"] == {"s3": {**S3, "prefix": "", "region": "us-east-1", "checksums": True}}
 
     await ends(real, f"{name}-take", Outcome(location="s3://here", taken=Taken.model_validate(TAKEN)))
     await passes.one_pass(woken=True)
@@ -101,6 +110,9 @@ async def test_what_is_stored_holds_the_object(real: Port) -> None:
         ask=ask,
     )
     made = await real.kube.create(backup(real, deletionPolicy="Delete"))
+    for _ in range(2):
+        await passes.one_pass(woken=True)
+    await ends(real, "one-find", Outcome(not_found=True))
     await passes.one_pass(woken=True)
     await real.kube.delete(made, unchanged=False)
     await passes.one_pass(woken=True)

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from oarlock_operator import names
-from oarlock_operator.backups.order import ORDER_VARIABLE, Order, Outcome, Progress, Restored, Taken
+from oarlock_operator.backups.order import NOT_OWNER, ORDER_VARIABLE, Order, Outcome, Progress, Restored, Taken
 from oarlock_operator.backups.passes import BackupPasses
 from oarlock_operator.kube import KubeError, Manifest
 from oarlock_operator.metrics import Metrics
@@ -35,11 +35,15 @@ class Crash(BaseException):
 class Land:
     """The port to Kubernetes, and everybody else. `rng` decides what happens to Jobs and requests."""
 
-    def __init__(self, seed: int = 0, *, trouble: float = 0.0):
+    def __init__(self, seed: int = 0, *, trouble: float = 0.0, namespace: str = NAMESPACE):
         self.rng, self.trouble = random.Random(seed), trouble
         self.now = datetime(2026, 3, 28, 12, tzinfo=UTC)
         self.objects: dict[Key, Manifest] = {}
         self.stored: dict[str, set[str]] = {}  # names of files, by directory
+        self.manifests: dict[str, Taken] = {}  # by directory
+        self.namespace, self.cluster_id = namespace, "c"
+        self.unavailable = ""  # the reason of the clusters' condition Available, if that is False
+        self.storage_error = ""  # every Job fails with it
         self.begun: set[str] = set()  # names of all RaftBackups that a schedule ever made
         self.removed: set[str] = set()  # uids of those whose stored backup was deleted
         self.ended: dict[str, datetime] = {}  # Jobs, by uid
@@ -56,7 +60,7 @@ class Land:
             return Progress(transferred_bytes=5, size_bytes=10) if ip else None
 
         return BackupPasses(
-            NAMESPACE, kube=self, image="operator:1", metrics=self.metrics, wall=lambda: self.now, ask=ask
+            self.namespace, kube=self, image="operator:1", metrics=self.metrics, wall=lambda: self.now, ask=ask
         )
 
     # ---- the person
@@ -68,7 +72,7 @@ class Land:
             "kind": kind,
             "metadata": {
                 "name": name,
-                "namespace": NAMESPACE,
+                "namespace": self.namespace,
                 "uid": f"{self.counter:08x}-uid",
                 "resourceVersion": str(self.counter),
                 "generation": 1,
@@ -127,10 +131,21 @@ class Land:
             self.began.append(order.beginning.request_id)
             restored = Restored(revision=2**40, keys=3, content_hash="a")
             return self._end(job, Outcome(location="here", restored=restored), failed=False)
+        if self.storage_error:
+            return self._end(job, Outcome(reason="StorageFailed", message=self.storage_error), failed=True)
+        if order.action == "find":
+            return self._end(job, self._find(order), failed=False)
+        if order.action == "take" and self.unavailable:
+            return self._end(job, Outcome(reason="NoMember", message="no member answers"), failed=True)
         files = self.stored.setdefault(order.directory, set())
-        owner = job["metadata"]["ownerReferences"][0]["uid"]
+        if "manifest" in files and self.manifests[order.directory].owned_by != order.owned_by:
+            return self._end(job, Outcome(reason=NOT_OWNER, message="it was left unchanged"), failed=True)
+        owner = order.uid
         both = {
-            one["metadata"]["name"] for one in self.of("Job") if one["metadata"]["ownerReferences"][0]["uid"] == owner
+            one["metadata"]["name"]
+            for one in self.of("Job")
+            if [other["uid"] for other in one["metadata"].get("ownerReferences", ())] == [owner]
+            and not one["metadata"]["name"].endswith("-find")
         }
         if len(both) > 1:
             raise Wrong(f"takes a backup and deletes it at once: {sorted(both)}")
@@ -158,13 +173,27 @@ class Land:
             sha256="a",
             index=7,
             term=1,
-            cluster_id="c",
+            cluster_id=self.cluster_id,
             version="1",
             source="s",
-            taken_at="t",
+            taken_at=self.now.strftime("%Y-%m-%dT%H:%M:%SZ"),
+            owner=order.owner,
+            kubernetes=order.kubernetes,
         )
+        taken = self.manifests.setdefault(order.directory, taken)
         lost = self.rng.random() < self.trouble
         return self._end(job, None if lost else Outcome(location=order.directory, taken=taken), failed=False)
+
+    def _find(self, order: Order) -> Outcome:
+        whole = {name: self.manifests[name] for name, files in sorted(self.stored.items()) if "manifest" in files}
+        found = [name for name in whole if name == order.directory]
+        if not order.directory:
+            found = [name for name, taken in whole.items() if taken.owned_by == order.owned_by]
+        if not found and not order.directory and order.any_namespace:
+            found = [name for name, taken in whole.items() if taken.backup.endswith(f"/{order.backup.split('/')[1]}")]
+        if not found:
+            return Outcome(location=order.directory or "the store", not_found=True)
+        return Outcome(location=found[-1], directory=found[-1], taken=whole[found[-1]])
 
     def _end(self, job: Manifest, said: Outcome | None, *, failed: bool) -> None:
         meta = job["metadata"]
@@ -174,7 +203,7 @@ class Land:
             owner = {"kind": "Job", "uid": meta["uid"]}
             pod = self.put("Pod", f"{meta['name']}-x", {}, "v1", labels=meta["labels"], ownerReferences=[owner])
             ended = {"exitCode": int(failed), "message": said.model_dump_json(exclude_defaults=True)}
-            state = {"containerStatuses": [{"state": {"terminated": ended}}]}
+            state = {"containerStatuses": [{"name": "backup", "state": {"terminated": ended}}]}
             pod["status"] = {"phase": "Failed" if failed else "Succeeded", **state}
 
     # ---- the port
@@ -183,9 +212,17 @@ class Land:
         return copied(self.objects.get((kind, name)))
 
     async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
-        return copied(self.of(kind))
+        found = copied(self.of(kind))
+        for cluster in found if kind == names.KIND else ():  # as the loop of the cluster reports it
+            said = {"status": str(not self.unavailable), "reason": self.unavailable or "QuorumHealthy", "message": ""}
+            said |= {"type": "Available", "lastTransitionTime": "2026-01-01T00:00:00Z"}
+            cluster.setdefault("status", {})["conditions"] = [{**said, "observedGeneration": 1}]
+        uid = fields.removeprefix("involvedObject.uid=")
+        return [one for one in found if not uid or one["involvedObject"]["uid"] == uid]
 
-    async def create(self, manifest: Manifest) -> Manifest:
+    async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest:
+        if dry_run:
+            return copied(manifest)
         self._before()
         kind, meta = manifest["kind"], manifest["metadata"]
         if self.terminating:
@@ -210,7 +247,9 @@ class Land:
         if live is None or live["metadata"]["uid"] != meta["uid"]:
             raise KubeError(409, "uid differs")
         if subresource:
-            kept = live.get("status", {}) if manager in (names.BACKUP_MANAGER, names.FINAL_MANAGER) else {}
+            kept = live.get("status", {}) if manifest["kind"] == names.KIND else {}
+            if manager == names.LAST_BACKUP_MANAGER:
+                kept.pop("lastBackup", None)
             live["status"] = {**kept, **copied(manifest["status"])}
             return self._after(live)
         live["metadata"]["finalizers"] = list(meta.get("finalizers", []))
@@ -222,6 +261,17 @@ class Land:
             live["metadata"]["ownerReferences"] = copied(meta.get("ownerReferences", []))
         if "deletionTimestamp" in live["metadata"] and not live["metadata"]["finalizers"]:
             self.remove((manifest["kind"], meta["name"]))
+        return self._after(live)
+
+    async def merge(self, manifest: Manifest) -> Manifest:
+        """Only annotations are merged here."""
+        self._before()
+        meta = manifest["metadata"]
+        live = self.objects.get((manifest["kind"], meta["name"]))
+        if live is None or live["metadata"]["uid"] != meta["uid"]:
+            raise KubeError(409, "uid differs")
+        merged = live["metadata"].get("annotations", {}) | meta.get("annotations", {})
+        live["metadata"]["annotations"] = {key: value for key, value in merged.items() if value is not None}
         return self._after(live)
 
     async def replace(self, manifest: Manifest) -> Manifest:

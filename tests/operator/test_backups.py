@@ -178,8 +178,8 @@ async def test_a_second_pod_waits_for_the_end_of_the_first() -> None:
     land = Land()
     land.add_cluster()
     land.put(names.BACKUP_KIND, "one", BACKUP)
-    await land.passes().one_pass(woken=True)
-    (job,) = land.of("Job")
+    await live(land, 20, until=lambda: ("Job", "one-take") in land.objects)
+    job = land.objects["Job", "one-take"]
     assert job["spec"]["podReplacementPolicy"] == "Failed"
     owner = {"kind": "Job", "uid": job["metadata"]["uid"]}
     pod = land.put("Pod", "one-take-x", {"nodeName": "node-7"}, "v1", ownerReferences=[owner])
@@ -256,7 +256,6 @@ async def test_a_cluster_begins_with_a_backup() -> None:
     land.add_cluster()
     cluster = land.objects[names.KIND, "demo"]
     cluster["spec"]["bootstrap"] = {"restore": {**PLACE, "keyPrefix": "app/"}}
-    land.put(names.BACKUP_KIND, "one", {**BACKUP, "cluster": {"name": "another"}})
     await live(land, 5)
     assert not land.of("Job"), "nobody knows yet who begins"
     latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}

@@ -27,7 +27,7 @@ def settled(land: Land, *, when_deleted: str = "Delete", status: Any = FOUNDED, 
     land.add_cluster()
     cluster = land.objects[CLUSTER]
     cluster["spec"] = {"replicas": 1, "storage": {"retention": {"whenDeleted": when_deleted}}, **ASKED, **spec}
-    cluster["status"] = status
+    cluster["status"] = dict(status)
     uid = cluster["metadata"]["uid"]
     owners = [names.owner("demo", uid)]
     land.put("StatefulSet", "demo", {"replicas": 1}, "apps/v1", ownerReferences=owners)
@@ -276,6 +276,11 @@ class Both(FakeKube):
         self.sim.touch(live)
         if "deletionTimestamp" in live["metadata"]:
             self.sim.delete(key)
+        return live
+
+    async def merge(self, manifest: Manifest) -> Manifest:
+        live = self.sim.objects[manifest["kind"], manifest["metadata"]["name"]]
+        live["metadata"]["annotations"] = live["metadata"].get("annotations", {}) | manifest["metadata"]["annotations"]
         return live
 
 

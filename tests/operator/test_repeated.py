@@ -49,7 +49,7 @@ async def test_a_cluster_is_recovered_four_times(survivors: tuple[int, ...]) -> 
 async def test_backups_that_reuse_a_name_are_stored_separately() -> None:
     """The Job of the previous backup may still exist, and its result must not count for the next backup."""
     land = Land()
-    land.add_cluster()
+    settled(land)
     for count in (1, 2, 3):
         land.put(names.BACKUP_KIND, "nightly", BACKUP)
         await live(land, 40, until=lambda: land.condition("nightly").get("status") == "True")

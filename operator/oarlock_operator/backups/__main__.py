@@ -21,7 +21,7 @@ from .. import logs, names
 from ..members import MemberError, Members
 from ..world import Endpoint
 from . import catalog, listing
-from .order import ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
+from .order import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
 from .restoring import restore
 from .stored import Failed, delete, find
 from .stores import StoreError, store
@@ -59,6 +59,8 @@ class Speaker:
 async def carry_out(order: Order, environment: Mapping[str, str], members: Members, speaker: Speaker) -> Outcome:
     """Never raises for what can go wrong with members and stores."""
     location = ""
+    if order.namespace and environment.get(NAMESPACE_VARIABLE, order.namespace) != order.namespace:
+        return Outcome(reason="Copied", message=f"this Job is a copy of one in {order.namespace}, so it does nothing")
     try:
         kept = store(order.destination, order.directory, environment)
         location = kept.location

@@ -21,7 +21,7 @@ from ..resources import claims
 from ..resources.common import owned
 from ..world import Cluster, Manifest
 from .planning import Create, Step
-from .view import Backup, View, beginning, moment
+from .view import Backup, Ending, View, beginning, moment
 
 FIRST_WAIT, LONGEST_WAIT = timedelta(minutes=10), timedelta(hours=6)  # after a failure; it doubles with each
 
@@ -74,13 +74,13 @@ def step(view: View, cluster: Cluster, now: datetime) -> FinalStep | None:
     made, ending = _made(view, cluster), view.endings[cluster.name]
     if ending.orphaned:
         return _give_up(made) or LetGo(cluster)
-    if not wanted or _verified(made) or _empty(cluster):
+    if not wanted or _verified(made) or _empty(cluster, ending):
         as_asked = cluster.with_spec(final_backup="None")
         return _give_up(made) or next(_owners(view, as_asked, names.FINAL_MANAGER), None) or LetGo(cluster)
     if not ending.pods:
         stay = "Its pods were gone before its last backup was taken. The volume claims are kept, with their data."
         return _give_up(made) or next(_owners(view, cluster, names.MANAGER), None) or LetGo(cluster, stay)
-    return _take(made, cluster, now)
+    return _outdated(made, cluster) or _take(made, cluster, now)
 
 
 def status(view: View, cluster: Cluster) -> FinalBackupStatus | None:
@@ -89,22 +89,27 @@ def status(view: View, cluster: Cluster) -> FinalBackupStatus | None:
         return None
     made = _made(view, cluster)
     last = next((one for one in made if one.succeeded is not False), made[-1] if made else None)
+    without = "To delete the RaftCluster without it, set spec.finalBackup to None."
+    if last is None and (why := view.rejections.get(f"RaftBackup/{order(cluster)['metadata']['name']}")):
+        return FinalBackupStatus(
+            reason="JobStalled", message=f"Kubernetes refuses to create the final backup: {why.rstrip('.')}. {without}"
+        )
     if last is None:
         return FinalBackupStatus(reason="Waiting", message="The last backup is about to begin.")
-    said = next((one.message for one in last.status.conditions if one.type == "Succeeded"), "It is about to begin.")
+    said = last.message("Succeeded") or "It is about to begin."
     if last.succeeded:
         return FinalBackupStatus(reason="Verified", message=f"RaftBackup {last.name}: {said}", name=last.name)
-    without = "To delete the RaftCluster without it, set spec.finalBackup to None."
     if last.succeeded is False:
         at = f"{_next(made):%Y-%m-%dT%H:%M:%SZ}"
         again = f"The next one begins at {at}, or when you delete this one."
         return FinalBackupStatus(
             reason="Failed", message=f"RaftBackup {last.name} has failed: {said} {again} {without}", name=last.name
         )
+    reason = "JobStalled" if last.message("Stalled") else "Waiting"
     if cluster.spec.hibernated:
         said = "The cluster hibernates: it is taken once spec.hibernated is false."
     return FinalBackupStatus(
-        reason="Hibernated" if cluster.spec.hibernated else "Waiting",
+        reason="Hibernated" if cluster.spec.hibernated else reason,
         message=f"The RaftCluster is deleted once its last backup exists. RaftBackup {last.name}: {said} {without}",
         name=last.name,
     )
@@ -120,8 +125,10 @@ def _verified(made: list[Backup]) -> bool:
     return any(one.succeeded for one in made)
 
 
-def _empty(cluster: Cluster) -> bool:
+def _empty(cluster: Cluster, ending: Ending) -> bool:
     """Was there never anything in it? Nobody was chosen to begin, or the backup that it was to begin with is not in."""
+    if any(volume.member and not volume.terminating for volume in ending.volumes):
+        return False  # The RaftCluster was re-created without its status, and has not adopted its volumes yet.
     latch, restore = cluster.status.bootstrap, cluster.status.restore
     return latch is None or (beginning(cluster) is not None and (restore is None or restore.reason != "Restored"))
 
@@ -150,6 +157,13 @@ def _next(made: list[Backup]) -> datetime:
     """When it is tried again, after all of these have failed."""
     ended = moment(made[-1].status.completion_time) or made[-1].created
     return ended + min(LONGEST_WAIT, FIRST_WAIT * (1 << min(len(made) - 1, 10)))
+
+
+def _outdated(made: list[Backup], cluster: Cluster) -> Drop | None:
+    """Replaces a stalled backup after its destination or ServiceAccount was corrected in the RaftCluster."""
+    wanted = BackupSpec.model_validate(order(cluster)["spec"])
+    stalled = (one for one in made if one.succeeded is None and one.message("Stalled"))
+    return next((Drop(one) for one in stalled if one.spec.model_copy(update={"job": None}) != wanted), None)
 
 
 def _take(made: list[Backup], cluster: Cluster, now: datetime) -> Step | None:

@@ -10,25 +10,35 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 from typing import Any
 
 from .. import names
+from ..api.job import JobSettings
 from ..resources.secret import TOKEN
 from ..world import Cluster
-from .order import CLAIM, ORDER_VARIABLE, S3_SECRET, SECRETS, Order
+from .order import CLAIM, NAMESPACE_VARIABLE, ORDER_VARIABLE, S3_SECRET, SECRETS, Order
 from .view import Backup
 
 USER = 65532
+CONTAINER = "backup"
 KEPT_SECONDS = 600
-S3_KEYS = {"AWS_ACCESS_KEY_ID": False, "AWS_SECRET_ACCESS_KEY": False, "AWS_SESSION_TOKEN": True}  # whether optional
-
-
-AS_MEMBERS = ("nodeSelector", "tolerations", "priorityClassName", "imagePullSecrets", "securityContext")
 RESTORE_SECONDS = 24 * 3600
+S3_KEYS = {"AWS_ACCESS_KEY_ID": False, "AWS_SECRET_ACCESS_KEY": False, "AWS_SESSION_TOKEN": True}  # whether optional
+RESOURCES = {"requests": {"cpu": "200m", "memory": "128Mi"}, "limits": {"cpu": "500m", "memory": "384Mi"}}
+SECURITY: dict[str, Any] = {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
+IDS = {"runAsUser": USER, "runAsGroup": USER, "fsGroup": USER, "fsGroupChangePolicy": "OnRootMismatch"}
+
+AS_IN_A_POD = ("nodeSelector", "tolerations", "affinity", "priorityClassName", "imagePullSecrets")
+AS_MEMBERS = {
+    *("labels", "annotations", "node_selector", "tolerations", "priority_class_name", "image_pull_secrets"),
+    *("security_context", "container_security_context"),
+}
 
 
 def job(backup: Backup, order: Order, image: str, cluster: Cluster | None) -> dict[str, Any]:
-    """That takes a backup, or deletes what is stored. `cluster` may be gone."""
+    """Returns the Job that takes, finds or deletes a backup. `cluster` may be gone."""
     spec = backup.spec
     made = _job(order, image, spec.service_account_name)
     made["metadata"] |= {
@@ -43,7 +53,7 @@ def job(backup: Backup, order: Order, image: str, cluster: Cluster | None) -> di
     }
     for meta in (made["metadata"], made["spec"]["template"]["metadata"]):
         meta["labels"] = {**meta["labels"], names.BACKUP_LABEL: backup.name}
-    _settle(made["spec"]["template"], cluster)
+    _settle(made, _asked(cluster_settings(cluster) if cluster is not None else backup.remembered) | _asked(spec.job))
     return made
 
 
@@ -56,22 +66,37 @@ def restore_job(cluster: Cluster, order: Order, image: str, account: str | None)
         "ownerReferences": [names.owner(cluster.name, cluster.uid)],
     }
     made["spec"] |= {"backoffLimit": 3, "activeDeadlineSeconds": RESTORE_SECONDS}
-    _settle(made["spec"]["template"], cluster)
+    _settle(made, _asked(cluster_settings(cluster)))
     return made
 
 
-def _settle(template: dict[str, Any], cluster: Cluster | None) -> None:
-    """What `spec.pod` says of where members may run, and of what is asked of every pod there, holds for this one."""
-    if cluster is None or cluster.spec.pod is None:
-        return
-    asked = cluster.spec.pod.model_dump(mode="json", by_alias=True, exclude_none=True)
-    meta, spec = template["metadata"], template["spec"]
-    meta["labels"] = {**asked.get("labels", {}), **meta["labels"]}
+def cluster_settings(cluster: Cluster) -> JobSettings:
+    """Returns `spec.job`, completed with those parts of `spec.pod` that usually apply to every pod of a namespace."""
+    pod = cluster.spec.pod
+    inherited = pod.model_dump(mode="json", by_alias=True, exclude_none=True, include=AS_MEMBERS) if pod else {}
+    return JobSettings.model_validate(inherited | _asked(cluster.spec.job))
+
+
+def _asked(settings: JobSettings | None) -> dict[str, Any]:
+    return settings.model_dump(mode="json", by_alias=True, exclude_none=True) if settings is not None else {}
+
+
+def _settle(made: dict[str, Any], asked: dict[str, Any]) -> None:
+    """Applies the settings in place, and records their hash, so that a Job that is stuck with others is replaced."""
+    meta, spec = made["spec"]["template"]["metadata"], made["spec"]["template"]["spec"]
+    (container,) = spec["containers"]
+    labels = {key: value for key, value in asked.get("labels", {}).items() if not key.startswith(f"{names.GROUP}/")}
+    meta["labels"] = {**labels, **meta["labels"]}
     if asked.get("annotations"):
         meta["annotations"] = asked["annotations"]
-    spec |= {field: asked[field] for field in AS_MEMBERS if asked.get(field)}
-    if "containerSecurityContext" in asked:
-        spec["containers"][0]["securityContext"] = asked["containerSecurityContext"]
+    spec |= {field: asked[field] for field in AS_IN_A_POD if asked.get(field)}
+    spec["securityContext"] = asked.get("securityContext", spec["securityContext"])
+    container["securityContext"] = asked.get("containerSecurityContext", container["securityContext"])
+    container["resources"] = asked.get("resources", container["resources"])
+    ours = {one["name"] for one in container["env"]}
+    container["env"] += [one for one in asked.get("env", ()) if one["name"] not in ours]
+    digest = hashlib.sha256(json.dumps(asked, sort_keys=True).encode()).hexdigest()[:16]
+    made["metadata"]["annotations"] = {names.JOB_ANNOTATION: digest}
 
 
 def _job(order: Order, image: str, account: str | None) -> dict[str, Any]:
@@ -81,13 +106,16 @@ def _job(order: Order, image: str, account: str | None) -> dict[str, Any]:
         names.BACKUP_OF_LABEL: order.cluster,
     }
     volumes, mounts, environment = _files(order)
+    # The kubelet expands `$(NAME)` and `$$` in a variable, so each `$` is written as a JSON escape.
+    told = order.model_dump_json(exclude_defaults=True).replace("$", r"\u0024")
+    here = {"name": NAMESPACE_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}}
     container = {
-        "name": "backup",
+        "name": CONTAINER,
         "image": image,
         "command": ["python3", "-m", "oarlock_operator.backups"],
-        "env": [{"name": ORDER_VARIABLE, "value": order.model_dump_json(exclude_defaults=True)}, *environment],
+        "env": [{"name": ORDER_VARIABLE, "value": told}, here, *environment],
         "ports": [{"name": "progress", "containerPort": names.PROGRESS_PORT, "protocol": "TCP"}],
-        "resources": {"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"memory": "512Mi"}},
+        "resources": RESOURCES,
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "readOnlyRootFilesystem": True,
@@ -100,14 +128,7 @@ def _job(order: Order, image: str, account: str | None) -> dict[str, Any]:
         "automountServiceAccountToken": False,
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": 30,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "fsGroupChangePolicy": "OnRootMismatch",
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": SECURITY | IDS,
         "containers": [container],
         "volumes": volumes,
     }

@@ -10,6 +10,7 @@ from pydantic import BaseModel, ConfigDict
 from ..api.places import Destination
 
 ORDER_VARIABLE = "OARLOCK_BACKUP"
+NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"
 SECRETS = "/run/oarlock"  # the cluster's token, and whom its members trust
 CLAIM = "/backups"  # where the claim is mounted
 S3_SECRET = "/run/s3"
@@ -87,6 +88,12 @@ class Order(_Value):
     directory: str = ""  # of this backup alone, below what the destination names
     members: tuple[Address, ...] = ()  # to restore: the seed
     beginning: Beginning | None = None
+    # Backup tools restore Jobs too. These two fields keep such a Job from working for the original namespace, and from
+    # taking an old backup of a new cluster.
+    namespace: str = ""
+    cluster_id: str = ""
+    kubernetes: str | None = None  # identifies the owner's Kubernetes cluster; it is written into the manifest
+    any_namespace: bool = False  # to find: use another namespace's backup of this name if the owner has none
     owner: Owner | None = None
     spec: dict[str, Any] | None = None  # for the manifest: see recorded_spec.py
 
@@ -112,6 +119,7 @@ class Taken(_Value):
     version: str
     source: str
     taken_at: str
+    kubernetes: str | None = None
     owner: Owner | None = None  # read it through `owned_by`
     spec: dict[str, Any] | None = None  # see recorded_spec.py; earlier releases recorded none
     access_rights: bool | None = None  # whether clients needed a token

@@ -103,6 +103,7 @@ async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
     if wanted is None:
         raise Failed("Invalid", "an order to find a backup must name a directory or an owner")
     names = [f"{wanted.cluster}/{name}" for name in reversed(await store.below(wanted.cluster).directories())]
+    elsewhere: tuple[str, Taken | None] = "", None
     for start in range(0, len(names), CONCURRENT_READS):
         batch = names[start : start + CONCURRENT_READS]
         manifests = await asyncio.gather(*(manifest(store.below(name)) for name in batch))
@@ -110,4 +111,6 @@ async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
             owner = taken.owned_by if taken is not None else None
             if owner is not None and wanted in (owner, owner.model_copy(update={"backup": ""})):
                 return name, taken
-    return "", None
+            if order.any_namespace and not elsewhere[0] and owner is not None and owner.backup == wanted.backup:
+                elsewhere = name, taken
+    return elsewhere

@@ -58,6 +58,9 @@ async def take(
         except StoreError as error:  # the credentials may not permit it, and the new snapshot has a different name
             log.warning("backup_leftover_kept", why=str(error))
     source = await choose(members, endpoints)
+    if order.cluster_id not in ("", source.status.cluster_id):
+        why = f"the backup was started for the cluster {order.cluster_id}, but {source.status.cluster_id} answers now"
+        raise Failed("ClusterChanged", why)
     try:
         taken = await _copy(order, source, members, store, now, progress)
     except ChecksumsRejected as error:
@@ -145,6 +148,7 @@ async def _copy(
             owner=order.owned_by,
             spec=order.spec,
             access_rights=source.status.access_rights,
+            kubernetes=order.kubernetes,
         )
 
 

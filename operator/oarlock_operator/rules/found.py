@@ -157,6 +157,8 @@ def _found(world: World, latch: BootstrapStatus | None) -> Decision:
         said = world.cluster.status.restore  # by the loop of backups, whose Job asks the seed for the same
         if said is not None and said.reason == "RestoreFailed":
             return Wait("RestoreFailed", said.message)
+        if said is not None and said.reason == "JobStalled":
+            return Wait("JobStalled", said.message, blocked=True)
         return Wait(
             "Restoring", said.message if said is not None and said.message else "The cluster begins with a backup."
         )

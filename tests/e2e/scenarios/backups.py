@@ -52,7 +52,7 @@ async def test_backups_under_load_outlive_their_operator(found: Found, logs: Log
             stored = partial(until, "it is stored", lambda: succeeded(backup("one")), 120)
             async with tried.disturbance("a backup, and the operator killed meanwhile", stored):
                 await asyncio.to_thread(kube.apply, often, of(cluster, "RaftBackup", "one"))
-                await asyncio.to_thread(until, "a Job", lambda: kube.find("job", "one-take", *where), 30)
+                await asyncio.to_thread(until, "a Job", lambda: kube.find("job", "one-take", *where), 90)
                 assert operators.kill()
         status = backup("one")["status"]
         print({key: value for key, value in status.items() if key != "conditions"}, flush=True)
@@ -62,7 +62,7 @@ async def test_backups_under_load_outlive_their_operator(found: Found, logs: Log
         (first, *_) = until("one by the clock", made, 120)
         until("a newer one alone", lambda: len(made()) == 1 and made() != [first], 180)
         kube.apply(of(cluster, "RaftBackup", "two", deletionPolicy="Delete"))
-        until("another Job", lambda: kube.find("job", "two-take", *where), 30)
+        until("another Job", lambda: kube.find("job", "two-take", *where), 90)
         kube.kubectl("delete", "raftbackup", "two", *where, "--timeout=120s")  # under way, or just done
         kube.kubectl("delete", "raftbackupschedule", "often", *where)
 

@@ -1,0 +1,125 @@
+"""Decides which stored backup a RaftBackup stands for, and whether it owns that backup. Pure.
+
+Backup tools and GitOps create a RaftBackup again without its uid and status, and sometimes without annotations.
+
+* A RaftBackup is taken only if its record (an annotation) names its own uid. The record is written before the Job is
+  created. Every other RaftBackup only looks up a stored backup.
+* A RaftBackup without a record may be new, or may have been applied again from Git. Only the store can tell, so it is
+  searched for a backup of the same name first.
+* A re-created RaftBackup owns its backup only in the namespace and the Kubernetes cluster where the backup was taken.
+  If that is in doubt, the backup is never deleted.
+"""
+
+from __future__ import annotations
+
+from pydantic import ValidationError
+
+from .. import names
+from .job import cluster_settings
+from .order import Taken
+from .view import Backup, Record, View, job_of, moment
+
+
+def record(view: View, backup: Backup) -> Record | None:
+    """Returns the record that the RaftBackup should have, or None while that is not known."""
+    known = backup.record or _upgraded(view, backup) or _created_here(view, backup) or _looked_up(view, backup)
+    if known is None or not _owns(view, backup, known):
+        return known
+    return known.model_copy(update={"held_by": backup.uid, "kubernetes": view.kubernetes or known.kubernetes or ""})
+
+
+def original(view: View, backup: Backup) -> bool:
+    """Returns True if this very object takes the backup, or has taken it."""
+    known = record(view, backup)
+    return known is not None and known.taken_by == backup.uid
+
+
+def foreign(view: View, backup: Backup) -> bool:
+    """Returns True if the stored backup may belong to a RaftBackup elsewhere."""
+    known = record(view, backup)
+    return known is not None and known.held_by != backup.uid
+
+
+def directory(view: View, backup: Backup) -> str:
+    known = record(view, backup)
+    return known.directory if known is not None else ""
+
+
+def recreated(view: View, backup: Backup) -> bool:
+    """Returns True if the object is certainly not new, so that it must never be taken."""
+    if (known := record(view, backup)) is not None:
+        return known.taken_by != backup.uid
+    return backup.restored or bool(backup.last_of) or backup.at is not None
+
+
+def changes(view: View, backup: Backup) -> dict[str, str | None]:
+    """Returns the annotations that must change; None removes one."""
+    known, cluster = record(view, backup), view.clusters.get(backup.spec.cluster.name)
+    wanted: dict[str, str | None] = {}
+    if known is not None:
+        wanted = {names.RECORD_ANNOTATION: known.model_dump_json(), names.TAKE_OVER_ANNOTATION: None}
+        if cluster is not None:
+            settings = cluster_settings(cluster).model_dump_json(by_alias=True, exclude_none=True)
+            wanted[names.JOB_ANNOTATION] = settings if settings != "{}" else None
+    return {key: value for key, value in wanted.items() if backup.annotations.get(key) != value}
+
+
+def _owns(view: View, backup: Backup, known: Record) -> bool:
+    if backup.uid in (known.taken_by, known.held_by):
+        return True
+    confirmed = backup.annotations.get(names.TAKE_OVER_ANNOTATION) == "true"
+    return known.namespace == backup.namespace and (confirmed or known.kubernetes == view.kubernetes)
+
+
+def _record(backup: Backup, stored_in: str, **fields: str | None) -> Record | None:
+    """Returns None for a directory that no backup can have, such as one below an invalid cluster name."""
+    try:
+        return Record.model_validate(
+            {"name": backup.name, "namespace": backup.namespace, "directory": stored_in, **fields}
+        )
+    except ValidationError:
+        return None
+
+
+def _new(backup: Backup) -> Record | None:
+    return _record(backup, backup.new_directory, taken_by=backup.uid)
+
+
+def _upgraded(view: View, backup: Backup) -> Record | None:
+    """Returns the record of a RaftBackup that an operator without records has started."""
+    stored_in = "/".join(backup.status.location.split("/")[-2:])
+    if stored_in not in ("", backup.new_directory):  # It was re-created with its status.
+        return _record(backup, stored_in)
+    return _new(backup) if backup.status.start_time or job_of(view, backup, "take") is not None else None
+
+
+def _created_here(view: View, backup: Backup) -> Record | None:
+    """Returns a new record if a schedule or a deleted cluster that still exists has created the RaftBackup."""
+    parents = {one.uid for one in view.schedules} | {one.uid for one in view.clusters.values()}
+    parent = backup.last_of or backup.annotations.get(names.CREATED_FOR_ANNOTATION)
+    return _new(backup) if parent in parents else None
+
+
+def _looked_up(view: View, backup: Backup) -> Record | None:
+    job = job_of(view, backup, "find")
+    if job is None or job.outcome is None or backup.succeeded is not None:
+        return None
+    found, may_be_new = job.outcome.taken, not (backup.restored or backup.last_of or backup.at)
+    if found is None:
+        return _new(backup) if job.outcome.not_found and may_be_new else None
+    here = _of_this_object(view, backup, found)
+    if here and may_be_new:  # A name is used again for a cluster that has lived on, for example by a Helm hook.
+        return _new(backup)
+    namespace = found.owned_by.namespace if found.owned_by is not None else ""
+    kubernetes = view.kubernetes if here else found.kubernetes
+    return _record(backup, job.outcome.directory, namespace=namespace, kubernetes=kubernetes)
+
+
+def _of_this_object(view: View, backup: Backup, found: Taken) -> bool:
+    """Returns True if the backup was taken of the RaftCluster that exists now, and not of one that it replaces."""
+    cluster, taken_at = view.clusters.get(backup.spec.cluster.name), moment(found.taken_at)
+    if cluster is None or taken_at is None or cluster.status.bootstrap is None:
+        return False
+    latch = cluster.status.bootstrap
+    same_data = found.cluster_id in (latch.cluster_id, latch.recovered_from)
+    return same_data and view.cluster_created[cluster.name] <= taken_at

@@ -1,0 +1,48 @@
+"""Backoff for every write of the backup loop. Pure.
+
+A write that is needed again has either failed or had no effect, so both cases are treated alike.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+FIRST_WAIT, LONGEST_WAIT = timedelta(seconds=1), timedelta(minutes=2)
+
+
+@dataclass(slots=True)
+class _Attempt:
+    at: datetime
+    wait: timedelta
+    what: str
+    rejection: str = ""
+
+
+class Retries:
+    def __init__(self) -> None:
+        self._attempts: dict[Hashable, _Attempt] = {}
+
+    def begin(self, key: Hashable, what: str, now: datetime) -> bool:
+        """Returns True, and counts an attempt, if the write with this key is due. `what` names its object."""
+        last = self._attempts.get(key)
+        if last is not None and last.at <= now < last.at + last.wait:
+            return False
+        self._attempts[key] = _Attempt(now, FIRST_WAIT if last is None else min(2 * last.wait, LONGEST_WAIT), what)
+        return True
+
+    def rejected(self, key: Hashable, why: str) -> None:
+        self._attempts[key].rejection = why
+
+    def succeeded(self, key: Hashable) -> None:
+        """Resets the backoff of a write whose effect was seen."""
+        del self._attempts[key]
+
+    def rejections(self) -> dict[str, str]:
+        """Returns the API server's message for each object whose last write it has rejected."""
+        last = {one.what: one.rejection for one in sorted(self._attempts.values(), key=lambda one: one.at)}
+        return {what: why for what, why in last.items() if why}
+
+    def forget_old(self, now: datetime) -> None:
+        self._attempts = {key: one for key, one in self._attempts.items() if now < one.at + 2 * LONGEST_WAIT}
