@@ -12,7 +12,7 @@ from rich.console import Console, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from oarlock.cli.command import Command, Root
+from oarlock.cli.command import Command
 from oarlock.cli.formats import table
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import FAILED, USAGE, CommandError, Output, say, show, show_change, stdout_is_terminal
@@ -20,8 +20,10 @@ from oarlock.cli.redaction import redacted
 from oarlock.stdio import printable
 from oarlock.version import __version__
 from oarlock_kubectl.backup import backup
+from oarlock_kubectl.backups import backups
 from oarlock_kubectl.doctor import examine
 from oarlock_kubectl.finding import Finding
+from oarlock_kubectl.global_flags import HELP, RootWithGlobalFlags
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.picture import members, members_rows, summary, tree
@@ -37,7 +39,8 @@ PAUSE_SECONDS = 5.0  # between two looks of --watch: each starts a process in a 
 
 app = typer.Typer(
     name="raft",
-    cls=Root,
+    cls=RootWithGlobalFlags,
+    epilog=HELP,
     help="Look after RaftClusters: what they do, what they wait for, and what is wrong.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
@@ -229,6 +232,7 @@ def _annotate(kubectl: Kubectl, name: str | None, value: str) -> str:
 app.command("recover", cls=Command)(recover)
 app.command("detach", cls=Command)(detach)
 app.command("backup", cls=Command)(backup)
+app.command("backups", cls=Command)(backups)
 app.command("restore", cls=Command)(restore)
 
 

@@ -10,8 +10,15 @@ import typer
 
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
-from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest
-from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
+from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, lacking
+from oarlock_kubectl.options import (
+    ContextOption,
+    KubeconfigOption,
+    NameArgument,
+    NamespaceOption,
+    connect,
+    optional_name,
+)
 from oarlock_kubectl.read import find
 from oarlock_operator import names
 
@@ -19,20 +26,14 @@ SCHEDULES = f"{names.SCHEDULE_PLURAL}.{names.GROUP}"
 LOOK_SECONDS = 2.0
 
 
-def _optional_name(name: str) -> str | None:
-    return name and object_name(name)
-
-
 def backup(
     name: NameArgument = None,
     claim: Annotated[
         str,
-        typer.Option(
-            help="Keep it on this PersistentVolumeClaim, of the cluster's namespace.", callback=_optional_name
-        ),
+        typer.Option(help="Keep it on this PersistentVolumeClaim, of the cluster's namespace.", callback=optional_name),
     ] = "",
     schedule: Annotated[
-        str, typer.Option(help="Keep it where this RaftBackupSchedule keeps its backups.", callback=_optional_name)
+        str, typer.Option(help="Keep it where this RaftBackupSchedule keeps its backups.", callback=optional_name)
     ] = "",
     timeout: Annotated[float, typer.Option(help="How long to wait for it, in seconds.", min=1.0)] = 3600.0,
     namespace: NamespaceOption = None,
@@ -52,14 +53,27 @@ def backup(
     """
     kubectl = connect(namespace, context, kubeconfig)
     cluster = find(kubectl, name)["metadata"]["name"]
-    place = {"persistentVolumeClaim": {"claimName": claim}} if claim else _place(kubectl, cluster, schedule)
-    made = kubectl.create(order(cluster, place))["metadata"]["name"]
+    if claim:
+        asked = order(cluster, {"persistentVolumeClaim": {"claimName": claim}})
+    else:
+        asked = _like_schedule(kubectl, cluster, schedule)
+    made = kubectl.create(asked)["metadata"]["name"]
     told = wait(lambda: kubectl.get(BACKUPS, made).items, made, timeout)
     show_change(told["location"], {"name": made, **told}, output)
 
 
-def _place(kubectl: Kubectl, cluster: str, schedule: str) -> Manifest:
-    return destination(kubectl.get(SCHEDULES, *([schedule] if schedule else [])).items, cluster)
+def _like_schedule(kubectl: Kubectl, cluster: str, schedule: str) -> dict[str, Any]:
+    found = kubectl.get(SCHEDULES, *([schedule] if schedule else []))
+    if found.denied:
+        raise lacking(found.denied)
+    asked = order(cluster, destination(found.items, cluster))
+    asked["spec"] |= next(taking(one["spec"]) for one in found.items if one["spec"]["cluster"]["name"] == cluster)
+    return asked
+
+
+def taking(spec: Manifest) -> dict[str, Any]:
+    """Returns the fields of a RaftBackup's or a schedule's spec that a Job needs to reach the same store."""
+    return {field: spec[field] for field in ("destination", "serviceAccountName", "job") if spec.get(field)}
 
 
 def destination(schedules: Sequence[Manifest], cluster: str) -> Manifest:

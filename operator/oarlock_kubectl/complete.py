@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from oarlock.cli.output import CommandError
+from oarlock_kubectl.global_flags import split
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl
 
 NO_FILES = ":4"  # the last line: what the shell shall do besides
@@ -29,7 +30,7 @@ def propose(words: Sequence[str]) -> list[str]:
         return [name for command in app.registered_commands if (name := command.name or "").startswith(begun)]
     kind = "pods" if words[0] == "transfer" else BACKUPS if words[-2] == "--from" else CLUSTERS
     label = ("-l", "oarlock.dev/cluster") if words[0] == "transfer" else ()
-    found = Kubectl(_place(words)).get(kind, *label).items
+    found = Kubectl((*_place(words), *split(words[:-1])[0])).get(kind, *label).items
     return sorted(name for one in found if (name := one["metadata"]["name"]).startswith(begun))
 
 

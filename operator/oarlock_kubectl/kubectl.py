@@ -1,7 +1,8 @@
 """Runs `kubectl` as its user would, and understands what it says when it fails.
 
 Rules of this module:
-* It is the only one here that starts processes. Each ends by itself, or after `seconds`.
+* It is the only one here that starts processes. Each ends by itself, or after `seconds`. Only a login has no limit.
+* It never adds `--request-timeout` to a request, because that flag turns off kubectl's in-cluster configuration.
 * A right that is missing for one kind of object hides that kind alone: `Found.denied` names it.
 """
 
@@ -10,8 +11,10 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+import threading
+import time
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -23,6 +26,7 @@ Manifest = Mapping[str, Any]
 GET_SECONDS, EXEC_SECONDS = 15.0, 15.0
 CLUSTERS, BACKUPS = (f"{plural}.{names.GROUP}" for plural in (names.PLURAL, names.BACKUP_PLURAL))
 
+_LOGIN = threading.Lock()
 _FORBIDDEN = re.compile(
     r'cannot (?P<verb>\S+) resource "(?P<what>[^"]+)" in API group "[^"]*"(?: in the namespace "(?P<where>[^"]+)")?'
 )
@@ -50,10 +54,28 @@ class Kubectl:
     """`options` say which cluster and namespace, and who asks: `--context=prod`."""
 
     options: tuple[str, ...] = ()
+    extra_seconds: float = 0.0  # added to every time limit
+    has_login: bool = False  # the kubeconfig's user has a credential plugin
+
+    def logged_in(self) -> Kubectl:
+        """Lets a credential plugin prompt the user, whose terminal the other calls hide. Raises CommandError."""
+        plugin = self.run("config", "view", "--minify", "-o", "jsonpath={.users[*].user.exec.command}")
+        if plugin.code or not plugin.output.strip():
+            return self
+        # A plugin that caches nothing takes as long again in every call.
+        return replace(self, extra_seconds=self.extra_seconds + self._log_in(), has_login=True)
+
+    def _log_in(self) -> float:
+        """Returns the seconds it took. The request's limit does not stop the plugin, and the response is ignored."""
+        start = time.monotonic()
+        command = ["kubectl", "get", f"--request-timeout={GET_SECONDS:.0f}s", *self.options, "--raw=/version"]
+        subprocess.run(command, stdout=subprocess.DEVNULL)
+        return time.monotonic() - start
 
     def run(self, *arguments: str, given: str = "", seconds: float = GET_SECONDS) -> Done:
         """Raises CommandError where there is no kubectl, or where it does not end."""
         command = ["kubectl", *arguments[:1], *self.options, *arguments[1:]]
+        seconds += self.extra_seconds
         try:
             done = subprocess.run(
                 command, input=given, capture_output=True, encoding="utf-8", errors="replace", timeout=seconds
@@ -69,9 +91,15 @@ class Kubectl:
 
     def get(self, *arguments: str) -> Found:
         """Raises CommandError, but not for a missing right."""
-        done = self.run(
-            "get", "-o", "json", "--ignore-not-found", f"--request-timeout={GET_SECONDS - 5:.0f}s", *arguments
-        )
+        asked = ("get", "-o", "json", "--ignore-not-found", *arguments)
+        try:
+            done = self.run(*asked, seconds=GET_SECONDS)
+        except CommandError as e:
+            if e.reason != "no_answer" or not self.has_login:
+                raise
+            with _LOGIN:  # the login may have expired while a long command ran
+                self._log_in()
+            done = self.run(*asked, seconds=GET_SECONDS)
         denied = denials(done.errors)
         if done.code and not denied:
             raise refusal(done)

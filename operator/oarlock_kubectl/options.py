@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from oarlock_kubectl.global_flags import GIVEN, request_seconds
 from oarlock_kubectl.kubectl import Kubectl
 
 
@@ -16,6 +17,10 @@ def object_name(name: str | None) -> str | None:
         rule = "use lower-case letters, digits, '-' and '.'"
         raise typer.BadParameter(f"{name!r} is not a valid name of a Kubernetes object: {rule}")
     return name
+
+
+def optional_name(name: str) -> str | None:
+    return name and object_name(name)
 
 
 NameArgument = Annotated[
@@ -33,4 +38,5 @@ KubeconfigOption = Annotated[str | None, typer.Option("--kubeconfig", help="Path
 
 def connect(namespace: str | None, context: str | None, kubeconfig: str | None) -> Kubectl:
     given = {"namespace": namespace, "context": context, "kubeconfig": kubeconfig}
-    return Kubectl(tuple(f"--{name}={value}" for name, value in given.items() if value))
+    options = (*(f"--{name}={value}" for name, value in given.items() if value), *GIVEN.get())
+    return Kubectl(options, request_seconds(options)).logged_in()

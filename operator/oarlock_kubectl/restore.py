@@ -1,7 +1,7 @@
 """`kubectl raft restore`: a RaftCluster that begins with a stored backup.
 
 Rules of this module: the operator restores, and this only follows it. What is in the way goes if a person says so, for
-a RaftBackup that was read back, and not before the manifest of what comes in its place is in a file. It can be
+a backup that was read back, and not before the manifest of what comes in its place is in a file. It can be
 repeated.
 """
 
@@ -18,18 +18,21 @@ import typer
 
 from oarlock.cli.inputs import argument_text, stdin_is_terminal
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
+from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
 from oarlock.stdio import printable
+from oarlock_kubectl import restored, storage
 from oarlock_kubectl.backup import order, wait
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, Manifest, lacking
+from oarlock_kubectl.lister import Lister
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import Follower
+from oarlock_kubectl.restore_source import Verified, from_location, from_record, from_store, try_manifest
+from oarlock_kubectl.restore_spec import manifest
+from oarlock_kubectl.storage import located
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
 
 PAUSE_SECONDS = 2.0
-SIZE = ("replicas", "image", "storage", "resources", "pod")
-"""What a copy has in common with the cluster that was backed up; the rest of the spec may hold names of that one."""
 
 
 def _source(source: str) -> str | None:
@@ -39,116 +42,107 @@ def _source(source: str) -> str | None:
 def restore(
     name: Annotated[
         str,
-        typer.Argument(help="Name of the RaftCluster that begins with it.", show_default=False, callback=object_name),
+        typer.Argument(help="Name of the RaftCluster to create.", show_default=False, callback=object_name),
     ],
     source: Annotated[
         str,
         typer.Option(
             "--from",
-            help="A RaftBackup, or where one is stored: pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
+            help="A RaftBackup, or a location: pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
             callback=_source,
         ),
     ],
+    latest: Annotated[bool, typer.Option("--latest", help="Restore the latest backup below the location.")] = False,
+    of: Annotated[
+        str,
+        typer.Option(help="For --latest, the CLUSTER or NAMESPACE/CLUSTER that was backed up. The default is NAME."),
+    ] = "",
+    cluster_id: Annotated[str, typer.Option(help="For --latest, consider only backups with this cluster ID.")] = "",
     prefix: Annotated[str, typer.Option(help="Restore only keys that begin with this.")] = "",
     keep_tokens: Annotated[bool, typer.Option("--keep-tokens", help="Tokens of clients stay valid.")] = False,
-    endpoint: Annotated[str, typer.Option(help="For s3://, URL of the service; Amazon's when absent.")] = "",
-    region: Annotated[str, typer.Option(help="For s3://, its region.")] = "",
-    credentials: Annotated[str, typer.Option(help="For s3://, the Secret with its credentials.")] = "",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the RaftCluster, and do not create it.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before something is deleted.")] = False,
     timeout: Annotated[float, typer.Option(help="Seconds to follow it, at most.", min=1.0)] = 1800.0,
+    endpoint: storage.EndpointOption = "",
+    region: storage.RegionOption = "",
+    credentials: storage.CredentialsOption = "",
+    hosted: storage.HostedOption = False,
+    account: storage.AccountOption = "",
+    image: storage.ImageOption = "",
+    overrides: storage.OverridesOption = "",
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Begin a RaftCluster with a backup, and wait until it serves.
+    """Create a RaftCluster from a backup, and wait until it serves.
 
-    A new name gets a copy. Under the name of a cluster that is there, or whose volumes are, it says what is in the way,
-    and asks before it deletes that; the new cluster has the old one's spec.
+    A new name gets a copy. If a cluster or volumes with this name exist, the command lists them and asks before it
+    deletes them. The new cluster has the old one's spec, or else the spec that the backup records.
 
     Examples:
 
       kubectl raft restore three --from nightly-29438910
 
+      kubectl raft restore three --from s3://backups/raft --latest --credentials s3
+
       kubectl raft restore copy --from s3://backups/three/20261221T013000Z-1a2b3c4d --credentials s3 --prefix app/
     """
-    kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
     source, prefix = argument_text(source, "--from"), argument_text(prefix, "--prefix")
-    s3 = {"endpoint": endpoint, "region": region, "credentialsSecretName": credentials}
-    backup = None if "://" in source else _backup(kubectl, source)
-    place = located(source, s3) if backup is None else stored(backup)
-    wanted = {**place, "keyPrefix": prefix, "keepTokens": keep_tokens}
+    if (latest and "://" not in source) or ((of or cluster_id) and not latest):
+        raise CommandError("--latest needs a location in --from, and --of and --cluster-id need --latest", USAGE)
+    kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
+    lister, backup = Lister(kubectl, end, image, overrides), None
+    identity = {"serviceAccountName": account} if account else {}
+    if "://" in source:
+        place = located(source, storage.s3_settings(endpoint, region, credentials, hosted), root=latest) | identity
+        if latest:
+            place, backup = from_store(lister, source, place, of or name, cluster_id)
+    else:
+        place, backup = from_record(kubectl, source)
+    wanted = {**place, **identity, "keyPrefix": prefix, "keepTokens": keep_tokens}
     old = _read(kubectl, CLUSTERS, name)
-    cluster = old[0] if old and begins(old[0], wanted) else None
-    before = Status.model_validate((cluster or {}).get("status") or {}).restore
-    if cluster is None:
-        of = backup["spec"]["cluster"]["name"] if backup is not None else ""
-        like = old or (_read(kubectl, CLUSTERS, of) if of else ())
-        made = manifest(name, wanted, like[0] if like else None)
-        part = f"the keys below {prefix} of " if prefix else ""
-        say(f"{name} begins with {part}{source if backup is None else _about(backup)}")
-        cluster = _make(kubectl, made, old, backup=backup, yes=yes, end=end)
-    done = Follower(kubectl, name, cluster["metadata"]["uid"], end).until(lambda status: _ended(status, before))
+    if old and begins(old[0], wanted) and not dry_run:
+        _follow(kubectl, old[0], end, output)
+        return
+    backup = backup or from_location(lister, source, place)
+    like, taken = old, backup.taken if backup is not None else None
+    if not like and backup is not None and taken is None:
+        like = _read(kubectl, CLUSTERS, backup.cluster)
+        taken = None if like else try_manifest(lister, wanted)
+    made, notes = manifest(name, wanted, like[0] if like else None, taken)
+    part = f"the keys below {prefix} of " if prefix else ""
+    for line in (f"{name} is restored from {part}{source if backup is None else backup.about}", *notes):
+        say(line)
+    if dry_run:
+        show(json.dumps(made, indent=2))
+    else:
+        _follow(kubectl, _make(kubectl, made, old, backup=backup, yes=yes, end=end), end, output)
+
+
+def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> None:
+    """Waits until the cluster serves. Raises CommandError."""
+    name, uid = cluster["metadata"]["name"], cluster["metadata"]["uid"]
+    before = Status.model_validate(cluster.get("status") or {}).restore
+    try:
+        done = Follower(kubectl, name, uid, end).until(lambda status: _ended(status, before))
+    except (CommandError, KeyboardInterrupt):
+        say(f"if the restore finishes without this command, remove spec.bootstrap afterwards: {restored.by_hand(name)}")
+        raise
     told = done.restore
     if told is not None and told.reason == "RestoreFailed":
         raise CommandError(told.message, reason="restore_failed")
+    restored.clean_up(kubectl, name, uid)
     result = told.model_dump(include={"location", "keys", "revision"}) if told is not None else {}
-    say(f"{name} serves, with {result.get('keys', 'all')} keys of the backup")
+    if told is not None and told.reason == "Restored":
+        say(f"{name} serves, with {told.keys} keys of the backup")
+    else:  # the number of keys is not known
+        result |= {"keys": None, "revision": None}
+        say(f"{name} serves. {told.message if told is not None else ''}")
     show_change("", {"name": name, "cluster_id": done.cluster_id, **result}, output)
 
 
 # -- what is asked for: pure -------------------------------------------------------------------------------------------
-
-
-def stored(backup: Manifest) -> dict[str, Any]:
-    """Where a RaftBackup is, as `spec.bootstrap.restore` has it. Raises CommandError for one that is none."""
-    status, name = backup.get("status") or {}, backup["metadata"]["name"]
-    if "deletionTimestamp" in backup["metadata"]:
-        raise CommandError(f"the RaftBackup {name} is being deleted: choose another one", reason="no_backup")
-    told = next((one for one in status.get("conditions", ()) if one["type"] == "Succeeded"), None)
-    if told is None or told["status"] != "True":
-        why = f"{told['reason']}: {told['message']}" if told is not None else "it has not begun"
-        raise CommandError(f"the RaftBackup {name} is no whole backup. {why}", reason="no_backup")
-    directory, to = _directory(status["location"]), backup["spec"]["destination"]
-    account = backup["spec"].get("serviceAccountName")
-    place = (
-        {"s3": {**to["s3"], "prefix": directory}}
-        if to.get("s3")
-        else {"persistentVolumeClaim": {**to["persistentVolumeClaim"], "path": directory}}
-    )
-    return {**place, **({"serviceAccountName": account} if account else {})}
-
-
-def located(location: str, s3: Mapping[str, str]) -> dict[str, Any]:
-    """The same of a location, as `status.location` of a RaftBackup has it. Raises CommandError."""
-    kind, _, rest = location.partition("://")
-    root, directory = rest.partition("/")[0], _directory(location)
-    if kind not in ("pvc", "s3") or not root or not directory:
-        raise CommandError(
-            f"{location} is no place of a backup: write pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY", USAGE
-        )
-    if kind == "pvc":
-        return {"persistentVolumeClaim": {"claimName": root, "path": directory}}
-    return {"s3": {"bucket": root, "prefix": directory, **{key: value for key, value in s3.items() if value}}}
-
-
-def _directory(location: str) -> str:
-    return location.partition("://")[2].partition("/")[2].strip("/")
-
-
-def manifest(name: str, wanted: Mapping[str, Any], like: Manifest | None) -> dict[str, Any]:
-    """`like`: the cluster in whose place it comes, or the one that was backed up."""
-    meta: dict[str, Any] = {"name": name}
-    spec = dict(like["spec"]) if like is not None else {}
-    if like is not None and like["metadata"]["name"] == name:
-        before = like["metadata"]
-        notes = {key: value for key, value in (before.get("annotations") or {}).items() if names.GROUP not in key}
-        meta |= {"labels": before.get("labels") or {}, "annotations": notes}
-        spec.pop("hibernated", None)
-    else:
-        spec = {key: value for key, value in spec.items() if key in SIZE}
-    spec["bootstrap"] = {"restore": dict(wanted)}
-    return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}
 
 
 def begins(cluster: Manifest, wanted: Mapping[str, Any]) -> bool:
@@ -184,12 +178,6 @@ def _serves(cluster: Manifest) -> bool:
     return told is not None and told.status == "True"
 
 
-def _about(backup: Manifest) -> str:
-    status = backup["status"]
-    size = status.get("sizeBytes", 0) / 2**20
-    return f"{backup['metadata']['name']}, taken at {status.get('startTime', 'an unknown time')}, {size:.1f} MiB"
-
-
 # -- what is done ------------------------------------------------------------------------------------------------------
 
 
@@ -201,16 +189,8 @@ def _read(kubectl: Kubectl, *what: str) -> tuple[Manifest, ...]:
     return found.items
 
 
-def _backup(kubectl: Kubectl, name: str) -> Manifest:
-    found = _read(kubectl, BACKUPS, name)
-    if not found:
-        text = f"there is no RaftBackup {name} in this namespace: kubectl get raftbackups; or say where it is stored"
-        raise CommandError(text, reason="not_found")
-    return found[0]
-
-
 def _make(
-    kubectl: Kubectl, made: Manifest, old: tuple[Manifest, ...], *, backup: Manifest | None, yes: bool, end: float
+    kubectl: Kubectl, made: Manifest, old: tuple[Manifest, ...], *, backup: Verified | None, yes: bool, end: float
 ) -> Manifest:
     """`backup`: None where there is no record that it is whole. Raises CommandError, and has then deleted nothing, or
     has said how to go on."""
@@ -218,14 +198,14 @@ def _make(
     everything = ("pods,persistentvolumeclaims", "-l", f"{names.CLUSTER_LABEL}={name}")
     there = _read(kubectl, *everything)
     claims = [one["metadata"]["name"] for one in there if one["kind"] == "PersistentVolumeClaim"]
-    if not old and backup is not None and backup["spec"]["cluster"]["name"] == name:
+    if not old and backup is not None and backup.cluster == name:
         _check_spec(name)
     if not old and not claims:
         return kubectl.create(made)
     if backup is None:  # a typing error would cost what is left of the old data
         text = (
-            f"{name} or its volumes still exist, and no RaftBackup says that this backup is whole: restore it under "
-            "another name first"
+            f"{name} or its volumes still exist, and no RaftBackup or manifest shows that this backup is complete: "
+            "restore it under a different name first"
         )
         raise CommandError(text, reason="in_the_way")
     trial = {**made, "metadata": {"generateName": "restore-"}}
@@ -235,10 +215,7 @@ def _make(
     old = _read(kubectl, CLUSTERS, name) if old else old  # a person may have taken long to answer
     if old:
         _save(kubectl, old[0], backup, end)
-    now = _backup(kubectl, backup["metadata"]["name"])  # it may have become too old meanwhile, and be gone
-    if now["metadata"].get("uid") != backup["metadata"].get("uid"):
-        raise CommandError("the RaftBackup has been replaced meanwhile; nothing was deleted", reason="no_backup")
-    stored(now)
+    backup.check()  # retention may have deleted it meanwhile
     with tempfile.NamedTemporaryFile("w", prefix=f"{name}-", suffix=".json", delete=False) as file:
         json.dump({**made, "metadata": made["metadata"] | where}, file, indent=1)
     say(f"if this command breaks off before {name} is there again: kubectl create -f {file.name}")
@@ -257,21 +234,19 @@ def _check_spec(name: str) -> None:
     if files:
         text = (
             f"an earlier restore of {name} broke off: kubectl create -f {files[-1]} goes on, with the old spec. "
-            "To begin with the defaults instead, delete that file"
+            "To start again without that spec, delete the file"
         )
         raise CommandError(text, reason="broken_off")
-    say(f"the old RaftCluster {name} is gone, and its spec with it: the new one has the defaults")
 
 
-def _save(kubectl: Kubectl, old: Manifest, backup: Manifest, end: float) -> None:
+def _save(kubectl: Kubectl, old: Manifest, backup: Verified, end: float) -> None:
     """A cluster that serves has a backup before it goes, in the same place; one that does not cannot be waited for."""
     name, required = old["metadata"]["name"], old["spec"].get("finalBackup") == "Required"
     held = required and names.FINAL_FINALIZER in (old["metadata"].get("finalizers") or ())  # else nothing waits for it
     if _serves(old) and not held:
         say(f"{name} serves, and is backed up before it goes")
-        asked = order(name, backup["spec"]["destination"])
-        if account := backup["spec"].get("serviceAccountName"):
-            asked["spec"]["serviceAccountName"] = account
+        asked = order(name, backup.taking["destination"])
+        asked["spec"] |= backup.taking
         made = kubectl.create(asked)["metadata"]["name"]
         told = wait(lambda: kubectl.get(BACKUPS, made).items, made, end - time.monotonic())
         say(f"{made} is stored at {told['location']}")
@@ -289,6 +264,8 @@ def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bo
         )
         if not _serves(one):
             say("it does not serve, so that no last backup can be taken. If it hibernates, let it resume first")
+        else:
+            say(f"stop your applications first: {name} is backed up, but writes after that backup starts are lost")
     if claims:
         say(f"in the way: the volumes {', '.join(claims)}, with the data on them")
     say(f"the backup was whole when it was taken; to be sure that it still is, restore it as {name}-copy first")

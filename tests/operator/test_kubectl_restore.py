@@ -14,7 +14,8 @@ from oarlock.cli.output import CommandError
 from oarlock_kubectl import recover, restore
 from oarlock_kubectl.app import app
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Found
-from oarlock_kubectl.restore import located, stored
+from oarlock_kubectl.restore_source import stored
+from oarlock_kubectl.storage import located
 from oarlock_operator import names
 
 S3 = {"bucket": "backups", "prefix": "raft", "endpoint": "https://minio.example.com", "credentialsSecretName": "s3"}
@@ -35,7 +36,7 @@ class Namespace:
     def __init__(self, *clusters: str, claims: tuple[str, ...] = ()):
         self.clusters = {name: self._cluster(name, SPEC, "old") for name in clusters}
         self.claims, self.done, self.going = list(claims), list[str](), set[str]()
-        self.outcome = "Restored"
+        self.outcome, self.cleaned = "Restored", list[str]()
         self.late = ""  # a claim that a StatefulSet makes anew in its last moment
 
     @staticmethod
@@ -69,6 +70,9 @@ class Namespace:
         return found
 
     def change(self, verb: str, *what: str) -> None:
+        if "--type=json" in what:
+            self.cleaned.append(what[0].rpartition("/")[2])
+            return
         if verb == "patch":
             self.done.append(what[-1])
             return
@@ -117,7 +121,7 @@ def test_a_copy_is_as_large_as_what_was_backed_up(monkeypatch: pytest.MonkeyPatc
     assert there.done == ["create copy"]
     spec = there.clusters["copy"]["spec"]
     wanted = spec.pop("bootstrap")["restore"]
-    assert spec == {"replicas": 5, "storage": {"size": "20Gi"}}, "a certificate is another cluster's"
+    assert spec == {"replicas": 5, "storage": {"size": "20Gi"}, "tls": {}}, "a certificate is another cluster's"
     assert (wanted["keyPrefix"], wanted["keepTokens"], wanted["serviceAccountName"]) == ("app/", True, "writer")
     assert wanted["s3"] == {**S3, "prefix": "raft/three/20261221T013000Z-1a2b3c4d"}
     assert json.loads(done.stdout)["keys"] == 3
@@ -158,7 +162,9 @@ def test_a_cluster_that_serves_is_backed_up_before_it_goes(
     there.clusters["three"]["spec"] = {"finalBackup": policy}
     there.clusters["three"]["metadata"]["finalizers"] = [names.FINAL_FINALIZER] if held else []
     there.clusters["three"]["status"] = {"conditions": [{**AVAILABLE, "status": status}]}
-    assert run(monkeypatch, there, "three", "--from", "one", "--yes").exit_code == 0
+    result = run(monkeypatch, there, "three", "--from", "one", "--yes")
+    assert result.exit_code == 0
+    assert ("stop your applications first" in result.stderr) == (status == "True")
     assert there.done == [*done, "delete three", "create three"]
     assert there.clusters["three"]["spec"]["finalBackup"] == policy, "the new one asks for it again"
 
@@ -200,18 +206,19 @@ def test_a_restore_that_has_begun_is_only_followed(monkeypatch: pytest.MonkeyPat
     there = Namespace()
     there.outcome = "RestoreFailed"
     done = run(monkeypatch, there, "three", "--from", "one")
-    assert (done.exit_code, there.done) == (1, ["create three"])
+    assert (done.exit_code, there.done, there.cleaned) == (1, ["create three"], [])
     there.clusters["three"]["status"] = {"restore": {"reason": "RestoreFailed", "message": "It cannot be read."}}
     there.outcome = "Restored"
     assert run(monkeypatch, there, "three", "--from", "one").exit_code == 0
     assert there.done == ["create three"]
+    assert there.cleaned == ["three"]
 
 
 def test_what_is_no_backup_is_refused() -> None:
     with pytest.raises(CommandError, match=r"no whole backup. StorageFailed: It is full"):
         stored(backup("False"))
     for wrong in ("pvc://backups", "file:///a/b", "s3:///a"):
-        with pytest.raises(CommandError, match="no place of a backup"):
+        with pytest.raises(CommandError, match="not the location of a backup"):
             located(wrong, {})
     place = {"claimName": "backups", "path": "raft/three/1"}
     assert located("pvc://backups/raft/three/1/", {"region": ""}) == {"persistentVolumeClaim": place}

@@ -5,22 +5,22 @@ The record holds the names of Secrets, but no secret. Pure.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any
 
 from ..api.spec import Spec
 
-FIELDS = ("replicas", "image", "storage", "resources", "pod", "tls", "auth", "snapshots", "minReadySeconds")
-_SETTING = re.compile(r"OARLOCK_(?!.*(TOKEN|SECRET|PASSWORD|KEY))")
+FIELDS = ("replicas", "image", "storage", "resources", "pod", "job", "tls", "auth", "snapshots", "minReadySeconds")
+_WITH_ENV = ("pod", "job")
+_MACHINE = "OARLOCK_MACHINE"
 
 
 def record(spec: Spec) -> dict[str, Any]:
-    """A literal value in `pod.env` may be a password, so only the values of the member's own settings are kept."""
+    """A literal value in `env` may be a password, so only the name of the user's state machine is kept."""
     whole = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     kept = {field: whole[field] for field in FIELDS if field in whole}
-    for variable in kept.get("pod", {}).get("env", ()):
-        if variable.get("value") and not _SETTING.match(variable["name"]):
+    for variable in (one for section in _WITH_ENV for one in kept.get(section, {}).get("env", ())):
+        if variable.get("value") and variable["name"] != _MACHINE:
             variable["value"] = None
     return kept
 
@@ -28,8 +28,9 @@ def record(spec: Spec) -> dict[str, Any]:
 def recall(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     """Returns a spec, and the names of the variables that it lacks because their values were not recorded."""
     spec = {field: recorded[field] for field in FIELDS if field in recorded}
-    variables = spec.get("pod", {}).get("env", ())
-    omitted = [one["name"] for one in variables if one.get("value", "") is None]
-    if omitted:
-        spec["pod"] = {**spec["pod"], "env": [one for one in variables if one["name"] not in omitted]}
+    omitted = []
+    for section in _WITH_ENV:
+        if variables := spec.get(section, {}).get("env"):
+            spec[section] = {**spec[section], "env": [one for one in variables if one.get("value", "") is not None]}
+            omitted += [f"{section}.env.{one['name']}" for one in variables if one.get("value", "") is None]
     return spec, omitted

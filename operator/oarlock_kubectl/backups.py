@@ -1,0 +1,76 @@
+"""`kubectl raft backups`: lists the backups in a store. It needs no RaftBackup and no RaftCluster."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Annotated, Any
+
+import typer
+
+from oarlock.cli.formats import table
+from oarlock.cli.inputs import argument_text
+from oarlock.cli.options import OutputOption
+from oarlock.cli.output import Output, say, show
+from oarlock_kubectl import storage
+from oarlock_kubectl.latest import is_of, origin
+from oarlock_kubectl.lister import Lister
+from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect
+from oarlock_operator.backups.catalog import Entry
+
+HEADINGS = ("TAKEN", "CLUSTER", "CLUSTER ID", "REVISION", "SIZE", "STATE", "LOCATION")
+
+
+def backups(
+    source: Annotated[str, typer.Option("--from", help="The store: s3://BUCKET/PREFIX or pvc://CLAIM/PATH.")],
+    of: Annotated[str, typer.Option(help="List only the backups of this CLUSTER, or NAMESPACE/CLUSTER.")] = "",
+    timeout: Annotated[float, typer.Option(help="How long to wait for the list, in seconds.", min=1.0)] = 600.0,
+    endpoint: storage.EndpointOption = "",
+    region: storage.RegionOption = "",
+    credentials: storage.CredentialsOption = "",
+    hosted: storage.HostedOption = False,
+    account: storage.AccountOption = "",
+    image: storage.ImageOption = "",
+    overrides: storage.OverridesOption = "",
+    namespace: NamespaceOption = None,
+    context: ContextOption = None,
+    kubeconfig: KubeconfigOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """List the backups in a bucket or on a volume claim, the newest last.
+
+    A short-lived pod in the namespace reads the store. No RaftBackup or RaftCluster is needed.
+
+    Examples:
+
+      kubectl raft backups --from s3://backups/raft --endpoint https://minio.example.com --credentials s3
+
+      kubectl raft backups --from pvc://backups --of prod/three
+    """
+    source = argument_text(source, "--from")
+    place = storage.located(source, storage.s3_settings(endpoint, region, credentials, hosted), root=True)
+    lister = Lister(connect(namespace, context, kubeconfig), time.monotonic() + timeout, image, overrides)
+    entries = [one for one in lister.list({**place, "serviceAccountName": account}).entries if not of or is_of(one, of)]
+    entries.sort(key=lambda one: one.taken.taken_at if one.taken else "")
+    if output is Output.JSON:
+        show(json.dumps([_described(source, one) for one in entries]))
+    elif entries:
+        show(table([HEADINGS, *(_row(source, one) for one in entries)]))
+    else:
+        say(f"{source} has no backups{f' of {of}' if of else ''}")
+    if unreadable := [one for one in entries if one.state == "Unreadable"]:
+        say(f"{len(unreadable)} could not be read, such as {unreadable[-1].directory}: {unreadable[-1].problem}")
+
+
+def _described(source: str, entry: Entry) -> dict[str, Any]:
+    known = {"location": storage.below(source, entry.directory), "state": entry.state, "problem": entry.problem}
+    if (taken := entry.taken) is None:
+        return known
+    return known | taken.model_copy(update={"owner": taken.owned_by}).model_dump(mode="json")
+
+
+def _row(source: str, entry: Entry) -> tuple[object, ...]:
+    taken, last = entry.taken, (entry.state, storage.below(source, entry.directory))
+    if taken is None:
+        return ("-", "-", "-", "-", "-", *last)
+    return (taken.taken_at, origin(taken), taken.cluster_id, taken.revision, f"{taken.size_bytes / 2**20:.1f}Mi", *last)

@@ -1,0 +1,60 @@
+"""kubectl's global flags, such as `--as`. Every command accepts them, and passes them to each kubectl that it runs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from contextvars import ContextVar
+from typing import Any
+
+from oarlock.cli.command import Root
+
+WITH_VALUE = (
+    *("--as", "--as-group", "--as-uid", "--as-user-extra", "--user", "--token", "--client-certificate", "--client-key"),
+    *(
+        "--cluster",
+        "--server",
+        "-s",
+        "--certificate-authority",
+        "--tls-server-name",
+        "--request-timeout",
+        "--cache-dir",
+    ),
+)
+SWITCHES = ("--insecure-skip-tls-verify", "--disable-compression", "--match-server-version")
+HELP = "Every command also accepts kubectl's flags for the connection, such as --as, --user, --server and --token."
+_UNIT_SECONDS = {"": 1.0, "s": 1.0, "ms": 0.001, "m": 60.0, "h": 3600.0}
+
+GIVEN: ContextVar[tuple[str, ...]] = ContextVar("global_flags", default=())
+
+
+class RootWithGlobalFlags(Root):
+    """Moves the global flags from the arguments to `GIVEN`."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        options: list[Any] = [one for command in self.commands.values() for one in command.params]
+        own = {name for one in options if not getattr(one, "is_flag", True) for name in one.opts}
+        flags, rest = split(args, own)
+        token = GIVEN.set(flags)
+        ctx.call_on_close(lambda: GIVEN.reset(token))
+        return super().parse_args(ctx, rest)
+
+
+def split(words: Sequence[str], own: Collection[str] = ()) -> tuple[tuple[str, ...], list[str]]:
+    """Returns the global flags as `--name=value`, and the other words. `own` are other options that take a value."""
+    flags, rest, left = [], [], list(words)
+    while left and left[0] != "--":
+        word = left.pop(0)
+        if word in WITH_VALUE and left:
+            flags.append(f"{word}={left.pop(0)}")
+        elif word in SWITCHES or ("=" in word and word.partition("=")[0] in (*WITH_VALUE, *SWITCHES)):
+            flags.append(word)
+        else:
+            rest += [word, left.pop(0)] if word in own and left else [word]
+    return tuple(flags), rest + left
+
+
+def request_seconds(flags: Sequence[str]) -> float:
+    """Returns the value of `--request-timeout`, or 0 if it is absent."""
+    last = dict(flag.partition("=")[::2] for flag in flags).get("--request-timeout", "")
+    return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in re.findall(r"(\d+(?:\.\d+)?)(ms|[smh]?)", last))

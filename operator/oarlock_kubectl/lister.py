@@ -1,0 +1,180 @@
+"""Lists a store from a short-lived pod, because a claim, and often a bucket, is reachable only inside Kubernetes.
+
+The pod runs the program of the backup Jobs, with their label. It only reads, and the credentials stay in Kubernetes.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from pydantic import ValidationError
+
+from oarlock.cli.output import USAGE, CommandError, say
+from oarlock_kubectl.kubectl import Kubectl, Manifest, lacking, refusal
+from oarlock_kubectl.read import OPERATOR
+from oarlock_operator.api.places import Destination
+from oarlock_operator.backups import catalog, mounts
+from oarlock_operator.backups.catalog import Entry
+from oarlock_operator.backups.order import ORDER_VARIABLE, Order, Outcome
+
+PAUSE_SECONDS, LOG_SECONDS = 1.0, 120.0
+CONTAINER = "backup"
+NEVER_STARTS = ("CreateContainerConfigError", "InvalidImageName", "ErrImageNeverPull", "ImagePullBackOff")
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    namespace: str  # in which the command works
+    entries: list[Entry]
+
+
+@dataclass(frozen=True, slots=True)
+class Lister:
+    kubectl: Kubectl
+    end: float  # by the monotonic clock
+    image: str = ""
+    overrides: str = ""
+
+    def list(self, place: Mapping[str, Any]) -> Listing:
+        """`place` is a destination, and may have a `serviceAccountName`. Raises CommandError."""
+        wanted = pod(place, self.image or self._operator_image(), self.end - time.monotonic())
+        meta = self.kubectl.create(self._overridden(wanted))["metadata"]
+        try:
+            _check(self._wait(meta["name"]))
+            log = self.kubectl.run("logs", meta["name"], "-c", CONTAINER, seconds=LOG_SECONDS)
+        finally:
+            self._delete(meta["name"])
+        if log.code:
+            raise refusal(log)
+        try:
+            return Listing(meta["namespace"], catalog.decode(log.output))
+        except ValueError:
+            text = "the pod's log holds only part of the list: name a longer prefix, such as one cluster's directory"
+            raise CommandError(text, reason="listing_failed") from None
+
+    def _operator_image(self) -> str:
+        for scope in (("-A",), ()):  # the user may be permitted to see only this namespace
+            for one in self.kubectl.get("deployments.apps", *scope, "-l", OPERATOR).items:
+                for container in one.get("spec", {}).get("template", {}).get("spec", {}).get("containers", ()):
+                    if container["name"] == "operator":
+                        return str(container["image"])
+        text = "the operator's Deployment was not found, or you may not list it: name its image with --operator-image"
+        raise CommandError(text, reason="not_installed")
+
+    def _overridden(self, wanted: Manifest) -> Manifest:
+        if not self.overrides:
+            return wanted
+        patch = ("patch", "--local", "-f", "-", "-o", "json", f"--patch={self.overrides}")
+        done = self.kubectl.run(*patch, given=json.dumps(wanted))
+        if done.code:
+            raise CommandError(f"--overrides is not a valid patch for a pod: {refusal(done)}", USAGE)
+        patched: Manifest = json.loads(done.output)
+        return patched
+
+    def _wait(self, name: str) -> Manifest:
+        """Returns how the container terminated. A sidecar may keep the pod itself running."""
+        said = ""
+        while True:
+            found = self.kubectl.get("pods", name)
+            if found.denied:
+                raise lacking(found.denied)
+            if not found.items:
+                raise CommandError(
+                    f"the pod {name} was deleted before it had listed the store", reason="listing_failed"
+                )
+            ended, why = progress(found.items[0])
+            if ended is not None:
+                return ended
+            if why != said:
+                say(f"{name}: {why}")
+            said = why
+            if time.monotonic() > self.end:
+                raise CommandError(f"the store was not listed in time ({why}): raise --timeout", reason="timeout")
+            time.sleep(PAUSE_SECONDS)
+
+    def _delete(self, name: str) -> None:
+        try:
+            self.kubectl.change("delete", "pods", name, "--ignore-not-found", "--wait=false")
+        except CommandError as e:
+            say(f"the pod {name} was not deleted: {e}")
+
+
+def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
+    """The pod has no user id, which OpenShift assigns, and has all the limits that a quota may require."""
+    try:
+        destination = Destination.model_validate(place)
+    except ValidationError as e:
+        first = e.errors()[0]
+        raise CommandError(f"the store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
+    order = Order(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
+    volumes, mounted, environment = mounts.of_store(destination, read_only=True)
+    container = {
+        "name": CONTAINER,
+        "image": image,
+        "command": ["python3", "-m", "oarlock_operator.backups"],
+        "env": [{"name": ORDER_VARIABLE, "value": order}, *environment],
+        "resources": {"requests": {"cpu": "250m", "memory": "256Mi"}, "limits": {"cpu": "500m", "memory": "256Mi"}},
+        "securityContext": {
+            "allowPrivilegeEscalation": False,
+            "readOnlyRootFilesystem": True,
+            "capabilities": {"drop": ["ALL"]},
+        },
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "volumeMounts": mounted,
+    }
+    spec = {
+        "restartPolicy": "Never",
+        "activeDeadlineSeconds": max(60, int(seconds)),
+        "automountServiceAccountToken": False,
+        "enableServiceLinks": False,
+        "securityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
+        "containers": [container],
+        "volumes": volumes,
+        **({"serviceAccountName": place["serviceAccountName"]} if place.get("serviceAccountName") else {}),
+    }
+    meta = {"generateName": "oarlock-list-", "labels": {"app.kubernetes.io/name": "oarlock-backup"}}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
+
+
+def progress(found: Manifest) -> tuple[Manifest | None, str]:
+    """Returns the container's terminated state, or what the pod is doing. Raises CommandError if it will never run."""
+    status = found.get("status", {})
+    state: Manifest = next(
+        (one["state"] for one in status.get("containerStatuses", ()) if one["name"] == CONTAINER), {}
+    )
+    if "terminated" in state:
+        return state["terminated"], ""
+    if "running" in state:
+        return None, "reading the store"
+    unscheduled = (one for one in status.get("conditions", ()) if one.get("reason") == "Unschedulable")
+    cause = status if status.get("phase") == "Failed" else state.get("waiting") or next(unscheduled, {})
+    why = ": ".join(filter(None, (cause.get("reason"), cause.get("message")))) or "starting"
+    no_claim = "persistentvolumeclaim" in why and "not found" in why
+    if status.get("phase") == "Failed" or cause.get("reason") in NEVER_STARTS or no_claim:
+        raise CommandError(f"the pod that lists the store cannot run: {why}", reason="listing_failed")
+    return None, why
+
+
+def _check(ended: Manifest) -> None:
+    """Raises CommandError with the program's own reason, if it failed."""
+    if ended.get("exitCode") == 0:
+        return
+    message = ended.get("message") or ""
+    try:
+        outcome = Outcome.model_validate_json(message)
+    except ValidationError:
+        if "validation error for Order" in message:
+            text = "the operator's image is too old to list a store: upgrade the operator, or use --operator-image"
+        elif ended.get("reason") == "OOMKilled":
+            text = (
+                "the pod that lists the store ran out of memory: name a longer prefix, or raise its limit (--overrides)"
+            )
+        else:
+            last = message.strip().rpartition("\n")[2]
+            text = f"the pod that lists the store exited with {ended.get('exitCode')}: {last or ended.get('reason')}"
+        raise CommandError(text, reason="listing_failed") from None
+    raise CommandError(f"the store cannot be listed: {outcome.message}", reason="storage_failed")

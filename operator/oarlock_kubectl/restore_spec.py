@@ -1,0 +1,74 @@
+"""The RaftCluster that `kubectl raft restore` creates, and what its user should know about that spec. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from oarlock_kubectl.kubectl import Manifest
+from oarlock_operator import names
+from oarlock_operator.backups.order import Taken
+from oarlock_operator.backups.recorded_spec import FIELDS, recall
+
+NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNamespaces",)}
+"""These fields belong to the original: its certificate, its host names, and the namespaces that it admits."""
+
+
+def manifest(
+    name: str, wanted: Mapping[str, Any], like: Manifest | None, taken: Taken | None
+) -> tuple[dict[str, Any], list[str]]:
+    """Returns the RaftCluster and notes about it.
+
+    The spec comes from `like`, the cluster that is replaced or that was backed up, and otherwise from the manifest.
+    """
+    meta: dict[str, Any] = {"name": name}
+    if like is not None and like["metadata"]["name"] == name:
+        before = like["metadata"]
+        kept = {key: value for key, value in (before.get("annotations") or {}).items() if names.GROUP not in key}
+        meta |= {"labels": before.get("labels") or {}, "annotations": kept}
+        spec, notes = {key: value for key, value in like["spec"].items() if key != "hibernated"}, list[str]()
+    elif like is not None:
+        spec, notes = _copied(like["spec"])
+    elif taken is not None and taken.spec is not None:
+        spec, notes = _recalled(taken.spec, copy=taken.cluster != name)
+    else:
+        spec = {"auth": {}} if taken is not None and taken.access_rights else {}
+        notes = [
+            "the spec of the original cluster is not known, so this one has the defaults: the default image and "
+            "volume size, and no TLS. To choose a spec, edit and create the output of --dry-run"
+        ]
+    if "auth" not in spec and (taken is None or taken.access_rights is not False) and (like is None or taken):
+        notes.append("if the backup has access rights enabled, they stay enabled: set spec.auth to get a client token")
+    spec["bootstrap"] = {"restore": dict(wanted)}
+    return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}, notes
+
+
+def _copied(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
+    spec = {key: value for key, value in original.items() if key in FIELDS}
+    for section, fields in NOT_FOR_A_COPY.items():
+        if section in spec:
+            spec[section] = {key: value for key, value in spec[section].items() if key not in fields}
+    notes = []
+    if "tls" in spec and spec["tls"].get("mode") != "Off":
+        notes.append("the copy uses TLS, with a new CA and certificate that the operator issues")
+    if "auth" in spec:
+        notes.append(
+            "the copy has spec.auth, so it gets its own client token. Its RaftUsers must be created separately"
+        )
+    return spec, notes
+
+
+def _recalled(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str, Any], list[str]]:
+    spec, omitted = recall(recorded)
+    spec, notes = _copied(spec) if copy else (spec, [])
+    storage = spec.get("storage", {})
+    size = " of the class ".join(filter(None, (storage.get("size"), storage.get("storageClassName"))))
+    image = f"the image {spec['image']}" if "image" in spec else "the default image"
+    notes.insert(0, f"the spec comes from the backup: {spec.get('replicas')} members, {image}, volumes of {size}")
+    if secret := spec.get("tls", {}).get("secretName"):
+        notes.append(f"the members need the TLS Secret {secret}, which is not in the backup")
+    if omitted:
+        notes.append(
+            f"the backup does not record the values of these variables, so set them again: {', '.join(omitted)}"
+        )
+    return spec, notes

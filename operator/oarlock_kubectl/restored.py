@@ -1,0 +1,44 @@
+"""Removes the traces of `kubectl raft restore` from a cluster that serves.
+
+* `spec.bootstrap` would restore the old backup again if the cluster were exported and re-created.
+* The fields that `kubectl create` owns would conflict with a later server-side apply.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from oarlock.cli.output import CommandError, say
+from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, Manifest
+
+CREATOR = "kubectl-create"
+ATTEMPTS = 5
+
+
+def clean_up(kubectl: Kubectl, name: str, uid: str) -> None:
+    """Warns if it fails, because the restore itself has succeeded."""
+    for left in reversed(range(ATTEMPTS)):  # the operator's status updates can reorder the field managers
+        try:
+            for cluster in kubectl.get(CLUSTERS, name, "--show-managed-fields").items:
+                kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=json", "-p", json.dumps(patch(cluster, uid)))
+        except CommandError as e:
+            if not left:
+                say(f"warning: spec.bootstrap was not removed ({e}). Remove it with: {by_hand(name)}")
+        else:
+            return
+
+
+def by_hand(name: str) -> str:
+    return f"""kubectl patch raft/{name} --type=merge -p '{{"spec": {{"bootstrap": null}}}}'"""
+
+
+def patch(cluster: Manifest, uid: str) -> list[dict[str, Any]]:
+    steps: list[dict[str, Any]] = [{"op": "test", "path": "/metadata/uid", "value": uid}]
+    if "bootstrap" in cluster["spec"]:
+        steps.append({"op": "remove", "path": "/spec/bootstrap"})
+    for index, one in reversed(list(enumerate(cluster["metadata"].get("managedFields", ())))):
+        if one["manager"] == CREATOR:
+            path = f"/metadata/managedFields/{index}"
+            steps += [{"op": "test", "path": f"{path}/manager", "value": CREATOR}, {"op": "remove", "path": path}]
+    return steps

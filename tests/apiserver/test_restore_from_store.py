@@ -1,0 +1,183 @@
+"""`kubectl raft backups` and `restore` against a real API server, with no RaftBackup.
+
+There is no Node here. A thread lists a directory for each listing pod, and reports each restore as done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shlex
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import yaml
+from tests.apiserver.conftest import NUMBERS
+from tests.apiserver.server import ApiServer
+from tests.e2e.shell import Shell
+from tests.operator.test_kubectl_restore import AVAILABLE
+from tests.operator.test_latest_backup import SPEC, entry, put
+
+from oarlock_kubectl.kubectl import Kubectl
+from oarlock_operator import names
+from oarlock_operator.api.spec import Spec
+from oarlock_operator.backups import catalog, listing
+from oarlock_operator.backups.order import Order, Outcome
+from oarlock_operator.backups.recorded_spec import record
+from oarlock_operator.backups.stores import StoreError, store
+
+pytestmark = pytest.mark.slow
+
+IMAGE = "--operator-image operator:given"
+
+
+@dataclass
+class Site:
+    server: ApiServer
+    shell: Shell
+    namespace: str
+    root: Path
+    pods: list[dict[str, Any]]  # that were run
+
+    def path(self, plural: str) -> str:
+        return f"{'/api/v1' if plural == 'pods' else f'/apis/{names.API_VERSION}'}/namespaces/{self.namespace}/{plural}"
+
+    def items(self, plural: str) -> list[dict[str, Any]]:
+        found: list[dict[str, Any]] = self.server.http.get(self.path(plural)).json()["items"]
+        return found
+
+    def raft(self, arguments: str) -> Any:
+        return self.shell.run(f"kubectl raft {arguments} -n {self.namespace}")
+
+    def step(self) -> None:
+        for pod in self.items("pods"):
+            if "containerStatuses" not in pod["status"]:
+                self.pods.append(pod)
+                container = {"name": "backup", "state": {"terminated": self._run(pod)}}
+                self._report("pods", pod, {"phase": "Running", "containerStatuses": [container]})
+        for cluster in self.items(names.PLURAL):
+            if "bootstrap" in cluster["spec"] and "status" not in cluster:
+                done = {"reason": "Restored", "message": "Done.", "keys": 3}
+                self._report(names.PLURAL, cluster, {"restore": done, "conditions": [AVAILABLE]})
+
+    def _run(self, pod: dict[str, Any]) -> dict[str, Any]:
+        order = Order.model_validate_json(pod["spec"]["containers"][0]["env"][0]["value"])
+        try:
+            entries = asyncio.run(listing.entries(store(order.destination, "", {}, str(self.root / "claim"))))
+        except StoreError as error:
+            return {"exitCode": 1, "message": Outcome(reason="StorageFailed", message=str(error)).model_dump_json()}
+        (self.root / "log").write_text("\n".join(catalog.encode(entries)))
+        return {"exitCode": 0}
+
+    def _report(self, plural: str, thing: dict[str, Any], status: dict[str, Any]) -> None:
+        path, merge = f"{self.path(plural)}/{thing['metadata']['name']}/status", "application/merge-patch+json"
+        self.server.http.patch(path, json={"status": status}, headers={"Content-Type": merge}).raise_for_status()
+
+
+@pytest.fixture
+def site(server: ApiServer, tmp_path: Path) -> Iterator[Site]:
+    namespace = f"test-{next(NUMBERS)}"
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    server.make("/api/v1/namespaces", {"metadata": {"name": namespace, "labels": labels}})
+    shell = Shell(SimpleNamespace(binaries=server.binaries, kubeconfig=server.kubeconfig), tmp_path)
+    script = tmp_path / "kubectl"  # only a kubelet serves logs
+    script.write_text(script.read_text().replace("\n", f'\n[ "$1" = logs ] && exec cat {tmp_path}/log\n', 1))
+    made, stop = Site(server, shell, namespace, tmp_path, []), threading.Event()
+    spec = record(Spec.model_validate(SPEC))
+    for one in (entry(1, f"{namespace}/three"), entry(2, f"{namespace}/three", spec=spec), entry(3, "staging/three")):
+        put(tmp_path / "claim/raft", one)
+
+    def work() -> None:
+        while not stop.wait(0.1):
+            made.step()
+
+    thread = threading.Thread(target=work)
+    thread.start()
+    yield made
+    stop.set()
+    thread.join()
+
+
+def test_a_store_is_listed_by_a_pod_with_the_operators_image(site: Site) -> None:
+    labels = {"app.kubernetes.io/name": "oarlock-operator"}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "operator", "image": "operator:7"}]}}
+    spec = {"selector": {"matchLabels": labels}, "template": template}
+    path = f"/apis/apps/v1/namespaces/{site.namespace}/deployments"
+    site.server.make(path, {"metadata": {"name": "operator", "labels": labels}, "spec": spec})
+    try:
+        overrides = shlex.quote(json.dumps({"spec": {"nodeSelector": {"a": "b"}}}))
+        done = site.raft(f"backups --from pvc://backups --of three --overrides {overrides}")
+    finally:
+        site.server.http.delete(f"{path}/operator")
+    last = ["2026-01-03T00:00:00Z", "staging/three", "a", "3", "0.0Mi", "Complete", "pvc://backups/raft/three/03"]
+    assert (len(done.stdout.splitlines()), done.stdout.splitlines()[-1].split()) == (4, last)
+    (pod,) = (one["spec"] for one in site.pods)
+    assert (pod["containers"][0]["image"], pod["nodeSelector"]) == ("operator:7", {"a": "b"})
+    assert pod["containers"][0]["volumeMounts"][0]["readOnly"]
+
+    done = site.raft(f"backups --from pvc://backups/raft --of staging/three {IMAGE} -o json")
+    assert [(one["location"], one["owner"]["namespace"]) for one in json.loads(done.stdout)] == [(last[-1], "staging")]
+    done = site.raft(f"backups --from s3://backups {IMAGE} -o json")
+    error = json.loads(done.stderr.splitlines()[-1])
+    assert (done.returncode, error["code"], "no credentials" in error["detail"]) == (1, "storage_failed", True)
+    assert site.items("pods") == []
+
+
+def test_the_latest_backup_is_restored_and_git_can_take_over(site: Site) -> None:
+    command = f"restore three --from pvc://backups/raft --latest {IMAGE}"
+    assert "--of staging/three" in site.raft(command).stderr
+    printed = json.loads(site.raft(f"{command} --of {site.namespace}/three --dry-run").stdout)
+    assert printed["spec"]["bootstrap"]["restore"]["persistentVolumeClaim"]["path"] == "raft/three/02"
+    assert site.items(names.PLURAL) == []
+
+    assert site.raft(f"{command} --of {site.namespace}/three").returncode == 0
+    (cluster,) = site.items(names.PLURAL)
+    assert (cluster["spec"]["replicas"], cluster["spec"]["image"]) == (5, "example/counter:1")
+    assert "bootstrap" not in cluster["spec"]
+    git = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": {"name": "three"}, "spec": {"replicas": 3}}
+    site.shell.check(f"echo {shlex.quote(json.dumps(git))} | kubectl apply --server-side -n {site.namespace} -f -")
+
+
+def test_a_location_replaces_a_cluster_only_if_it_holds_a_backup(site: Site) -> None:
+    """GitOps may have re-created the cluster before anyone could restore it."""
+    empty = {
+        "apiVersion": names.API_VERSION,
+        "kind": names.KIND,
+        "metadata": {"name": "three"},
+        "spec": {"replicas": 1},
+    }
+    site.server.make(site.path(names.PLURAL), empty)
+    before = site.items(names.PLURAL)
+    (site.root / "claim/raft/three/01/a.snapshot").unlink()
+    for directory, message in (("three/09", "no backup at"), ("three", "add --latest"), ("three/01", "is missing")):
+        assert message in site.raft(f"restore three --from pvc://backups/raft/{directory} --yes {IMAGE}").stderr
+    assert site.items(names.PLURAL) == before
+    assert site.raft(f"restore three --from pvc://backups/raft/three/02 --yes {IMAGE}").returncode == 0
+    (cluster,) = site.items(names.PLURAL)
+    assert cluster["metadata"]["uid"] != before[0]["metadata"]["uid"]
+    assert cluster["spec"]["replicas"] == 1
+
+
+def test_the_user_can_be_impersonated(site: Site) -> None:
+    assert "you may not list raftclusters" in site.raft("pause --as nobody --as-group none").stderr
+
+
+def test_a_credential_plugin_can_prompt_the_user(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    config = yaml.safe_load(site.server.kubeconfig.read_text())
+    user, version = config["users"][0]["user"], "client.authentication.k8s.io/v1"
+    credential = json.dumps({"apiVersion": version, "kind": "ExecCredential", "status": {"token": user.pop("token")}})
+    script = f"echo Enter the code ABCD >&2; sleep 1; echo {shlex.quote(credential)}"
+    user["exec"] = {"apiVersion": version, "command": "sh", "args": ["-c", script], "interactiveMode": "IfAvailable"}
+    file = site.root / "login.kubeconfig"
+    file.write_text(json.dumps(config))
+    done = site.raft(f"pause --kubeconfig {file}")
+    assert "Enter the code ABCD" in done.stderr
+    assert "no RaftCluster" in done.stderr
+    monkeypatch.setenv("PATH", site.shell.environment["PATH"])
+    assert Kubectl((f"--kubeconfig={file}",)).logged_in().extra_seconds >= 1
+    assert Kubectl((f"--kubeconfig={site.server.kubeconfig}",)).logged_in().extra_seconds == 0
