@@ -47,6 +47,7 @@ SCENARIOS = {
     "access": ("tests/e2e/scenarios/access.py",),
     "pods": ("tests/e2e/scenarios/pods.py",),
     "backups": ("tests/e2e/scenarios/backups.py",),
+    "bucket": ("tests/e2e/scenarios/bucket.py",),
     "downgrades": ("tests/e2e/scenarios/downgrades.py",),
     "upgrades": ("tests/e2e/scenarios/upgrades.py",),
 }
