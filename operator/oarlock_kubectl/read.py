@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import Any, TypeVar
 
 from pydantic import ValidationError
@@ -39,7 +38,7 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
         kubectl.now,
     ]
     if around:
-        questions += [lambda: read_around(kubectl), lambda: _dependents(kubectl, [(one,) for one in DEPENDENTS])]
+        questions += [lambda: read_around(kubectl), lambda: _dependents(kubectl, DEPENDENTS)]
     clusters, children, shared, now, *rest = together(questions)
     dependents: Found = rest[1] if rest else Found(())
     cluster = chosen(clusters, name, without_cluster(dependents.items))
@@ -50,8 +49,8 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
         others = set((cluster["spec"].get("auth") or {}).get("userNamespaces") or ()) - {
             cluster["metadata"]["namespace"]
         }
-        elsewhere = _dependents(kubectl, [(names.USER_PLURAL, "-n", one) for one in sorted(others)])
-        dependents = Found((*dependents.items, *elsewhere.items), {**elsewhere.denied, **dependents.denied})
+        elsewhere = [_dependents(kubectl, [names.USER_PLURAL], "-n", one) for one in sorted(others)]
+        dependents = _joined([dependents, *elsewhere])
         denied = {**more, **dependents.denied, **denied}
     name = cluster["metadata"]["name"]
     pods = _of(found, "Pod", name)
@@ -74,18 +73,17 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
     )
 
 
-def _dependents(kubectl: Kubectl, queries: Sequence[tuple[str, ...]]) -> Found:
-    """Each query is a plural and options. A kind whose definition is not installed has no objects."""
+def _dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> Found:
+    """Reads several kinds in one call if it can. A kind whose definition is not installed has no objects."""
+    try:
+        return kubectl.get(",".join(f"{plural}.{names.GROUP}" for plural in plurals), *options)
+    except CommandError as error:
+        if error.reason != "not_installed":
+            raise
+    return _joined([_dependents(kubectl, [plural], *options) for plural in plurals if len(plurals) > 1])
 
-    def get(plural: str, *options: str) -> Found:
-        try:
-            return kubectl.get(f"{plural}.{names.GROUP}", *options)
-        except CommandError as error:
-            if error.reason != "not_installed":
-                raise
-            return Found(())
 
-    found = together([partial(get, *query) for query in queries])
+def _joined(found: Sequence[Found]) -> Found:
     denied = {what: why for one in found for what, why in one.denied.items()}
     return Found(tuple(item for one in found for item in one.items), denied)
 

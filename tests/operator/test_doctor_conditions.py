@@ -11,6 +11,8 @@ from tests.operator.test_docs import RUNBOOK
 from tests.operator.test_kubectl_raft import STALE, changed, condition, dependent, having, stamp
 
 from oarlock_kubectl.doctor import examine
+from oarlock_kubectl.kubectl import Done, Kubectl
+from oarlock_kubectl.read import DEPENDENTS, _dependents
 from oarlock_kubectl.seen import Seen
 from oarlock_operator import names
 
@@ -104,3 +106,13 @@ def test_normal_states_and_other_clusters_are_not_findings() -> None:
 def test_objects_that_no_operator_has_seen_are_findings() -> None:
     unseen = having(*(dependent(kind, age=120) for kind in ("RaftBackupSchedule", "RaftBackup", "RaftUser")))
     assert codes(unseen) == ["ScheduleNotReady", "BackupStalled", "UserNotReady"]
+
+
+def test_a_missing_definition_hides_only_its_own_kind() -> None:
+    class WithoutUsers(Kubectl):
+        def run(self, *arguments: str, **_: Any) -> Done:
+            if names.USER_PLURAL in arguments[-1]:
+                return Done(1, "", 'error: the server doesn\'t have a resource type "raftusers"')
+            return Done(0, '{"items": [{}]}', "")
+
+    assert len(_dependents(WithoutUsers(), DEPENDENTS).items) == 2
