@@ -47,6 +47,18 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
         running.stop()
 
 
+@pytest.fixture(scope="module")
+def own(server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
+    """A second API server, for the tests of one module that delete definitions or run controllers."""
+    running = ApiServer(server.binaries, tmp_path_factory.mktemp("own"))
+    try:
+        running.start()
+        running.wait()
+        yield running
+    finally:
+        running.stop()
+
+
 @pytest.fixture
 async def real(server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Port]:
     """As the operator connects."""

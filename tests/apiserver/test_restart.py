@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import pathlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import httpx
-import pytest
 from tests.apiserver.server import ApiServer
 from tests.integration.members import free_ports
 from tests.kube.prepare import kubeconfig
@@ -18,18 +17,6 @@ from oarlock_operator import crd, names
 
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
-
-
-@pytest.fixture(scope="module")
-def own(server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """A second API server, because these tests delete definitions that all other tests need."""
-    running = ApiServer(server.binaries, tmp_path_factory.mktemp("restart"))
-    try:
-        running.start()
-        running.wait()
-        yield running
-    finally:
-        running.stop()
 
 
 async def until(true: Callable[[], Any], seconds: float = 120) -> None:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import base64
 from datetime import UTC, datetime
+from typing import Any
 
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.apiserver.test_contract import cluster, manifest
-from tests.apiserver.test_restart import until
+from tests.apiserver.test_restart import install, until
 from tests.apiserver.test_users import raftuser
 from tests.operator.test_ending import ends, operator
 
@@ -64,4 +65,32 @@ async def test_users_follow_their_cluster_and_copied_secrets_are_detached(
             assert found["token"] != token
         await real.kube.delete(made, unchanged=False)
         await reason("ClusterNotFound")
+        await ends(process)
+
+
+async def test_pods_that_a_limit_range_rejects_are_reported_until_the_spec_fits(own: ApiServer) -> None:
+    """With the real StatefulSet controller, whose Event is the only trace of the rejection."""
+    await install(own)
+    controllers = ("--controllers=statefulset", "--leader-elect=false", "--secure-port=0")
+    own.run("kube-controller-manager", f"--kubeconfig={own.kubeconfig}", *controllers)
+    limits = {"limits": [{"type": "Container", "max": {"memory": "384Mi"}}]}
+    own.make("/api/v1/namespaces/default/limitranges", {"metadata": {"name": "small"}, "spec": limits})
+    path = f"/apis/{names.API_VERSION}/namespaces/default/{names.PLURAL}"
+
+    def asking(memory: str) -> dict[str, Any]:
+        resources = {"requests": {"memory": memory}, "limits": {"memory": memory}}
+        meta, spec = {"name": "demo"}, {"replicas": 1, "resources": resources}
+        return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}
+
+    def rejected() -> list[str]:
+        conditions = own.http.get(f"{path}/demo").json().get("status", {}).get("conditions", ())
+        return [one["message"] for one in conditions if one["reason"] == "PodsRefused"]
+
+    own.make(path, asking("1Gi"))
+    async with operator(own.kubeconfig) as process:
+        await until(rejected)
+        assert "maximum memory usage per Container is 384Mi" in rejected()[0]
+        merge = {"content-type": "application/merge-patch+json"}
+        own.http.patch(f"{path}/demo", json=asking("256Mi"), headers=merge).raise_for_status()
+        await until(lambda: own.http.get("/api/v1/namespaces/default/pods/demo-0").is_success and not rejected())
         await ends(process)

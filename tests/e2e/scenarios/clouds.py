@@ -105,6 +105,7 @@ def test_the_cluster_says_why_its_pods_are_missing(installed: Kubernetes) -> Non
     try:
         installed.apply(manifest("quota", "narrow"))
         says(RaftCluster(installed, "quota", "narrow"), "Available", "AwaitingBootstrap", "exceeded quota: few")
+        says(RaftCluster(installed, "quota", "narrow"), "Progressing", "PodsRefused", "exceeded quota: few")
         storage = {"size": "1Gi", "storageClassName": "no-such-class"}
         installed.apply(manifest("class", replicas=1, storage=storage))
         says(RaftCluster(installed, "class"), "Available", "AwaitingBootstrap", '"no-such-class" not found')
