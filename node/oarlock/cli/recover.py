@@ -278,13 +278,13 @@ def _grow_back(admin: Admin, lost: str, successor: str) -> list[str]:
         if isinstance(done, Refusal):
             say(f"{frozen[url]} was not reset: {done.why}")
     admin.urls = [url for url, one in statuses.items() if one.cluster_id == successor]
-    newcomers = []
+    idle: dict[str, MemberModel] = {}  # by id, because --peer may name a member by another address than its own
     for url in statuses:
         while (now := admin.try_status(url)) is not None and now.state is State.REPLAYING and admin.pause():
             pass  # it begins anew
         if now is not None and now.state is State.IDLE:
-            newcomers.append(member_of(now, promote=url not in learners))
-    if newcomers:
+            idle[now.node_id] = member_of(now, promote=learners.isdisjoint((url, now.peer_url)))
+    if newcomers := list(idle.values()):
         say(f"adding {', '.join(m.id for m in newcomers)}")
         admin.change(adding(newcomers))
         voters = {m.id for m in newcomers if m.promote}
