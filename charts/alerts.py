@@ -145,6 +145,15 @@ ALERTS = (
         "Members applied the same log to different states, and no majority can tell which is right.",
     ),
     Alert(
+        "OarlockDuplicateMember",
+        "critical",
+        1,
+        f"{by_cluster('max', 'oarlock_peer_duplicates')} > 0",
+        f"Cluster {CLUSTER} has rejected duplicates of {{{{ $value }}}} of its members: "
+        "a process runs on a copy of a data directory.",
+        "A member has rejected a second process with a member's id, or a member of another scope.",
+    ),
+    Alert(
         "OarlockCertificateExpires",
         "warning",
         5,

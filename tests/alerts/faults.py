@@ -19,7 +19,8 @@ from tests.alerts.watching import NAMES, Watched, watched
 from tests.apiserver.server import ApiServer
 from tests.chaos.commands import run
 from tests.chaos.syscalls import injected
-from tests.integration.members import free_ports
+from tests.integration.copying import copy_directory
+from tests.integration.members import MemberProcess, free_ports
 
 from oarlock_operator import crd, names
 
@@ -62,6 +63,21 @@ async def test_leader_changes(tmp_path: pathlib.Path) -> None:
             await now.cluster.participating(*NAMES)
         await now.fires("OarlockLeaderChanges warning")
         await now.calms(660)
+
+
+async def test_a_duplicate_member(tmp_path: pathlib.Path) -> None:
+    """A process is started on a copy of a member's directory. Remedy: stop it."""
+    async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
+        original = now.cluster.members[(await followers(now))[0]]
+        (root := tmp_path / "copy").mkdir()
+        second = MemberProcess(original.name, root, now.cluster.token_file)
+        await copy_directory(original, second.directory)
+        second.start()
+        try:
+            await now.fires("OarlockDuplicateMember critical")
+        finally:
+            second.kill()
+        await now.calms(360)
 
 
 async def test_snapshots_fail(tmp_path: pathlib.Path) -> None:

@@ -135,6 +135,11 @@ CASES = {
         "In cluster shop/db, 1 of the members hold other data than their leader.",
         {0: {"oarlock_raft_diverged_peers": "1"}},
     ),
+    "a copy dials two members": Case(
+        *("DuplicateMember", "critical", 1),
+        "Cluster shop/db has rejected duplicates of 2 of its members: a process runs on a copy of a data directory.",
+        {0: {"oarlock_peer_duplicates": "1"}, 1: {"oarlock_peer_duplicates": "2"}},
+    ),
     "a certificate of less than 14 days": Case(
         *("CertificateExpires", "warning", 5),
         "The certificate of member shop/db-1 is valid until 1970-01-15 00:19:59 +0000 UTC.",

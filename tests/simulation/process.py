@@ -100,6 +100,8 @@ def store(process: Process) -> Machine:
 class Process:
     def __init__(self, world: World, network: Network, name: str, root: Path) -> None:
         self.world, self.network, self.name = world, network, name
+        self.member_name = name  # A copy runs on another host under the name of its original.
+        self.scope = ""
         self.disk = Disk(world.rng, root / name)
         self.loop = Loop(world, name)
         self.loop.dead = True
@@ -177,7 +179,8 @@ class Process:
             process_id=lambda: f"{self.name}.{next(self._starts)}",
         )
         settings = NodeSettings(
-            name=self.name,
+            name=self.member_name,
+            scope=self.scope,
             data_dir=self.disk.root,
             peer_url=self.peer_url,
             further_peers=tuple(one.peer_url for one in self.network.processes.values() if one.port != PORT),

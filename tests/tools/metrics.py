@@ -143,6 +143,7 @@ QUESTIONS: Mapping[str, Mapping[str, Row]] = {
         "oarlock_peer_messages_dropped_total": Row("Which messages were not sent, and why?", "messages"),
         "oarlock_peer_rejected_total": Row("Whom did it refuse, and why?", "connections, frames"),
         "oarlock_peer_refused_total": Row("Who refused it, and why?", "connections"),
+        "oarlock_peer_duplicates": Row("How many members had a duplicate in the last five minutes?", "node ids"),
     },
     "Process of a member": {
         "process_cpu_seconds_total": Row("How much processor time does it use?"),

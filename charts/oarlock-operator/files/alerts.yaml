@@ -97,6 +97,14 @@ groups:
         annotations:
           summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, {{ $value }} of the members hold other data than their leader."
           runbook_url: docs/runbook.md#oarlockstatesdiffer
+      - alert: OarlockDuplicateMember
+        expr: |-
+          max by (namespace, cluster) (label_replace(label_replace(oarlock_peer_duplicates, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has rejected duplicates of {{ $value }} of its members: a process runs on a copy of a data directory."
+          runbook_url: docs/runbook.md#oarlockduplicatemember
       - alert: OarlockCertificateExpires
         expr: |-
           oarlock_certificate_expires_timestamp_seconds < time() + 14 * 86400
