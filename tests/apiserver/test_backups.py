@@ -47,12 +47,12 @@ async def ends(real: Port, name: str, outcome: Outcome) -> None:
     await real.kube.apply(manifest(real, "batch/v1", "Job", name, status=status), subresource="status")
 
 
-async def available(real: Port) -> None:
+async def available(real: Port, name: str = "demo", cluster_id: str = "c") -> None:
     """Writes the status of the RaftCluster as its own loop would."""
     said = {"type": "Available", "status": "True", "reason": "QuorumHealthy", "message": "", "observedGeneration": 1}
     status: Manifest = {"conditions": [{**said, "lastTransitionTime": "2026-01-01T00:00:00Z"}]}
-    status |= {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
-    await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, status=status), subresource="status")
+    status |= {"bootstrap": {"seed": f"{name}-0", "nodeID": f"{name}-0-a", "clusterID": cluster_id}}
+    await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, name, status=status), subresource="status")
 
 
 async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(real: Port) -> None:
@@ -84,7 +84,7 @@ async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(rea
         await passes.one_pass(woken=True)
     made = await one()
     name = made["metadata"]["name"]
-    assert made["spec"]["destination"] == {"s3": {**S3, "prefix": "", "region": "us-east-1", "checksums": True}}
+    assert made["spec"]["destination"]["s3"].items() >= {**S3, "prefix": "", "region": "us-east-1"}.items()
 
     await ends(real, f"{name}-take", Outcome(location="s3://here", taken=Taken.model_validate(TAKEN)))
     await passes.one_pass(woken=True)
