@@ -34,6 +34,7 @@ def summary(seen: Seen) -> dict[str, Any]:
             for one in seen.status.conditions
         ],
         "operation": operation.model_dump(mode="json") if operation else None,
+        "last_backup": seen.status.last_backup.model_dump(mode="json") if seen.status.last_backup else None,
         "blocked_by": blocked_by(seen) or None,
         "members": [member(seen, pod) for pod in seen.places()],
         "missing_rights": sorted(seen.denied.values()),
@@ -141,6 +142,8 @@ def tree(seen: Seen) -> Tree:
         root.add(_plain(f"under way: {operation.type} ({operation.target}), begun {began} ago with {operation.step}"))
     if told["blocked_by"]:
         root.add(_plain(f"waits for: {told['blocked_by']}"))
+    if backup := seen.status.last_backup:
+        root.add(_plain(f"last backup: {backup.name}, {_age(seen, datetime.fromisoformat(backup.time))} ago"))
     for remark in told["missing_rights"]:
         root.add(_plain(f"not shown: {remark}"))
     return root

@@ -132,14 +132,13 @@ def _state(world: World, diagnosis: Diagnosis, reason: str) -> Hashable:
 
 
 def _patience_seconds(world: World, diagnosis: Diagnosis, found: Judgement) -> float:
-    leader, restore = diagnosis.leader, world.cluster.status.restore
+    leader = diagnosis.leader
     peers = leader.status.peers if leader is not None and leader.status is not None else {}
     copying = any(
         status.state is State.REPLAYING or (status.node_id in peers and peers[status.node_id].progress == "snapshot")
         for _, status in answers(world)
     )
-    restoring = found.reason == "Restoring" and restore is not None and restore.reason != "PodWaiting"
-    if copying or restoring:
+    if copying or found.reason == "Restoring":
         return COPYING_SECONDS
     return PATIENCE_SECONDS + (world.cluster.spec.min_ready_seconds if found.reason == "RollingUpdate" else 0)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from tests.operator.test_docs import RUNBOOK
-from tests.operator.test_kubectl_raft import STALE, changed, condition, dependent, having, stamp
+from tests.operator.test_kubectl_raft import STALE, changed, condition, dependent, drawn, having, stamp
 
 from oarlock_kubectl.doctor import examine
 from oarlock_kubectl.kubectl import Done, Kubectl
@@ -116,3 +116,14 @@ def test_a_missing_definition_hides_only_its_own_kind() -> None:
             return Done(0, '{"items": [{}]}', "")
 
     assert len(_dependents(WithoutUsers(), DEPENDENTS).items) == 2
+
+
+def test_every_documented_stall_of_a_backup_is_a_finding_immediately() -> None:
+    for reason in documented("RaftBackup", "True") - {"Verified", "Scheduled"}:
+        stalled = dependent("RaftBackup", ("Succeeded", "Unknown", "Running"), ("Stalled", "True", reason))
+        assert codes(having(stalled)) == ["BackupStalled"]
+
+
+def test_the_status_command_shows_the_last_backup() -> None:
+    last = {"name": "nightly-1", "time": stamp(3 * 3600), "location": "s3://bucket/a"}
+    assert "last backup: nightly-1, 3 h ago" in drawn(changed(status={"lastBackup": last}))
