@@ -2,6 +2,11 @@
 #
 #   kubectl apply -f install.yaml
 #
+# WARNING: do not uninstall with `kubectl delete -f install.yaml`. That deletes the CustomResourceDefinitions, and with
+# them every RaftCluster, its pods and possibly its volumes. This command removes only the operator (docs/helm.md):
+#
+#   kubectl -n oarlock-system delete deployment,service,serviceaccount,clusterrole,clusterrolebinding -l app.kubernetes.io/name=oarlock-operator,app.kubernetes.io/instance=oarlock-operator
+#
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -13,14 +18,14 @@ metadata:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: oarlock-operator
-  namespace: oarlock-system
+  name: "oarlock-operator"
+  namespace: "oarlock-system"
   labels:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: oarlock-operator-0.2.0
+    helm.sh/chart: "oarlock-operator-0.2.0"
 automountServiceAccountToken: false
 
 ---
@@ -29,7 +34,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
@@ -618,7 +625,9 @@ spec:
                 minimum: 1
                 type: integer
               resources:
-                description: Compute resources of each member's container.
+                description: Compute resources of each member's container. When absent,
+                  a new cluster requests 100m CPU and 128Mi unless a LimitRange supplies
+                  requests; {} requests nothing.
                 properties:
                   limits:
                     additionalProperties:
@@ -650,6 +659,13 @@ spec:
                     description: Annotations, such as those for a cloud's load balancer.
                     maxProperties: 64
                     type: object
+                  ipFamilyPolicy:
+                    description: PreferDualStack gives the Service an IPv4 and an
+                      IPv6 address where Kubernetes has both.
+                    enum:
+                    - SingleStack
+                    - PreferDualStack
+                    type: string
                   perPod:
                     description: One more Service for each member, with the name of
                       its pod, so that clients outside Kubernetes can address each.
@@ -662,6 +678,13 @@ spec:
                           balancer.
                         maxProperties: 64
                         type: object
+                      ipFamilyPolicy:
+                        description: PreferDualStack gives the Service an IPv4 and
+                          an IPv6 address where Kubernetes has both.
+                        enum:
+                        - SingleStack
+                        - PreferDualStack
+                        type: string
                       type:
                         default: ClusterIP
                         description: Type of Service.
@@ -1225,7 +1248,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
@@ -1402,7 +1427,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
@@ -1836,7 +1863,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
+    kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
@@ -2266,13 +2295,13 @@ spec:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: oarlock-operator
+  name: "oarlock-operator"
   labels:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: oarlock-operator-0.2.0
+    helm.sh/chart: "oarlock-operator-0.2.0"
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
@@ -2352,13 +2381,13 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: oarlock-operator-nodes
+  name: "oarlock-operator-nodes"
   labels:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: oarlock-operator-0.2.0
+    helm.sh/chart: "oarlock-operator-0.2.0"
 rules:
   - apiGroups: [""]
     resources: [nodes]
@@ -2372,60 +2401,60 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: oarlock-operator
+  name: "oarlock-operator"
   labels:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: oarlock-operator-0.2.0
+    helm.sh/chart: "oarlock-operator-0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: oarlock-operator
+  name: "oarlock-operator"
 subjects:
   - kind: ServiceAccount
-    name: oarlock-operator
-    namespace: oarlock-system
+    name: "oarlock-operator"
+    namespace: "oarlock-system"
 
 ---
 # Source: oarlock-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: oarlock-operator-nodes
+  name: "oarlock-operator-nodes"
   labels:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: oarlock-operator-0.2.0
+    helm.sh/chart: "oarlock-operator-0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: oarlock-operator-nodes
+  name: "oarlock-operator-nodes"
 subjects:
   - kind: ServiceAccount
-    name: oarlock-operator
-    namespace: oarlock-system
+    name: "oarlock-operator"
+    namespace: "oarlock-system"
 
 ---
 # Source: oarlock-operator/templates/service.yaml
 apiVersion: v1
 kind: Service
 metadata:
-  name: oarlock-operator-metrics
-  namespace: oarlock-system
+  name: "oarlock-operator-metrics"
+  namespace: "oarlock-system"
   labels:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: oarlock-operator-0.2.0
+    helm.sh/chart: "oarlock-operator-0.2.0"
 spec:
   selector:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
   ports:
     - name: metrics
       port: 8080
@@ -2438,14 +2467,14 @@ spec:
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: oarlock-operator
-  namespace: oarlock-system
+  name: "oarlock-operator"
+  namespace: "oarlock-system"
   labels:
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/instance: oarlock-operator
+    app.kubernetes.io/instance: "oarlock-operator"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: oarlock-operator-0.2.0
+    helm.sh/chart: "oarlock-operator-0.2.0"
 spec:
   replicas: 1
   # Two would only wait for each other's Leases.
@@ -2454,33 +2483,31 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: oarlock-operator
-      app.kubernetes.io/instance: oarlock-operator
+      app.kubernetes.io/instance: "oarlock-operator"
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: oarlock-operator
         app.kubernetes.io/instance: oarlock-operator
-        app.kubernetes.io/version: "0.2.0"
         app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: oarlock-operator
+        app.kubernetes.io/version: 0.2.0
         helm.sh/chart: oarlock-operator-0.2.0
       annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "8080"
         prometheus.io/path: /metrics
+        prometheus.io/port: "8080"
+        prometheus.io/scrape: "true"
     spec:
-      serviceAccountName: oarlock-operator
+      serviceAccountName: "oarlock-operator"
       automountServiceAccountToken: true
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: oarlock/operator:0.2.0
+          image: "oarlock/operator:0.2.0"
           imagePullPolicy: IfNotPresent
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE

@@ -26,7 +26,8 @@ storage:
     # What becomes of a member's volume after it was removed by scaling in: Retain or Delete.
     whenScaled: Retain
 
-# Compute resources of each member's container, as in a pod. No CPU limit: throttling looks like a dead leader.
+# Compute resources of each member's container, as in a pod. No CPU limit: throttling looks like a dead leader. When
+# empty, a new cluster gets default requests.
 resources: {}
 
 # In a rolling update each updated member must stay Ready so long, in seconds, before the next one is updated; the
@@ -38,8 +39,8 @@ minReadySeconds: null
 # containerSecurityContext, env, volumes, volumeMounts.
 pod: {}
 
-# The Service for clients: type (ClusterIP, NodePort or LoadBalancer) and annotations; under perPod the same for one more
-# Service for each member.
+# The Service for clients: type (ClusterIP, NodePort or LoadBalancer), annotations and ipFamilyPolicy; under perPod the
+# same for one more Service for each member.
 service: {}
 
 # Begin with a backup, as spec.bootstrap of a RaftCluster has it (docs/backup.md). Not read once the cluster exists.

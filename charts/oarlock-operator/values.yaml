@@ -29,6 +29,9 @@ rbac:
   # Let the operator read Nodes and PersistentVolumes, which belong to no namespace: so it finds out by itself that the
   # disk of a silent member went with its Node. Off, a person must say so (annotation oarlock.dev/replace).
   readNodes: true
+  # Grant `delete` on Secrets, ConfigMaps, NetworkPolicies and Leases, which OpenShift requires before the operator can
+  # adopt restored or orphaned objects. Auto: on OpenShift. Always: also where Helm cannot detect it. Never: nowhere.
+  changeOwners: Auto
 
 log:
   # json or console.
@@ -78,6 +81,9 @@ dashboard:
 podAnnotations: {}
 # More labels of the operator's pod.
 podLabels: {}
+# Security context of the operator's pod and of its test. When empty: runAsNonRoot and the default seccomp profile, with
+# the user that the image or OpenShift chooses.
+podSecurityContext: {}
 # Nodes that the operator may run on.
 nodeSelector: {}
 # Taints that it tolerates, besides 20 s of an unreachable node.

@@ -82,6 +82,7 @@ def test_every_value_reaches_the_spec() -> None:
         pod={"priorityClassName": "high"},
         service={"type": "LoadBalancer"},
         bootstrap={"restore": {"persistentVolumeClaim": {"claimName": "backups", "path": "one"}}},
+        job={"priorityClassName": "low"},
         finalBackup="Required",
         finalBackupDestination={"persistentVolumeClaim": {"claimName": "backups"}},
         annotations={"oarlock.dev/paused": "true"},
@@ -105,6 +106,7 @@ def test_every_value_reaches_the_spec() -> None:
         "pod": {"priorityClassName": "high"},
         "service": {"type": "LoadBalancer"},
         "bootstrap": {"restore": {"persistentVolumeClaim": {"claimName": "backups", "path": "one"}}},
+        "job": {"priorityClassName": "low"},
         "finalBackup": "Required",
         "finalBackupDestination": {"persistentVolumeClaim": {"claimName": "backups"}},
     }
@@ -248,3 +250,9 @@ def test_the_tests_pod_runs_and_gets_its_image_where_the_members_do() -> None:
     made = manifests(CLUSTER, pod=pod)
     assert made["Pod/op-helm-test"]["spec"].items() >= pod.items()
     assert made["RaftCluster/op"]["spec"]["pod"] == pod
+
+
+@pytest.mark.parametrize("given", ["Off", False])
+def test_tls_mode_off_stays_a_string(given: str | bool) -> None:
+    """YAML reads an unquoted Off as false, in the rendered manifest and in a file of values."""
+    assert spec(tls={"mode": given})["tls"]["mode"] == "Off"

@@ -68,7 +68,11 @@ def test_the_crd_is_kept_and_can_be_left_out() -> None:
     made, without = render(), render(crds__install=False)
     for plural in ("raftclusters", "raftusers"):
         name = f"CustomResourceDefinition/{plural}.oarlock.dev"
-        assert made[name]["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+        assert made[name]["metadata"]["annotations"] == {
+            "helm.sh/resource-policy": "keep",
+            "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+            "kustomize.toolkit.fluxcd.io/prune": "disabled",
+        }
         assert name not in without
 
 
@@ -248,3 +252,16 @@ def test_samples_say_nothing_that_the_crd_does_not_know(sample: str, name: str, 
 
     known(made["spec"], schema, "spec")
     assert made["metadata"]["name"] == name
+
+
+def test_further_labels_and_annotations_cause_no_duplicate_keys() -> None:
+    made = render(podLabels={"app.kubernetes.io/name": "other"}, podAnnotations={"prometheus.io/port": "1"})
+    meta = made["Deployment/op-oarlock-operator"]["spec"]["template"]["metadata"]
+    assert meta["labels"]["app.kubernetes.io/name"] == "oarlock-operator", "the selector needs it"
+    assert meta["annotations"]["prometheus.io/port"] == "1"
+
+
+def test_the_pod_security_context_can_be_replaced() -> None:
+    made = render(podSecurityContext={"runAsUser": 1000680000})
+    for pod in (made["Deployment/op-oarlock-operator"]["spec"]["template"], made[POD]):
+        assert pod["spec"]["securityContext"] == {"runAsUser": 1000680000}

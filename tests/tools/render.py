@@ -28,11 +28,20 @@ from oarlock_operator import crd, names  # noqa: E402
 NAMESPACE = "oarlock-system"
 CHART = ROOT / "charts/oarlock-operator"
 KUBE_VERSION = "1.36.3"
+UNINSTALL = (
+    f"kubectl -n {NAMESPACE} delete deployment,service,serviceaccount,clusterrole,clusterrolebinding "
+    "-l app.kubernetes.io/name=oarlock-operator,app.kubernetes.io/instance=oarlock-operator"
+)
 
 HEAD = f"""\
 # Rendered from charts/oarlock-operator by tests/tools/render.py. Do not edit.
 #
 #   kubectl apply -f install.yaml
+#
+# WARNING: do not uninstall with `kubectl delete -f install.yaml`. That deletes the CustomResourceDefinitions, and with
+# them every RaftCluster, its pods and possibly its volumes. This command removes only the operator (docs/helm.md):
+#
+#   {UNINSTALL}
 #
 apiVersion: v1
 kind: Namespace

@@ -1,8 +1,8 @@
 apiVersion: oarlock.dev/v1alpha1
 kind: RaftCluster
 metadata:
-  name: {{ include "oarlock-cluster.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "oarlock-cluster.name" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-cluster.labels" . | nindent 4 }}
   {{- with .Values.annotations }}
@@ -45,7 +45,7 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- with .Values.finalBackup }}
-  finalBackup: {{ . }}
+  finalBackup: {{ . | quote }}
   {{- end }}
   {{- with .Values.job }}
   job:
@@ -60,9 +60,10 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- with .Values.tls }}
-  {{- if .mode }}
+  {{- if or .mode (kindIs "bool" .mode) }}
   tls:
-    mode: {{ .mode }}
+    {{- /* YAML reads an unquoted Off in a file of values as false. */}}
+    mode: {{ .mode | default "Off" | quote }}
     {{- with .secretName }}
     secretName: {{ . | quote }}
     {{- end }}
@@ -70,7 +71,7 @@ spec:
     alternativeNames:
       {{- toYaml . | nindent 6 }}
     {{- end }}
-    opsPort: {{ .opsPort }}
+    opsPort: {{ .opsPort | default false }}
   {{- end }}
   {{- end }}
   {{- $snapshots := dict }}

@@ -133,7 +133,8 @@ spec:
                 default: {}
                 description: The volume of each member.
               resources:
-                description: Compute resources of each member's container.
+                description: Compute resources of each member's container. When absent, a new cluster requests 100m CPU and
+                  128Mi unless a LimitRange supplies requests; {} requests nothing.
                 properties:
                   requests:
                     additionalProperties:
@@ -335,6 +336,12 @@ spec:
                     maxProperties: 64
                     type: object
                     description: Annotations, such as those for a cloud's load balancer.
+                  ipFamilyPolicy:
+                    enum:
+                    - SingleStack
+                    - PreferDualStack
+                    type: string
+                    description: PreferDualStack gives the Service an IPv4 and an IPv6 address where Kubernetes has both.
                   perPod:
                     properties:
                       type:
@@ -351,6 +358,12 @@ spec:
                         maxProperties: 64
                         type: object
                         description: Annotations, such as those for a cloud's load balancer.
+                      ipFamilyPolicy:
+                        enum:
+                        - SingleStack
+                        - PreferDualStack
+                        type: string
+                        description: PreferDualStack gives the Service an IPv4 and an IPv6 address where Kubernetes has both.
                     type: object
                     description: One more Service for each member, with the name of its pod, so that clients outside Kubernetes
                       can address each. There are none when it is absent.

@@ -6,8 +6,9 @@
 {{- end -}}
 {{- end -}}
 
+{{- /* The name of a release may contain dots and start with a digit, but the name of a Service may not. */ -}}
 {{- define "oarlock-operator.service" -}}
-{{- include "oarlock-operator.name" . | trunc 55 | trimSuffix "-" -}}-metrics
+{{- regexReplaceAll "^([0-9])" (include "oarlock-operator.name" . | replace "." "-") "oarlock-${1}" | trunc 55 | trimSuffix "-" -}}-metrics
 {{- end -}}
 
 {{- define "oarlock-operator.image" -}}
@@ -25,14 +26,25 @@ yes
 
 {{- define "oarlock-operator.selector" -}}
 app.kubernetes.io/name: oarlock-operator
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "oarlock-operator.labels" -}}
 {{ include "oarlock-operator.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ regexReplaceAll "[-_.]+$" (.Chart.AppVersion | replace "+" "_" | trunc 63) "" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- /* Flux appends +REVISION to the version, and a label can contain no plus sign. */}}
+helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63) "" | quote }}
+{{- end -}}
+
+{{- /* Takes a list of further labels and the root context. The chart's own labels take precedence. */ -}}
+{{- define "oarlock-operator.labelsWith" -}}
+{{- merge (include "oarlock-operator.labels" (index . 1) | fromYaml) (index . 0 | default dict) | toYaml -}}
+{{- end -}}
+
+{{- /* It names no user by default: the image has one, and OpenShift assigns another. */ -}}
+{{- define "oarlock-operator.podSecurityContext" -}}
+{{- .Values.podSecurityContext | default (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toYaml -}}
 {{- end -}}
 
 {{- /* With watchNamespace there may be many releases of one name, and cluster roles have no namespace. */ -}}

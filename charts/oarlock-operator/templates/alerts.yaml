@@ -3,14 +3,11 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ include "oarlock-operator.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "oarlock-operator.name" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- include "oarlock-operator.labels" . | nindent 4 }}
-    {{- with .Values.metrics.monitorLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
 spec:
-  {{- $runbook := printf "runbook_url: %s#" .Values.metrics.runbook }}
-  {{- .Files.Get "files/alerts.yaml" | replace "runbook_url: docs/runbook.md#" $runbook | trimSuffix "\n" | nindent 2 }}
+  {{- $runbook := printf "runbook_url: '%s#${1}'" (.Values.metrics.runbook | default "docs/runbook.md" | replace "'" "''" | replace "$" "$$") }}
+  {{- regexReplaceAll "runbook_url: docs/runbook.md#(.*)" (.Files.Get "files/alerts.yaml") $runbook | trimSuffix "\n" | nindent 2 }}
 {{- end }}

@@ -1,9 +1,10 @@
 {{- /* Not in crds/: Helm never upgrades what is there. Kept on uninstall: deleting them would delete every cluster. */ -}}
 {{- if .Values.crds.install }}
 {{- $labels := include "oarlock-operator.labels" . | fromYaml }}
+{{- $kept := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" "kustomize.toolkit.fluxcd.io/prune" "disabled" }}
 {{- range $kind := list "raftclusters" "raftusers" "raftbackups" "raftbackupschedules" }}
 {{- $crd := $.Files.Get (printf "files/%s.yaml" $kind) | fromYaml }}
-{{- $meta := merge (dict "annotations" (dict "helm.sh/resource-policy" "keep") "labels" $labels) $crd.metadata }}
+{{- $meta := merge (dict "annotations" $kept "labels" $labels) $crd.metadata }}
 ---
 {{ set $crd "metadata" $meta | toYaml }}
 {{- end }}

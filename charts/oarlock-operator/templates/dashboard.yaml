@@ -5,12 +5,9 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "oarlock-operator.name" . | trunc 53 | trimSuffix "-" }}-dashboard
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- include "oarlock-operator.labels" . | nindent 4 }}
-    {{- with .Values.dashboard.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "oarlock-operator.labelsWith" (list .Values.dashboard.labels .) | nindent 4 }}
   {{- with .Values.dashboard.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

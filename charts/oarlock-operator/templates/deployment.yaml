@@ -1,8 +1,8 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ include "oarlock-operator.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "oarlock-operator.name" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 spec:
@@ -16,23 +16,14 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "oarlock-operator.labels" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- if or .Values.metrics.scrapeAnnotations .Values.podAnnotations }}
+        {{- include "oarlock-operator.labelsWith" (list .Values.podLabels .) | nindent 8 }}
+      {{- $scraped := dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080" "prometheus.io/path" "/metrics" }}
+      {{- with mergeOverwrite (ternary $scraped dict (not (empty .Values.metrics.scrapeAnnotations))) (.Values.podAnnotations | default dict) }}
       annotations:
-        {{- if .Values.metrics.scrapeAnnotations }}
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "8080"
-        prometheus.io/path: /metrics
-        {{- end }}
-        {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
-        {{- end }}
       {{- end }}
     spec:
-      serviceAccountName: {{ include "oarlock-operator.serviceAccount" . }}
+      serviceAccountName: {{ include "oarlock-operator.serviceAccount" . | quote }}
       automountServiceAccountToken: true
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
@@ -41,17 +32,13 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "oarlock-operator.podSecurityContext" . | nindent 8 }}
       containers:
         - name: operator
-          image: {{ include "oarlock-operator.image" . }}
+          image: {{ include "oarlock-operator.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE

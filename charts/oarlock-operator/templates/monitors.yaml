@@ -2,13 +2,10 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "oarlock-operator.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "oarlock-operator.name" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- include "oarlock-operator.labels" . | nindent 4 }}
-    {{- with .Values.metrics.monitorLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
 spec:
   selector:
     matchLabels:
@@ -25,16 +22,13 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "oarlock-operator.name" . | trunc 55 | trimSuffix "-" }}-members
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- include "oarlock-operator.labels" . | nindent 4 }}
-    {{- with .Values.metrics.monitorLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
 spec:
   namespaceSelector:
     {{- with .Values.watchNamespace }}
-    matchNames: [{{ . }}]
+    matchNames: [{{ . | quote }}]
     {{- else }}
     any: true
     {{- end }}

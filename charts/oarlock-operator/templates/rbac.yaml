@@ -4,9 +4,9 @@
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ ternary "Role" "ClusterRole" (ne $one "") }}
 metadata:
-  name: {{ include "oarlock-operator.name" . }}
+  name: {{ include "oarlock-operator.name" . | quote }}
   {{- with $one }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   {{- end }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
@@ -82,31 +82,44 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, update]
+  {{- $owners := .Values.rbac.changeOwners | default "Auto" }}
+  {{- if or (eq $owners "Always") (and (eq $owners "Auto") (.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
+  # The operator deletes none of these. OpenShift requires this permission to change an object's owner references.
+  - apiGroups: [""]
+    resources: [secrets, configmaps]
+    verbs: [delete]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [delete]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [delete]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ ternary "RoleBinding" "ClusterRoleBinding" (ne $one "") }}
 metadata:
-  name: {{ include "oarlock-operator.name" . }}
+  name: {{ include "oarlock-operator.name" . | quote }}
   {{- with $one }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   {{- end }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: {{ ternary "Role" "ClusterRole" (ne $one "") }}
-  name: {{ include "oarlock-operator.name" . }}
+  name: {{ include "oarlock-operator.name" . | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "oarlock-operator.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "oarlock-operator.serviceAccount" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- if .Values.rbac.readNodes }}
 ---
 # Whether the Node of a silent member is gone for good, and its disk with it. Without this, a person must say so.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ include "oarlock-operator.nodeReader" . }}
+  name: {{ include "oarlock-operator.nodeReader" . | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 rules:
@@ -120,15 +133,15 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ include "oarlock-operator.nodeReader" . }}
+  name: {{ include "oarlock-operator.nodeReader" . | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: {{ include "oarlock-operator.nodeReader" . }}
+  name: {{ include "oarlock-operator.nodeReader" . | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "oarlock-operator.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "oarlock-operator.serviceAccount" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- end }}

@@ -1,8 +1,8 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "oarlock-operator.service" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "oarlock-operator.service" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 spec:

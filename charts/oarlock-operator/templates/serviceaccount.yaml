@@ -1,8 +1,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "oarlock-operator.serviceAccount" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "oarlock-operator.serviceAccount" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}

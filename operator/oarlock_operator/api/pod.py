@@ -164,6 +164,10 @@ class ServiceShape(Model):
     annotations: Annotated[
         Texts | None, Field(max_length=64, description="Annotations, such as those for a cloud's load balancer.")
     ] = None
+    ip_family_policy: Annotated[
+        Literal["SingleStack", "PreferDualStack"] | None,
+        Field(description="PreferDualStack gives the Service an IPv4 and an IPv6 address where Kubernetes has both."),
+    ] = None
 
 
 class ServiceSettings(ServiceShape):

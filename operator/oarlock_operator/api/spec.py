@@ -198,7 +198,13 @@ class Spec(Model):
         Field(min_length=1, max_length=512, description="Image of the members; the operator's default when absent."),
     ] = None
     storage: Storage = Field(default=Storage(), description="The volume of each member.")
-    resources: Annotated[Resources | None, Field(description="Compute resources of each member's container.")] = None
+    resources: Annotated[
+        Resources | None,
+        Field(
+            description="Compute resources of each member's container. When absent, a new cluster requests 100m CPU "
+            "and 128Mi unless a LimitRange supplies requests; {} requests nothing."
+        ),
+    ] = None
     min_ready_seconds: Annotated[
         int,
         Field(

@@ -4,8 +4,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   annotations:
     helm.sh/hook: {{ $hook }}
     helm.sh/hook-weight: "-1"
@@ -15,8 +15,8 @@ automountServiceAccountToken: false
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   annotations:
     helm.sh/hook: {{ $hook }}
     helm.sh/hook-weight: "-1"
@@ -24,14 +24,14 @@ metadata:
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
-    resourceNames: [{{ include "oarlock-cluster.name" . }}]
+    resourceNames: [{{ include "oarlock-cluster.name" . | quote }}]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   annotations:
     helm.sh/hook: {{ $hook }}
     helm.sh/hook-weight: "-1"
@@ -39,26 +39,26 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ $name }}
+  name: {{ $name | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ $name }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ $name | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     app.kubernetes.io/name: oarlock-cluster-test
-    app.kubernetes.io/instance: {{ .Release.Name }}
+    app.kubernetes.io/instance: {{ .Release.Name | quote }}
   annotations:
     helm.sh/hook: {{ $hook }}
     helm.sh/hook-delete-policy: {{ $delete }}
 spec:
   restartPolicy: Never
-  serviceAccountName: {{ $name }}
+  serviceAccountName: {{ $name | quote }}
   automountServiceAccountToken: true
   enableServiceLinks: false
   {{- with .Values.test.pullSecrets | default (.Values.pod).imagePullSecrets }}
@@ -75,8 +75,16 @@ spec:
   {{- end }}
   securityContext:
     runAsNonRoot: true
+    {{- /* The test runs as the members' user. OpenShift assigns one, and rejects any other. */}}
+    {{- $members := (.Values.pod).securityContext }}
+    {{- if and (kindIs "map" $members) (ne (toString $members.runAsUser) "0") }}
+    {{- with pick $members "runAsUser" "runAsGroup" }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    {{- else if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
     runAsUser: 65532
     runAsGroup: 65532
+    {{- end }}
     seccompProfile:
       type: RuntimeDefault
   containers:
@@ -87,7 +95,7 @@ spec:
         - -c
         - |
           {{- .Files.Get "files/writes.py" | nindent 10 }}
-      args: [{{ .Release.Namespace }}, {{ include "oarlock-cluster.name" . }}, {{ include "oarlock-cluster.scheme" . }}]
+      args: [{{ .Release.Namespace | quote }}, {{ include "oarlock-cluster.name" . | quote }}, {{ include "oarlock-cluster.scheme" . }}]
       {{- $tls := eq (include "oarlock-cluster.scheme" .) "https" }}
       {{- if or $tls (.Values.auth).enabled }}
       env:
@@ -109,6 +117,7 @@ spec:
           cpu: 10m
           memory: 64Mi
         limits:
+          cpu: 500m
           memory: 256Mi
       securityContext:
         allowPrivilegeEscalation: false

@@ -3,16 +3,16 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "oarlock-operator.name" . | trunc 58 | trimSuffix "-" }}-test
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     app.kubernetes.io/name: oarlock-operator-test
-    app.kubernetes.io/instance: {{ .Release.Name }}
+    app.kubernetes.io/instance: {{ .Release.Name | quote }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   restartPolicy: Never
-  serviceAccountName: {{ include "oarlock-operator.serviceAccount" . }}
+  serviceAccountName: {{ include "oarlock-operator.serviceAccount" . | quote }}
   automountServiceAccountToken: true
   enableServiceLinks: false
   {{- with .Values.image.pullSecrets }}
@@ -20,14 +20,10 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    seccompProfile:
-      type: RuntimeDefault
+    {{- include "oarlock-operator.podSecurityContext" . | nindent 4 }}
   containers:
     - name: test
-      image: {{ include "oarlock-operator.image" . }}
+      image: {{ include "oarlock-operator.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       command:
         - python3
@@ -42,6 +38,7 @@ spec:
           cpu: 10m
           memory: 64Mi
         limits:
+          cpu: 500m
           memory: 256Mi
       securityContext:
         allowPrivilegeEscalation: false
