@@ -46,6 +46,7 @@ SCENARIOS = {
     "IPv6": ("tests/e2e/scenarios/ipv6.py", "-k", "single"),
     "access": ("tests/e2e/scenarios/access.py",),
     "pods": ("tests/e2e/scenarios/pods.py",),
+    "restricted namespace": ("tests/e2e/scenarios/restricted.py",),
     "backups": ("tests/e2e/scenarios/backups.py",),
     "bucket": ("tests/e2e/scenarios/bucket.py",),
     "downgrades": ("tests/e2e/scenarios/downgrades.py",),

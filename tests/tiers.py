@@ -111,6 +111,10 @@ def conformance() -> None:
         prepare(PYTHON, "tests/tools/conform.py")
 
 
+def helm() -> None:
+    prepare(PYTHON, "tests/tools/helm.py", "version")
+
+
 def s3_server() -> None:
     if shutil.which("go"):  # without it the test that needs one is skipped
         prepare(PYTHON, "tests/s3/server.py")
@@ -272,7 +276,7 @@ TIERS = (
     Tier(
         *("apiserver", 1, ("tests/apiserver",)),
         permits=(machine.go,),
-        prepares=(kubernetes,),
+        prepares=(kubernetes, helm),
         first_time=COMPILED,
     ),
     Tier(

@@ -103,10 +103,11 @@ def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
     noted = 0  # replicas, as they were
     if resuming or diagnosis.verdict is Verdict.HIBERNATED:
         noted = diagnosis.replicas if diagnosis.confirmed else replicas_before(world)
+    stages = {pod.tls_stage for pod in world.pods}
     wanted = [
         services.peers_service(cluster),
-        services.client_service(cluster),
-        *services.pod_services(cluster, places(world)),
+        services.client_service(cluster, stages),
+        *services.pod_services(cluster, places(world), stages),
         network.policy(cluster, world.operator_namespace),
         statefulset.statefulset(
             cluster,

@@ -63,8 +63,8 @@ UNPRUNED = {
     "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
     "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
 }
-"""Annotations of objects that have no owner. Argo CD can take `app.kubernetes.io/instance` for its own tracking label,
-and would then delete such an object because it is not in Git."""
+"""Annotations of every object with `labels`. Argo CD can take `app.kubernetes.io/instance` for its own tracking label.
+It then deletes such an object whenever it has no owner: a retained claim, or a restored or orphaned child."""
 
 BACKUP_LABEL = f"{GROUP}/backup"
 """On Jobs and their pods: the RaftBackup that they work for."""

@@ -51,7 +51,12 @@ class ApiServer:
             "kube-apiserver": [
                 *(f"--etcd-servers=http://127.0.0.1:{self._etcd}", "--bind-address=127.0.0.1"),
                 *(f"--secure-port={self.port}", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"),
-                *("--service-cluster-ip-range=10.0.0.0/24", "--authorization-mode=RBAC", "--profiling=false"),
+                *(
+                    "--service-cluster-ip-range=10.0.0.0/20,fd00::/112",
+                    "--authorization-mode=RBAC",
+                    "--profiling=false",
+                ),
+                "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",  # as on OpenShift
                 # Nobody makes service accounts here, and a pod would be refused without one.
                 *("--disable-admission-plugins=ServiceAccount", f"--token-auth-file={state}/tokens.csv"),
                 *(f"--tls-cert-file={pki}/apiserver.crt", f"--tls-private-key-file={pki}/apiserver.key"),

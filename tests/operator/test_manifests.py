@@ -83,6 +83,7 @@ def test_pods_say_where_their_metrics_are() -> None:
         "prometheus.io/scrape": "true",
         "prometheus.io/port": str(ops),
         "prometheus.io/path": "/metrics",
+        **names.UNPRUNED,
     }
 
 
@@ -178,7 +179,7 @@ def test_nothing_is_made_while_the_cluster_is_deleted() -> None:
 
 
 def claim(size: str = "1Gi", *, owned: bool = False, phase: str = "Bound", **changes: Any) -> Any:
-    meta: Manifest = {"name": "data-demo-0", "uid": "volume-0"}
+    meta: Manifest = {"name": "data-demo-0", "uid": "volume-0", "annotations": dict(names.UNPRUNED)}
     if owned:
         meta["ownerReferences"] = [names.owner(NAME, UID, controller=False)]
     manifest = {"metadata": meta, "spec": {"resources": {"requests": {"storage": size}}}, "status": {"phase": phase}}
@@ -260,7 +261,7 @@ def test_spec_has_these_fields_and_nothing_more() -> None:
     schema = version["schema"]["openAPIV3Schema"]["properties"]
     assert list(schema["spec"]["properties"]) == [
         *("replicas", "hibernated", "image", "storage", "resources", "minReadySeconds"),
-        *("pod", "service", "tls", "snapshots", "auth", "bootstrap", "finalBackup", "finalBackupDestination"),
+        *("pod", "service", "tls", "snapshots", "auth", "bootstrap", "job", "finalBackup", "finalBackupDestination"),
     ]
     assert list(schema["spec"]["properties"]["storage"]["properties"]) == ["size", "storageClassName", "retention"]
     replicas = schema["spec"]["properties"]["replicas"]

@@ -103,3 +103,15 @@ async def test_a_damaged_record_on_one_claim_is_ignored() -> None:
     sim.make_cluster(3)
     await sim.run(40)
     assert resources(sim) == [DEFAULT] * 3
+
+
+@pytest.mark.slow
+async def test_existing_claims_are_protected_from_argo_cd(released_template: Template) -> None:
+    sync = "argocd.argoproj.io/sync-options"
+    sim = await created_by_the_release(released_template)
+    claims = [("PersistentVolumeClaim", names.claim(NAME, ordinal)) for ordinal in range(4)]
+    sim.objects[claims[0]]["metadata"]["annotations"][sync] = "Prune=confirm"
+    sim.scale(4)
+    await sim.run(40)
+    found = [sim.objects[claim]["metadata"]["annotations"][sync] for claim in claims]
+    assert found == ["Prune=confirm", *["Prune=false,Delete=false"] * 3]

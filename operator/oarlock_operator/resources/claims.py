@@ -29,11 +29,8 @@ def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = Fa
         return None
     noted = member or volume.member
     temporary = _temporary(cluster, volume, new=new)
-    if (deletes_volumes(cluster), noted, temporary) == (
-        owned(volume.manifest, cluster),
-        volume.member,
-        volume.temporary,
-    ):
+    live = owned(volume.manifest, cluster), volume.member, volume.temporary
+    if (deletes_volumes(cluster), noted, temporary) == live and names.UNPRUNED.keys() <= _annotations(volume).keys():
         return None
     return _claim(cluster, volume, noted, requested(volume), temporary=temporary)
 
@@ -46,13 +43,19 @@ def grown(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = Fal
     return _claim(cluster, volume, member or volume.member, cluster.spec.storage.size, temporary=temporary)
 
 
+def _annotations(volume: Volume) -> dict[str, str]:
+    return dict(volume.manifest.get("metadata", {}).get("annotations", {}))
+
+
 def _temporary(cluster: Cluster, volume: Volume, *, new: bool) -> bool:
     """Is it there for a further member only? Not once the spec asks for as many. A volume that was kept stays kept."""
     return volume.ordinal >= cluster.spec.replicas and (volume.temporary or new)
 
 
 def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary: bool) -> Manifest:
-    annotations = {names.MEMBER_ANNOTATION: noted} if noted else {}
+    # The claim template of an older StatefulSet lacks the annotations for Argo CD. A user's own values stay.
+    annotations = {key: _annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
+    annotations |= {names.MEMBER_ANNOTATION: noted} if noted else {}
     if temporary or volume.temporary:  # said, not left out: who else has applied it would keep it
         annotations[names.TEMPORARY_ANNOTATION] = "true" if temporary else "false"
     owners = [names.owner(cluster.name, cluster.uid, controller=False)] if deletes_volumes(cluster) else []
@@ -64,7 +67,7 @@ def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary
             "namespace": cluster.namespace,
             # A precondition: applied to a claim that is gone, this must not make a new one.
             "uid": volume.uid,
-            **({"annotations": annotations} if annotations else {}),
+            "annotations": annotations,
             **({"ownerReferences": owners} if owners else {}),
         },
         "spec": {"resources": {"requests": {"storage": size}}},

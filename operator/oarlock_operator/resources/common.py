@@ -24,7 +24,7 @@ def child(
             "namespace": cluster.namespace,
             "labels": names.labels(cluster.name),
             "ownerReferences": [names.owner(cluster.name, cluster.uid)],
-            **({"annotations": dict(annotations)} if annotations else {}),
+            "annotations": {**names.UNPRUNED, **(annotations or {})},
         },
         **body,
     }

@@ -22,11 +22,15 @@ REQUESTS: tuple[Request, ...] = (("cpu", "100m"), ("memory", "128Mi"))
 
 
 class Defaults(BaseModel):
-    """`requests` apply while `spec.resources` is absent."""
+    """`requests` apply while `spec.resources` is absent.
+
+    `assigned_ids` leaves the pods' user and groups to the platform while `spec.pod.securityContext` is absent.
+    """
 
     model_config = ConfigDict(frozen=True)
 
     requests: tuple[Request, ...] = ()
+    assigned_ids: bool = False
 
     def annotations(self) -> dict[str, str]:
         """Returns the record for the volume claims."""

@@ -15,6 +15,7 @@ AS_IN_A_POD = (
     *("nodeSelector", "tolerations", "affinity", "priorityClassName", "serviceAccountName", "imagePullSecrets"),
 )
 """Fields that stand in a pod's spec as they stand in `spec.pod`."""
+IDS = ("runAsUser", "runAsGroup", "fsGroup")
 
 
 def settle(body: Manifest, settings: PodSettings) -> None:
@@ -38,5 +39,13 @@ def settle(body: Manifest, settings: PodSettings) -> None:
     if "containerSecurityContext" in asked:
         container["securityContext"] = asked["containerSecurityContext"]
     container["env"] += asked.get("env", [])
-    container["volumeMounts"] += asked.get("volumeMounts", [])
+    mounts = asked.get("volumeMounts", [])
+    replaced = {mount["mountPath"] for mount in mounts} & {"/tmp"}  # Kubernetes rejects two mounts at one path.
+    container["volumeMounts"] = [one for one in container["volumeMounts"] if one["mountPath"] not in replaced] + mounts
     spec["volumes"] += asked.get("volumes", [])
+
+
+def without_ids(spec: Manifest) -> Manifest:
+    """Returns the spec of a pod without its user and groups, so that the platform can assign them."""
+    kept = {key: value for key, value in spec.get("securityContext", {}).items() if key not in IDS}
+    return {**spec, "securityContext": kept}

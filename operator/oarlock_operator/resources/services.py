@@ -4,6 +4,9 @@ Service for each pod, if `spec.service.perPod` asks for them.
 The headless one publishes addresses that are not ready: members must find each other before anybody is ready.
 All select labels that a recreated pod has at once: the template's, and the pod's name, which Kubernetes adds. Labels
 that an operator writes are missing on it.
+
+A service mesh parses traffic as `appProtocol` declares it. The headless Service declares `tcp`, because members and the
+operator connect to pod addresses, which a mesh does not route as HTTP.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from typing import Any
 
 from .. import names
 from ..api.pod import ServiceSettings, ServiceShape
+from ..stage import TlsStage, of_spec
 from ..world import Cluster, Manifest
 from .common import child
 
@@ -20,32 +24,45 @@ POD_NAME = "statefulset.kubernetes.io/pod-name"
 """Label that Kubernetes gives to each pod of a StatefulSet."""
 
 
-def _port(name: str, number: int, protocol: str = "http") -> dict[str, Any]:
+def _port(name: str, number: int, protocol: str = "tcp") -> dict[str, Any]:
     return {"name": name, "port": number, "targetPort": name, "protocol": "TCP", "appProtocol": protocol}
 
 
-def client_service(cluster: Cluster) -> Manifest:
-    return _for_clients(cluster, cluster.name, cluster.spec.service or ServiceSettings(), names.selector(cluster.name))
+def client_protocol(cluster: Cluster, stages: Iterable[TlsStage]) -> str:
+    """Returns `tcp` if clients may use both HTTP and HTTPS, now or during a change. `stages` are those of the pods."""
+    found = {of_spec(cluster.spec.tls), *stages}
+    return "http" if found == {TlsStage.PLAIN} else "https" if found == {TlsStage.REQUIRED} else "tcp"
 
 
-def pod_services(cluster: Cluster, pods: Iterable[int]) -> list[Manifest]:
+def client_service(cluster: Cluster, stages: Iterable[TlsStage] = ()) -> Manifest:
+    shape = cluster.spec.service or ServiceSettings()
+    return _for_clients(cluster, cluster.name, shape, names.selector(cluster.name), client_protocol(cluster, stages))
+
+
+def pod_services(cluster: Cluster, pods: Iterable[int], stages: Iterable[TlsStage] = ()) -> list[Manifest]:
     """For clients that address each member; `pods` are ordinals."""
     shape = cluster.spec.service.per_pod if cluster.spec.service is not None else None
     if shape is None:
         return []
     called = [names.pod(cluster.name, ordinal) for ordinal in pods]
-    return [_for_clients(cluster, pod, shape, names.selector(cluster.name) | {POD_NAME: pod}) for pod in called]
+    selector, protocol = names.selector(cluster.name), client_protocol(cluster, stages)
+    return [_for_clients(cluster, pod, shape, selector | {POD_NAME: pod}, protocol) for pod in called]
 
 
-def _for_clients(cluster: Cluster, name: str, shape: ServiceShape, selector: dict[str, str]) -> Manifest:
-    spec = {"type": shape.type, "selector": selector, "ports": [_port("client", names.CLIENT_PORT)]}
-    return child(cluster, "v1", "Service", name, shape.annotations, spec=spec)
+def _for_clients(cluster: Cluster, name: str, shape: ServiceShape, selector: dict[str, str], protocol: str) -> Manifest:
+    spec = {"type": shape.type, "selector": selector, "ports": [_port("client", names.CLIENT_PORT, protocol)]}
+    return child(cluster, "v1", "Service", name, shape.annotations, spec=spec | _families(shape))
+
+
+def _families(shape: ServiceShape | None) -> dict[str, str]:
+    return {"ipFamilyPolicy": shape.ip_family_policy} if shape is not None and shape.ip_family_policy else {}
 
 
 def peers_service(cluster: Cluster) -> Manifest:
     spec = {
         "clusterIP": "None",
         "publishNotReadyAddresses": True,
+        **_families(cluster.spec.service),
         "selector": names.selector(cluster.name),
         "ports": [
             _port("client", names.CLIENT_PORT),

@@ -23,9 +23,10 @@ from ..stage import TlsStage
 from ..world import Cluster, Manifest
 from .common import child
 from .defaults import NONE, Defaults
-from .pods import settle
+from .pods import settle, without_ids
 
 USER = 65532
+CONTAINER = "oarlock"
 GRACE_SECONDS = 30
 # For a Prometheus that finds pods by annotations; others have the chart's PodMonitor.
 SCRAPED = {
@@ -63,15 +64,18 @@ def template(
         asked = json.dumps({"requests": dict(defaults.requests)})
     ops = stage is not TlsStage.PLAIN and cluster.spec.tls is not None and cluster.spec.tls.ops_port
     settings = cluster.spec.pod.model_dump_json(exclude_none=True) if cluster.spec.pod is not None else ""
-    return _template(cluster.name, cluster.namespace, cluster.spec.image or default_image, asked, stage, ops, settings)
+    image = cluster.spec.image or default_image
+    return _template(cluster.name, cluster.namespace, image, asked, stage, ops, settings, defaults.assigned_ids)
 
 
 @lru_cache(maxsize=1024)
 def _template(
-    name: str, namespace: str, image: str, resources: str, stage: TlsStage, ops: bool, settings: str
+    name: str, namespace: str, image: str, resources: str, stage: TlsStage, ops: bool, settings: str, assigned_ids: bool
 ) -> Template:
-    metadata = {"labels": names.labels(name), "annotations": SCRAPED}
+    metadata = {"labels": names.labels(name), "annotations": SCRAPED | names.UNPRUNED}
     body = {"metadata": metadata, "spec": _pod(name, namespace, image, resources, stage.scheme)}
+    if assigned_ids:
+        body["spec"] = without_ids(body["spec"])
     if stage is not TlsStage.PLAIN:
         _encrypt(body, name, names.client_url(name, namespace, "$(POD_NAME)", stage.scheme), stage, ops)
     if settings:
@@ -165,7 +169,7 @@ def _encrypt(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: b
         TlsStage.PERMISSIVE: ("permissive", "required"),
         TlsStage.REQUIRED: ("required", "required"),
     }[stage]
-    annotations = {**SCRAPED, names.TLS_ANNOTATION: stage.value}
+    annotations = {**body["metadata"]["annotations"], names.TLS_ANNOTATION: stage.value}
     (container,) = body["spec"]["containers"]
     container["args"] += [
         f"--tls-cert={CERTIFICATE_DIRECTORY}/tls.crt",
@@ -222,7 +226,7 @@ def _pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> 
 
 def _container(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:
     container: dict[str, Any] = {
-        "name": "oarlock",
+        "name": CONTAINER,
         "image": image,
         "imagePullPolicy": "IfNotPresent",
         "args": [

@@ -1,0 +1,189 @@
+"""Every valid spec, name and Helm value renders objects that the real API server accepts.
+
+The cases are seeded. OARLOCK_RENDER_SEEDS=N runs more of them.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import pathlib
+import random
+import re
+import shutil
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import pytest
+import yaml
+from tests.apiserver import valid
+from tests.apiserver.conftest import Port
+from tests.apiserver.server import ApiServer
+from tests.charts.rendering import CLUSTER, OPERATOR, template
+from tests.e2e.cluster import until
+
+from oarlock_operator import act, crd, ensure, names, observe
+from oarlock_operator.admission import new_defaults
+from oarlock_operator.backups import job, view
+from oarlock_operator.backups.order import Order
+from oarlock_operator.diagnose import diagnose
+from oarlock_operator.kube import Kube, Manifest
+from oarlock_operator.resources import budget, logins
+from oarlock_operator.world import Cluster, World
+
+SEEDS = range(int(os.environ.get("OARLOCK_RENDER_SEEDS", "16")))
+APPLY = {"content-type": "application/apply-patch+yaml"}
+DRY_RUN = {"dryRun": "All", "fieldManager": "test", "fieldValidation": "Strict", "force": "true"}
+VERSIONS = ("0.2.0", "0.2.0+c3a9aec1b2c3", "0.2.0-rc.1+" + "a." * 40 + "1", "0.2.0-rc.10+" + "a." * 40 + "1")
+
+
+def spec_schema(plural: str) -> Any:
+    return crd.DEFINITIONS[plural]()["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _prerequisites(server: ApiServer) -> None:
+    """The kinds of the Prometheus Operator get no schema here; tests/charts checks them against the real ones."""
+    server.make("/apis/scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "2027"}, "value": 1})
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    for kind in ("ServiceMonitor", "PodMonitor", "PrometheusRule"):
+        group, plural = "monitoring.coreos.com", f"{kind.lower()}s"
+        spec = {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural}}
+        versions = {"versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}
+        definition = {"metadata": {"name": f"{plural}.{group}"}, "spec": spec | versions}
+        server.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+        until("it is served", partial(is_served, server, f"/apis/{group}/v1/{plural}"), 60)
+
+
+def is_served(server: ApiServer, path: str) -> bool:
+    return server.http.get(path).is_success
+
+
+def namespace(server: ApiServer, rng: random.Random) -> str:
+    name = valid.name(rng, 63, valid.NUMBERS)
+    assert server.http.post("/api/v1/namespaces", json={"metadata": {"name": name}}).status_code in (201, 409)
+    return name
+
+
+def assert_accepted(server: ApiServer, manifest: Manifest, text: str = "") -> None:
+    """Sends the object, and the pod that its controller would create, as a dry run with strict validation.
+
+    `text` is its YAML. The API server must parse that itself, because Python and Go disagree about what is a string.
+    """
+    text = text or json.dumps(manifest)
+    api, meta, kind = manifest["apiVersion"], manifest["metadata"], manifest["kind"].lower()
+    inside = f"/namespaces/{meta['namespace']}" if "namespace" in meta else ""
+    plural = kind.removesuffix("y") + "ies" if kind.endswith("y") else f"{kind}s"
+    path = f"/{'apis' if '/' in api else 'api'}/{api}{inside}/{plural}/{meta['name']}"
+    response = server.http.patch(path, params=DRY_RUN, headers=APPLY, content=text)
+    assert response.is_success, f"{response.text}\n{text[:5000]}"
+    if kind == "service":  # Kubernetes 1.33 is stricter about these names than the version that runs here.
+        assert re.fullmatch("[a-z][-a-z0-9]*", meta["name"])
+    if kind in ("statefulset", "job", "deployment"):
+        assert_accepted(server, pod_of(response.json()))
+
+
+def pod_of(controller: Manifest) -> Manifest:
+    name, pod = controller["metadata"]["name"], controller["spec"]["template"]
+    meta = {**pod["metadata"], "name": f"{name[:57]}-bcdfg", "namespace": controller["metadata"]["namespace"]}
+    spec = pod["spec"]
+    if controller["kind"] == "StatefulSet":
+        last = names.pod(name, 9)  # The highest ordinal is that of a temporary member in a cluster of nine.
+        labels = {"controller-revision-hash": f"{name}-{'b' * 10}", "statefulset.kubernetes.io/pod-name": last}
+        meta |= {"name": last, "labels": meta["labels"] | labels}
+        data = {"name": "data", "persistentVolumeClaim": {"claimName": names.claim(name, 9)}}
+        spec = spec | {"hostname": last, "subdomain": controller["spec"]["serviceName"]}
+        spec["volumes"] = [data, *spec["volumes"]]
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
+
+
+async def create(kube: Kube, kind: str, namespace: str, name: str, spec: Manifest) -> Manifest:
+    meta = {"name": name, "namespace": namespace}
+    return await kube.create({"apiVersion": names.API_VERSION, "kind": kind, "metadata": meta, "spec": spec})
+
+
+async def create_children(kube: Kube, cluster: Cluster) -> World:
+    """Performs the operator's own steps until nothing differs, which also shows that it does not write forever."""
+    for _ in range(8):
+        world = await observe.objects(kube, cluster.namespace, cluster.name, cluster.uid)
+        assert world is not None
+        world = replace(world, default_image="oarlock/node:1", operator_namespace="2027", now=1.8e9)
+        world = replace(world, new_defaults=await new_defaults(kube, world))
+        if not (steps := ensure.ensure(world, diagnose(world))):
+            return world
+        for step in steps:
+            await act.make(step, world, kube)
+    raise AssertionError(f"the operator keeps writing: {steps}")
+
+
+def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
+    backup = view.backup(raw)
+    for action in ("take", "delete", "find"):
+        order = Order(action=action, cluster=cluster.name, destination=backup.spec.destination)
+        yield job.job(backup, order, "oarlock/operator:1", cluster)
+    if cluster.spec.bootstrap is not None and (restore := cluster.spec.bootstrap.restore) is not None:
+        order = Order(action="restore", cluster=cluster.name, destination=restore)
+        yield job.restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, real: Port, seed: int) -> None:
+    rng, kube = random.Random(seed), real.kube
+    where, spec = namespace(server, rng), valid.value(rng, spec_schema(names.PLURAL))
+    raw = await create(kube, names.KIND, where, valid.name(rng, 40), spec)
+    cluster = observe.cluster(raw)
+    world = await create_children(kube, cluster)
+    assert world.statefulset is not None
+    tls = cluster.spec.tls
+    assert world.certified == (tls is not None and tls.mode != "Off" and not tls.secret_name)
+
+    (claim,) = world.statefulset["spec"]["volumeClaimTemplates"]
+    claim["metadata"] |= {"name": names.claim(cluster.name, 9), "namespace": where}
+    backup = await create(
+        kube, names.BACKUP_KIND, where, valid.name(rng, 52), valid.value(rng, spec_schema(names.BACKUP_PLURAL))
+    )
+    others = [claim, pod_of(world.statefulset), budget.budget(cluster, 2), logins.secret(world, None, "token")]
+    for manifest in (*others, *jobs(cluster, backup)):
+        assert_accepted(server, manifest)
+    for made in (raw, backup, *world.children.values()):  # Short names recur in other cases.
+        await kube.delete(made, unchanged=False)
+
+
+def chart_values(rng: random.Random, chart: pathlib.Path) -> Manifest:
+    schema = json.loads((chart / "values.schema.json").read_text())
+    if chart == CLUSTER:  # The chart passes these through, and only the CRD describes them.
+        fields = spec_schema(names.PLURAL)["properties"]
+        schema["properties"] |= {key: fields[key] for key in ("bootstrap", "finalBackupDestination", "job")}
+    values: Manifest = valid.value(rng, schema)
+    return values
+
+
+@pytest.mark.parametrize("chart", [OPERATOR, CLUSTER], ids=lambda chart: chart.name)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_objects_of_valid_helm_values_are_accepted(
+    server: ApiServer, tmp_path: pathlib.Path, chart: pathlib.Path, seed: int
+) -> None:
+    rng = random.Random(seed)
+    values, release = chart_values(rng, chart), valid.name(rng, 53, (*valid.NUMBERS, "a.b"))
+    if chart == CLUSTER and not re.fullmatch("[a-z][-a-z0-9]{0,39}", release):
+        values["name"] = valid.name(rng, 40)
+    if values.get("watchNamespace"):
+        values["watchNamespace"] = namespace(server, rng)
+    copy = shutil.copytree(chart, tmp_path / chart.name)
+    described = yaml.safe_load((chart / "Chart.yaml").read_text()) | {"version": VERSIONS[seed % len(VERSIONS)]}
+    (copy / "Chart.yaml").write_text(yaml.safe_dump(described))
+    (tmp_path / "values.json").write_text(json.dumps(values))
+    rendered = template(copy, "-f", tmp_path / "values.json", release=release, namespace=namespace(server, rng))
+    for document in rendered.split("\n---\n"):
+        manifest = yaml.load(document, yaml.CSafeLoader)
+        if manifest and manifest["kind"] != "CustomResourceDefinition":
+            assert_accepted(server, manifest, document)
+        elif manifest:  # Validating a whole definition takes seconds, and only its metadata depends on the values.
+            labelled = {
+                "apiVersion": "v1",
+                "kind": "Namespace",
+                "metadata": manifest["metadata"] | {"name": "crd"},
+            }
+            assert_accepted(server, labelled)
