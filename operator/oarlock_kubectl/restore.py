@@ -33,6 +33,7 @@ from oarlock_operator import names
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
 
 PAUSE_SECONDS = 2.0
+OPERATOR_SECONDS = 30.0  # for the operator to reconcile a change
 
 
 def _source(source: str) -> str | None:
@@ -220,6 +221,7 @@ def _make(
         json.dump({**made, "metadata": made["metadata"] | where}, file, indent=1)
     say(f"if this command breaks off before {name} is there again: kubectl create -f {file.name}")
     if old:
+        _keep_ca(kubectl, old[0])
         kubectl.change("delete", f"{CLUSTERS}/{name}", "--wait=false")
         _until_gone(kubectl, end, CLUSTERS, name)
     _until_gone(kubectl, end, *everything)
@@ -253,6 +255,22 @@ def _save(kubectl: Kubectl, old: Manifest, backup: Verified, end: float) -> None
     if required and not _serves(old):
         patch = json.dumps({"spec": {"finalBackup": "None"}})
         kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=merge", "-p", patch)
+
+
+def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
+    """The CA would be deleted with the RaftCluster if its volumes are, and clients would reject the new members."""
+    name, spec = old["metadata"]["name"], old["spec"]
+    if spec.get("tls") is None or spec.get("storage", {}).get("retention", {}).get("whenDeleted") != "Delete":
+        return
+    patch = json.dumps({"spec": {"storage": {"retention": {"whenDeleted": "Retain"}}}})
+    kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=merge", "-p", patch)
+    end = time.monotonic() + OPERATOR_SECONDS
+    while time.monotonic() < end and names.PAUSED_ANNOTATION not in (old["metadata"].get("annotations") or {}):
+        found = _read(kubectl, CLUSTERS, name)
+        if all((one.get("status") or {}).get("observedGeneration") == one["metadata"]["generation"] for one in found):
+            return
+        time.sleep(PAUSE_SECONDS)
+    say(f"the operator does not reconcile {name}, so its CA is replaced: clients must load the new ca.crt")
 
 
 def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bool) -> None:

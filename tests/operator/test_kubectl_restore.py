@@ -225,3 +225,18 @@ def test_what_is_no_backup_is_refused() -> None:
     assert located("s3://b/c", {"region": "", "endpoint": "e"}) == {
         "s3": {"bucket": "b", "prefix": "c", "endpoint": "e"}
     }
+
+
+@pytest.mark.parametrize("observed", [1, 0], ids=["reconciled", "no-operator"])
+def test_a_restore_in_place_keeps_the_ca(monkeypatch: pytest.MonkeyPatch, observed: int) -> None:
+    monkeypatch.setattr(restore, "OPERATOR_SECONDS", 5.0 * observed)
+    there = Namespace("three", claims=("data-three-0",))
+    old = there.clusters["three"]
+    old["spec"] = {"tls": {}, "storage": {"retention": {"whenDeleted": "Delete"}}}
+    old["metadata"] |= {"generation": 1, "annotations": {}}
+    old["status"] = {"observedGeneration": observed}
+    done = run(monkeypatch, there, "three", "--from", "one", "--yes")
+    assert done.exit_code == 0, done.output
+    assert there.done[:2] == ['{"spec": {"storage": {"retention": {"whenDeleted": "Retain"}}}}', "delete three"]
+    assert there.clusters["three"]["spec"]["storage"]["retention"]["whenDeleted"] == "Delete"
+    assert ("its CA is replaced" in " ".join(done.output.split())) == (not observed)
