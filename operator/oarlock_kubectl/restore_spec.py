@@ -37,7 +37,7 @@ def manifest(
             "the spec of the original cluster is not known, so this one has the defaults: the default image and "
             "volume size, and no TLS. To choose a spec, edit and create the output of --dry-run"
         ]
-    if "auth" not in spec and (taken is None or taken.access_rights is not False) and (like is None or taken):
+    if "auth" not in spec and (taken is None or taken.access_rights is not False):
         notes.append("if the backup has access rights enabled, they stay enabled: set spec.auth to get a client token")
     spec["bootstrap"] = {"restore": dict(wanted)}
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}, notes

@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.operator.backupland import Land
+from tests.operator.test_backups import BACKUP, live
 from tests.operator.test_stored_backups import PROD, order
 from tests.operator.test_taking import PLACE, Members
 
@@ -113,6 +115,25 @@ async def test_the_program_records_the_spec_and_lists_it(
     (listed,) = catalog.decode(capsys.readouterr().out)
     assert listed.taken is not None
     assert (listed.directory, listed.taken.spec, listed.taken.access_rights) == ("demo/1", spec, False)
+
+
+async def test_the_operator_gives_the_job_the_spec_to_record() -> None:
+    land = Land()
+    land.add_cluster()
+    land.objects[names.KIND, "demo"]["spec"] |= {"image": "example/counter:1"}
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(land, 20, until=lambda: ("Job", "one-take") in land.objects)
+    (container,) = land.objects["Job", "one-take"]["spec"]["template"]["spec"]["containers"]
+    told = next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE)
+    assert json.loads(told)["spec"]["image"] == "example/counter:1"
+
+
+async def test_listed_backups_share_an_equal_spec(tmp_path: Path) -> None:
+    for day, replicas in enumerate((3, 5, 3), 1):
+        put(tmp_path / "raft", entry(day, spec={"replicas": replicas}))
+    specs = [one.taken and one.taken.spec for one in await listing.entries(store(PLACE, "", {}, str(tmp_path)))]
+    assert specs == [{"replicas": 3}, {"replicas": 5}, {"replicas": 3}]
+    assert specs[0] is specs[2]
 
 
 def test_a_long_list_fits_into_a_log_and_a_partial_one_is_noticed() -> None:

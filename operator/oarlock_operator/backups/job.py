@@ -18,14 +18,14 @@ from .. import names
 from ..api.job import JobSettings
 from ..resources.secret import TOKEN
 from ..world import Cluster
-from .order import CLAIM, NAMESPACE_VARIABLE, ORDER_VARIABLE, S3_SECRET, SECRETS, Order
+from .mounts import of_store
+from .order import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order
 from .view import Backup
 
 USER = 65532
 CONTAINER = "backup"
 KEPT_SECONDS = 600
 RESTORE_SECONDS = 24 * 3600
-S3_KEYS = {"AWS_ACCESS_KEY_ID": False, "AWS_SECRET_ACCESS_KEY": False, "AWS_SESSION_TOKEN": True}  # whether optional
 RESOURCES = {"requests": {"cpu": "200m", "memory": "128Mi"}, "limits": {"cpu": "500m", "memory": "384Mi"}}
 SECURITY: dict[str, Any] = {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
 IDS = {"runAsUser": USER, "runAsGroup": USER, "fsGroup": USER, "fsGroupChangePolicy": "OnRootMismatch"}
@@ -150,7 +150,6 @@ def _files(order: Order) -> tuple[list[Any], list[Any], list[Any]]:
     destination, cluster = order.destination, order.cluster
     volumes: list[dict[str, Any]] = [{"name": "tmp", "emptyDir": {}}]
     mounts: list[dict[str, Any]] = [{"name": "tmp", "mountPath": "/tmp"}]
-    environment: list[dict[str, Any]] = []
     if order.action in ("take", "restore"):
         token = {"name": names.admin_secret(cluster), "items": [{"key": TOKEN, "path": "token"}]}
         trusted = {
@@ -160,16 +159,6 @@ def _files(order: Order) -> tuple[list[Any], list[Any], list[Any]]:
         }
         volumes.append({"name": "cluster", "projected": {"sources": [{"secret": token}, {"secret": trusted}]}})
         mounts.append({"name": "cluster", "mountPath": SECRETS, "readOnly": True})
-    if destination.persistent_volume_claim is not None:
-        claim = {"claimName": destination.persistent_volume_claim.claim_name}
-        volumes.append({"name": "backups", "persistentVolumeClaim": claim})
-        mounts.append({"name": "backups", "mountPath": CLAIM, "readOnly": order.action not in ("take", "delete")})
-    if destination.s3 is not None and (secret := destination.s3.credentials_secret_name) is not None:
-        environment = [
-            {"name": key, "valueFrom": {"secretKeyRef": {"name": secret, "key": key, "optional": optional}}}
-            for key, optional in S3_KEYS.items()
-        ]
-        authority = {"secretName": secret, "items": [{"key": "ca.crt", "path": "ca.crt"}], "optional": True}
-        volumes.append({"name": "s3", "secret": authority})
-        mounts.append({"name": "s3", "mountPath": S3_SECRET, "readOnly": True})
-    return volumes, mounts, environment
+    read_only = order.action not in ("take", "delete")
+    store_volumes, store_mounts, environment = of_store(destination, read_only=read_only)
+    return volumes + store_volumes, mounts + store_mounts, environment

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping
+from typing import Any
 
 from .catalog import Entry
 from .order import MANIFEST
@@ -26,13 +27,23 @@ async def entries(store: Store) -> list[Entry]:
             directories[directory][name] = size
     waiting = iter(directories.items())
 
+    specs: dict[str, Any] = {}
+
     async def work() -> None:
         for directory, files in waiting:
             if (entry := await _entry(store, directory, files)) is not None:
-                found.append(entry)
+                found.append(_sharing_spec(entry, specs))
 
     await asyncio.gather(*(work() for _ in range(CONCURRENT_READS)))
     return sorted(found, key=lambda one: one.directory)
+
+
+def _sharing_spec(entry: Entry, specs: dict[str, Any]) -> Entry:
+    """Most backups record the same spec. Thousands of separate copies of it would exceed the pod's memory limit."""
+    if entry.taken is None or entry.taken.spec is None:
+        return entry
+    spec = specs.setdefault(repr(entry.taken.spec), entry.taken.spec)
+    return entry.model_copy(update={"taken": entry.taken.model_copy(update={"spec": spec})})
 
 
 async def _entry(store: Store, directory: str, files: Mapping[str, int]) -> Entry | None:
