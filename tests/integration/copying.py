@@ -77,13 +77,12 @@ async def writing(running: Cluster) -> AsyncIterator[Writes]:
                     writes.acknowledged.add(key)
             await asyncio.sleep(0.02)
 
-    async with asyncio.TaskGroup() as group:
-        for member in running.members.values():
-            group.create_task(write(member))
-        try:
-            yield writes
-        finally:
-            stop.set()
+    tasks = [asyncio.create_task(write(member)) for member in running.members.values()]
+    try:
+        yield writes
+    finally:
+        stop.set()
+        await asyncio.gather(*tasks)
 
 
 async def eventually(condition: Callable[[], object]) -> None:

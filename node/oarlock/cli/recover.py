@@ -286,7 +286,7 @@ def _grow_back(admin: Admin, lost: str, successor: str) -> list[str]:
             idle[now.node_id] = member_of(now, promote=learners.isdisjoint((url, now.peer_url)))
     if newcomers := list(idle.values()):
         say(f"adding {', '.join(m.id for m in newcomers)}")
-        admin.change(adding(newcomers))
+        admin.change(adding(newcomers), wait_on=("member_unreachable",))  # They are busy right after their reset.
         voters = {m.id for m in newcomers if m.promote}
         admin.wait_until(lambda now: voters <= {m.id for m in now.voters}, "the return of the other members")
     return [m.id for m in admin.configuration().voters]
