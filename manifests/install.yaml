@@ -1601,8 +1601,8 @@ spec:
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
               job:
                 description: Settings of the Jobs. Each field replaces the same field
-                  in spec.job of the RaftCluster. It is the only part of a RaftBackup
-                  that can be changed.
+                  in spec.job of the RaftCluster. A change also applies to Jobs that
+                  are waiting to start.
                 properties:
                   affinity:
                     description: Affinity of the pod.
@@ -2038,8 +2038,8 @@ spec:
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
               job:
                 description: Settings of the Jobs. Each field replaces the same field
-                  in spec.job of the RaftCluster. It is the only part of a RaftBackup
-                  that can be changed.
+                  in spec.job of the RaftCluster. A change also applies to Jobs that
+                  are waiting to start.
                 properties:
                   affinity:
                     description: Affinity of the pod.

@@ -48,6 +48,7 @@ SCENARIOS = {
     "pods": ("tests/e2e/scenarios/pods.py",),
     "restricted namespace": ("tests/e2e/scenarios/restricted.py",),
     "backups": ("tests/e2e/scenarios/backups.py",),
+    "backup records": ("tests/e2e/scenarios/records.py",),
     "bucket": ("tests/e2e/scenarios/bucket.py",),
     "downgrades": ("tests/e2e/scenarios/downgrades.py",),
     "upgrades": ("tests/e2e/scenarios/upgrades.py",),

@@ -79,7 +79,7 @@ EXPIRED_ANNOTATION = f"{GROUP}/expired"
 RECORD_ANNOTATION = f"{GROUP}/stored"
 """On a RaftBackup: where its backup is stored, and who owns it (`backups.view.Record`, as JSON)."""
 JOB_ANNOTATION = f"{GROUP}/job-settings"
-"""On a RaftBackup: its cluster's settings for Jobs, which a deletion needs after the cluster is gone. On a Job: the
+"""On a RaftBackup: the Job settings that it inherits, which a deletion needs after the cluster is gone. On a Job: the
 hash of the settings that it was created with."""
 CREATED_FOR_ANNOTATION = f"{GROUP}/created-for"
 """On a RaftBackup: uid of the RaftBackupSchedule that created it."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,6 +20,8 @@ from tests.operator.test_volumes import told
 from oarlock_operator import names
 from oarlock_operator.api.places import Destination
 from oarlock_operator.backups import __main__ as program
+from oarlock_operator.backups import planning, statuses
+from oarlock_operator.backups.news import BackupNews
 from oarlock_operator.backups.order import NAMESPACE_VARIABLE, Order, Outcome, Owner
 from oarlock_operator.backups.schedules import FAILED_KEPT
 from oarlock_operator.backups.stored import Failed, find
@@ -313,6 +316,53 @@ async def test_a_restore_whose_job_failed_after_the_cluster_started_is_finished(
         land.remove(("Job", "demo-restore"))
     await passes(land)
     assert cluster["status"]["restore"]["reason"] == "ResultLost"
+
+
+def test_a_restore_without_a_result_starts_the_loop_after_a_restart() -> None:
+    woken = []
+    loops: Any = SimpleNamespace(cluster_seen=lambda namespace, *_: woken.append(namespace))
+    for reason in ("Restored", "RestoreFailed"):
+        status = {"bootstrap": {"clusterID": "c"}, "restore": {"reason": reason}}
+        BackupNews(loops).cluster({"metadata": {"namespace": reason, "uid": "u"}, "status": status})
+    assert woken == ["RestoreFailed"]
+
+
+async def test_an_unexpected_exception_shows_in_the_status_and_stops_no_other_object(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def failing(function: Any) -> Any:
+        return lambda view, one, *more, **named: 1 / 0 if one.name == "bad" else function(view, one, *more, **named)
+
+    land = kubernetes()
+    land.put(names.BACKUP_KIND, "bad", BACKUP)
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    schedule = land.put(names.SCHEDULE_KIND, "bad", HOURLY)
+    with monkeypatch.context() as patch:
+        patch.setattr(planning, "of_backup", failing(planning.of_backup))
+        patch.setattr(statuses, "of_schedule", failing(statuses.of_schedule))
+        await finish(land)
+    assert land.condition("one")["status"] == "True"
+    assert "ZeroDivisionError" in land.condition("bad", "Stalled")["message"]
+    assert schedule["status"]["conditions"][0]["reason"] == "ReconcileError"
+    await passes(land)
+    assert (land.condition("bad", "Stalled"), schedule["status"]["conditions"][0]["reason"]) == ({}, "Scheduled")
+
+
+async def test_corrected_settings_of_a_schedule_reach_its_existing_backups() -> None:
+    land = kubernetes()
+    schedule = land.put(names.SCHEDULE_KIND, "hourly", {**HOURLY, "job": {"priorityClassName": "misspelt"}})
+    land.now += timedelta(hours=1)
+    await passes(land)
+    name = land.of("Job")[0]["metadata"]["name"]
+    refuse(land, name)
+    schedule["spec"]["job"] = {"nodeSelector": {"pool": "jobs"}}
+    await passes(land)
+    land.remove((names.SCHEDULE_KIND, "hourly"))
+    await finish(land, name.removesuffix("-take"))
+    assert (template(land, name).get("priorityClassName"), template(land, name)["nodeSelector"]) == (
+        None,
+        {"pool": "jobs"},
+    )
 
 
 async def test_a_restore_that_is_no_longer_wanted_is_cancelled() -> None:

@@ -109,6 +109,18 @@ async def test_a_recreated_backup_is_not_taken_again_if_its_stored_backup_is_gon
     assert not stored(land)
 
 
+@pytest.mark.parametrize(("with_data", "later", "count"), [(True, 0, 1), (False, 2, 1), (True, 2, 2)])
+async def test_a_name_can_be_reused_long_after_the_cluster_was_restored(
+    with_data: bool, later: int, count: int
+) -> None:
+    land = restored(await with_backup(), git=True)
+    land.objects[CLUSTER]["status"]["bootstrap"]["adopted"] = with_data
+    land.now += timedelta(hours=later)
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    await finish(land)
+    assert len(stored(land)) == count
+
+
 async def test_a_lookup_is_retried_until_the_store_can_be_read() -> None:
     land = restored(await with_backup())
     land.storage_error = "AccessDenied"

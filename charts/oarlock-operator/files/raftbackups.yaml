@@ -275,8 +275,8 @@ spec:
                     type: array
                     description: More environment variables, such as HTTPS_PROXY for the S3 service.
                 type: object
-                description: Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. It is
-                  the only part of a RaftBackup that can be changed.
+                description: Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. A change
+                  also applies to Jobs that are waiting to start.
               deletionPolicy:
                 default: Retain
                 description: What happens to the stored backup when the RaftBackup is deleted.

@@ -45,8 +45,8 @@ class Taking(Model):
     job: Annotated[
         JobSettings | None,
         Field(
-            description="Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. It "
-            "is the only part of a RaftBackup that can be changed."
+            description="Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. A "
+            "change also applies to Jobs that are waiting to start."
         ),
     ] = None
 

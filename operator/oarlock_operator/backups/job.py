@@ -20,7 +20,7 @@ from ..resources.secret import TOKEN
 from ..world import Cluster
 from .mounts import of_store
 from .order import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order
-from .view import Backup
+from .view import Backup, View
 
 USER = 65532
 CONTAINER = "backup"
@@ -37,8 +37,8 @@ AS_MEMBERS = {
 }
 
 
-def job(backup: Backup, order: Order, image: str, cluster: Cluster | None) -> dict[str, Any]:
-    """Returns the Job that takes, finds or deletes a backup. `cluster` may be gone."""
+def job(view: View, backup: Backup, order: Order, image: str) -> dict[str, Any]:
+    """Returns the Job that takes, finds or deletes a backup."""
     spec = backup.spec
     made = _job(order, image, spec.service_account_name)
     made["metadata"] |= {
@@ -53,7 +53,7 @@ def job(backup: Backup, order: Order, image: str, cluster: Cluster | None) -> di
     }
     for meta in (made["metadata"], made["spec"]["template"]["metadata"]):
         meta["labels"] = {**meta["labels"], names.BACKUP_LABEL: backup.name}
-    _settle(made, _asked(cluster_settings(cluster) if cluster is not None else backup.remembered) | _asked(spec.job))
+    _settle(made, _asked(inherited(view, backup)) | _asked(spec.job))
     return made
 
 
@@ -66,15 +66,25 @@ def restore_job(cluster: Cluster, order: Order, image: str, account: str | None)
         "ownerReferences": [names.owner(cluster.name, cluster.uid)],
     }
     made["spec"] |= {"backoffLimit": 3, "activeDeadlineSeconds": RESTORE_SECONDS}
-    _settle(made, _asked(cluster_settings(cluster)))
+    _settle(made, _asked(_cluster_settings(cluster)))
     return made
 
 
-def cluster_settings(cluster: Cluster) -> JobSettings:
+def inherited(view: View, backup: Backup) -> JobSettings:
+    """Returns the settings of the backup's cluster and schedule. The remembered ones stand in for one that is gone."""
+    cluster = view.clusters.get(backup.spec.cluster.name)
+    schedule = next((one for one in view.schedules if one.name == backup.schedule), None)
+    asked = _asked(_cluster_settings(cluster) if cluster is not None else backup.remembered)
+    if backup.schedule:
+        asked |= _asked(schedule.spec.job if schedule is not None else backup.remembered)
+    return JobSettings.model_validate(asked)
+
+
+def _cluster_settings(cluster: Cluster) -> JobSettings:
     """Returns `spec.job`, completed with those parts of `spec.pod` that usually apply to every pod of a namespace."""
     pod = cluster.spec.pod
-    inherited = pod.model_dump(mode="json", by_alias=True, exclude_none=True, include=AS_MEMBERS) if pod else {}
-    return JobSettings.model_validate(inherited | _asked(cluster.spec.job))
+    shared = pod.model_dump(mode="json", by_alias=True, exclude_none=True, include=AS_MEMBERS) if pod else {}
+    return JobSettings.model_validate(shared | _asked(cluster.spec.job))
 
 
 def _asked(settings: JobSettings | None) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..loops import Loops
+from .restores import OPEN
 
 
 class BackupNews:
@@ -37,7 +38,9 @@ class BackupNews:
         if (raw.get("spec") or {}).get("finalBackup") == "Required" or raw["metadata"].get("finalizers"):
             self.hear(raw, gone=False)
         begins = ((raw.get("spec") or {}).get("bootstrap") or {}).get("restore")
-        if begins and not ((raw.get("status") or {}).get("bootstrap") or {}).get("clusterID"):
+        status = raw.get("status") or {}
+        unsettled = (status.get("restore") or {}).get("reason") in OPEN
+        if unsettled or (begins and not (status.get("bootstrap") or {}).get("clusterID")):
             self._wake(raw["metadata"]["namespace"])
 
     def _wake(self, namespace: str) -> None:

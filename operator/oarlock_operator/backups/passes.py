@@ -7,7 +7,8 @@ restart loses nothing but that backoff; what a person made for a version that we
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -27,7 +28,7 @@ from .admission import REJECTED, admitted
 from .looking import Ask, look
 from .planning import Annotate, Create, EndJob, EndPod, Expire, Hold, Release
 from .retries import Retries
-from .view import Backup, Manifest, View
+from .view import Backup, Manifest, Schedule, View
 
 log = structlog.get_logger(__name__)
 
@@ -44,6 +45,7 @@ class BackupPasses:
         self._wall, self._ask = wall, ask
         self._retries, self._polls = Retries(), Backoff()
         self._jobs_active = True  # A Job may outlive the work that it was created for.
+        self._crashes: dict[str, str] = {}  # of this pass, by uid
         self._writes = 0  # steps that were carried out
         self._pending = False  # whether a write of this pass has failed, or waits for its retry
 
@@ -53,16 +55,13 @@ class BackupPasses:
         now, writes, self._pending = self._wall(), self._writes, False
         self._jobs_active = any(one.active for one in seen.jobs.values())
         self._retries.forget_old(now)
+        self._crashes.clear()
         seen, told = await self._backups(replace(seen, rejections=self._retries.rejections()), now)
         for cluster in seen.clusters.values():
-            await self._cluster(seen, cluster, now)
+            with self._isolated(cluster.uid):
+                await self._cluster(seen, cluster, now)
         for schedule in seen.schedules:
-            said = statuses.of_schedule(seen, schedule, now)
-            if said != schedule.status:
-                await self._tell(statuses.manifest(schedule, names.SCHEDULE_KIND, said))
-            if told:  # an old backup goes only once it is written down that a newer one is whole
-                await self._do(planning.of_schedule(seen, schedule, now))
-                await self._do(planning.retention(seen, schedule, now))
+            await self._schedule(seen, schedule, now, told=told)
         for step in planning.leftovers(seen, now) if told else ():
             await self._do(step)
         self._measure(seen)
@@ -73,17 +72,50 @@ class BackupPasses:
 
     async def _backups(self, seen: View, now: datetime) -> tuple[View, bool]:
         """Returns the view with the new statuses, and whether every new result was stored."""
-        known, told = tuple(replace(one, status=statuses.of_backup(seen, one, now)) for one in seen.backups), True
-        for before, backup in zip(seen.backups, known, strict=True):
-            if backup.status != before.status:
-                stored = await self._tell(statuses.manifest(backup, names.BACKUP_KIND, backup.status))
+        known = {one.uid: one for one in seen.backups}
+        for one in seen.backups:
+            with self._isolated(one.uid):
+                known[one.uid] = replace(one, status=statuses.of_backup(seen, one, now))
+        after = replace(seen, backups=tuple(known.values()))  # what has just succeeded is no more under way
+        queue, steps, told = planning.queue(after), {}, True
+        for before in seen.backups:
+            backup = known[before.uid]
+            with self._isolated(backup.uid):
+                steps[backup.uid] = planning.of_backup(after, backup, self._image, queued=backup.uid in queue)
+            status = backup.status
+            if backup.uid in self._crashes:
+                status = statuses.backup_crashed(before, self._crashes[backup.uid], now)
+                steps.pop(backup.uid, None)
+                told &= backup.succeeded == before.succeeded
+            if status != before.status:
+                stored = await self._tell(statuses.manifest(backup, names.BACKUP_KIND, status))
                 told &= stored or backup.succeeded == before.succeeded
-        seen = replace(seen, backups=known)  # what has just succeeded is no more under way
-        queue = planning.queue(seen)
-        for backup in known:
-            otherwise = Release(backup) if backup.deleting else None  # what is stored stays
-            await self._do(planning.of_backup(seen, backup, self._image, queued=backup.uid in queue), otherwise)
-        return seen, told
+        for uid, step in steps.items():
+            await self._do(step, Release(known[uid]) if known[uid].deleting else None)  # what is stored stays
+        return after, told
+
+    async def _schedule(self, seen: View, schedule: Schedule, now: datetime, *, told: bool) -> None:
+        """An old backup is deleted only if `told`: once it is written down that a newer one is whole."""
+        said, steps = schedule.status, []
+        with self._isolated(schedule.uid):
+            said = statuses.of_schedule(seen, schedule, now)
+            steps = [planning.of_schedule(seen, schedule, now), planning.retention(seen, schedule, now)]
+        if schedule.uid in self._crashes:
+            said = statuses.schedule_crashed(schedule, self._crashes[schedule.uid], now)
+        if said != schedule.status:
+            await self._tell(statuses.manifest(schedule, names.SCHEDULE_KIND, said))
+        for step in steps if told else ():
+            await self._do(step)
+
+    @contextmanager
+    def _isolated(self, uid: str) -> Iterator[None]:
+        """Records an unexpected exception for the status of one object, so that it does not stop the others."""
+        try:
+            yield
+        except Exception as error:
+            log.exception("reconcile_crashed", uid=uid)
+            self._crashes[uid] = f"The operator hit an unexpected {type(error).__name__}. Its log has the traceback."
+            self._pending = True
 
     async def _cluster(self, seen: View, cluster: Cluster, now: datetime) -> None:
         stands = restores.status(seen, cluster)
@@ -155,7 +187,7 @@ class BackupPasses:
 
     def _measure(self, seen: View) -> None:
         found = {}
-        for one in seen.schedules:
+        for one in (one for one in seen.schedules if one.uid not in self._crashes):
             last, due = statuses.last_success(seen, one), statuses.overdue_from(seen, one)
             found[one.spec.cluster.name, one.name] = (
                 last.timestamp() if last is not None else None,

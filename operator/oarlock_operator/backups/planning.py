@@ -225,7 +225,7 @@ def _job(view: View, backup: Backup, action: Action, image: str) -> Manifest:
         kubernetes=view.kubernetes,
         any_namespace=action == "find" and records.recreated(view, backup),
     )
-    return job(backup, order, image, cluster)
+    return job(view, backup, order, image)
 
 
 def of_schedule(view: View, schedule: Schedule, now: datetime) -> Step | None:
@@ -294,8 +294,8 @@ def silent(view: View, schedule: Schedule) -> tuple[str, str] | None:
 
 
 def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
-    """The RaftBackup of this time. Its name is the time's."""
-    taking = {name: getattr(schedule.spec, name) for name in Taking.model_fields}
+    """The RaftBackup of this time. Its name is the time's. It inherits `job`, so that a correction reaches it too."""
+    taking = {name: getattr(schedule.spec, name) for name in Taking.model_fields if name != "job"}
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.BACKUP_KIND,

@@ -12,12 +12,17 @@ Backup tools and GitOps create a RaftBackup again without its uid and status, an
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 from pydantic import ValidationError
 
 from .. import names
-from .job import cluster_settings
+from .job import inherited
 from .order import Taken
 from .view import Backup, Record, View, job_of, moment
+
+SAME_RESTORE = timedelta(hours=1)
+"""A RaftBackup that is created within this time after its cluster may be part of the same restore."""
 
 
 def record(view: View, backup: Backup) -> Record | None:
@@ -54,13 +59,15 @@ def recreated(view: View, backup: Backup) -> bool:
 
 def changes(view: View, backup: Backup) -> dict[str, str | None]:
     """Returns the annotations that must change; None removes one."""
-    known, cluster = record(view, backup), view.clusters.get(backup.spec.cluster.name)
-    wanted: dict[str, str | None] = {}
-    if known is not None:
-        wanted = {names.RECORD_ANNOTATION: known.model_dump_json(), names.TAKE_OVER_ANNOTATION: None}
-        if cluster is not None:
-            settings = cluster_settings(cluster).model_dump_json(by_alias=True, exclude_none=True)
-            wanted[names.JOB_ANNOTATION] = settings if settings != "{}" else None
+    known = record(view, backup)
+    if known is None:
+        return {}
+    settings = inherited(view, backup).model_dump_json(by_alias=True, exclude_none=True)
+    wanted = {
+        names.RECORD_ANNOTATION: known.model_dump_json(),
+        names.JOB_ANNOTATION: settings if settings != "{}" else None,
+        names.TAKE_OVER_ANNOTATION: None,
+    }
     return {key: value for key, value in wanted.items() if backup.annotations.get(key) != value}
 
 
@@ -108,7 +115,7 @@ def _looked_up(view: View, backup: Backup) -> Record | None:
     if found is None:
         return _new(backup) if job.outcome.not_found and may_be_new else None
     here = _of_this_object(view, backup, found)
-    if here and may_be_new:  # A name is used again for a cluster that has lived on, for example by a Helm hook.
+    if may_be_new and (here or _restored_long_before(view, backup)):  # The name is reused, for example by a Helm hook.
         return _new(backup)
     namespace = found.owned_by.namespace if found.owned_by is not None else ""
     kubernetes = view.kubernetes if here else found.kubernetes
@@ -123,3 +130,13 @@ def _of_this_object(view: View, backup: Backup, found: Taken) -> bool:
     latch = cluster.status.bootstrap
     same_data = found.cluster_id in (latch.cluster_id, latch.recovered_from)
     return same_data and view.cluster_created[cluster.name] <= taken_at
+
+
+def _restored_long_before(view: View, backup: Backup) -> bool:
+    """Returns True if the cluster was re-created with data, and the RaftBackup was not re-created along with it."""
+    cluster = view.clusters.get(backup.spec.cluster.name)
+    if cluster is None or (latch := cluster.status.bootstrap) is None or not latch.cluster_id:
+        return False
+    restore = cluster.status.restore
+    with_data = latch.adopted or (restore is not None and restore.reason == "Restored")
+    return with_data and backup.created - view.cluster_created[cluster.name] > SAME_RESTORE

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import datetime
 from functools import partial
 
@@ -54,6 +55,21 @@ def of_backup(view: View, backup: Backup, now: datetime) -> BackupStatus:
         result = found["Succeeded"] = _taken(view, backup) if action == "take" else _found(view, backup)
         found["Stalled"] = _stalled(view, backup, action, result) if result.status is None else None
         changes = _result(backup, job_of(view, backup, action), result, now, taking=action == "take")
+    return _with(backup, found, now).model_copy(update=changes)
+
+
+def backup_crashed(backup: Backup, why: str, now: datetime) -> BackupStatus:
+    say = partial(Judgement, "Stalled")
+    return _with(backup, {"Stalled": say(True, "ReconcileError", why)}, now)
+
+
+def schedule_crashed(schedule: Schedule, why: str, now: datetime) -> ScheduleStatus:
+    conditions = _ready_condition(schedule, Judgement("Ready", False, "ReconcileError", why), now)
+    return schedule.status.model_copy(update={"conditions": conditions, "effective_schedule": schedule.expression})
+
+
+def _with(backup: Backup, found: Mapping[str, Judgement | None], now: datetime) -> BackupStatus:
+    """Returns the status with these conditions set. None removes a condition."""
     conditions = {one.type: one for one in backup.status.conditions}
     for type_, judgement in found.items():
         if judgement is None:
@@ -63,8 +79,8 @@ def of_backup(view: View, backup: Backup, now: datetime) -> BackupStatus:
             conditions[type_] = BackupCondition.model_validate(made.model_dump())
     ordered = tuple(sorted(conditions.values(), key=lambda one: (one.type != "Succeeded", one.type)))
     unchanged = {*ordered} == {*backup.status.conditions}
-    changes |= {"conditions": backup.status.conditions if unchanged else ordered}
-    return backup.status.model_copy(update={"observed_generation": backup.generation, **changes})
+    ordered = backup.status.conditions if unchanged else ordered
+    return backup.status.model_copy(update={"observed_generation": backup.generation, "conditions": ordered})
 
 
 def _result(backup: Backup, job: Job | None, result: Judgement, now: datetime, *, taking: bool) -> dict[str, object]:
@@ -203,17 +219,20 @@ def _owned(view: View, backup: Backup) -> Judgement | None:
 def of_schedule(view: View, schedule: Schedule, now: datetime) -> ScheduleStatus:
     quiet = silent(view, schedule)
     found = Judgement("Ready", False, *quiet) if quiet is not None else _ready(view, schedule, now)
-    before = next(iter(schedule.status.conditions), None)
-    made = ScheduleCondition.model_validate(condition(found, before, schedule.generation, now).model_dump())
     kept = kept_until(view, schedule)
     return ScheduleStatus(
         observed_generation=schedule.generation,
-        conditions=(made,),
+        conditions=_ready_condition(schedule, found, now),
         effective_schedule=schedule.expression,
         last_schedule_time=stamp(kept) if kept > schedule.created else None,
         last_success_time=stamp(last_success(view, schedule)),
         next_schedule_time=None if quiet else stamp(following(schedule.spec, now, both_days=schedule.both_days)),
     )
+
+
+def _ready_condition(schedule: Schedule, found: Judgement, now: datetime) -> tuple[ScheduleCondition]:
+    before = next(iter(schedule.status.conditions), None)
+    return (ScheduleCondition.model_validate(condition(found, before, schedule.generation, now).model_dump()),)
 
 
 def _ready(view: View, schedule: Schedule, now: datetime) -> Judgement:

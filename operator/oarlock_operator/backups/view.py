@@ -55,7 +55,7 @@ class Backup:
     last_of: str = ""  # uid of the RaftCluster that goes once it is verified
     annotations: Mapping[str, str] = field(default_factory=dict)
     record: Record | None = None  # as it is stored; `records.record` says what it should be
-    remembered: JobSettings | None = None  # of its cluster, which may be gone
+    remembered: JobSettings | None = None  # of its cluster and schedule, which may be gone
     restored: bool = False  # a backup tool has marked it
 
     @property
