@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pathlib
 from dataclasses import replace
 
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.apiserver.test_pods import asking
+from tests.apiserver.test_rendered import assert_accepted
+from tests.charts.rendering import CLUSTER, OPERATOR, manifests
 
 from oarlock_operator import observe, rollout
 from oarlock_operator.admission import new_defaults
@@ -75,3 +78,11 @@ async def test_no_defaults_are_chosen_before_a_new_quota_is_counted(server: ApiS
     world = World(observe.cluster(await real.kube.apply(asking(real))), default_image="a:1")
     with pytest.raises(KubeError, match="status unknown for quota"):
         await new_defaults(real.kube, world)
+
+
+@pytest.mark.parametrize("chart", [OPERATOR, CLUSTER], ids=lambda chart: chart.name)
+def test_a_quota_on_limits_admits_the_pod_of_helm_test(server: ApiServer, real: Port, chart: pathlib.Path) -> None:
+    add_quota(server, real, {"limits.cpu": "4", "limits.memory": "4Gi"})
+    rendered = manifests(chart, resources={"limits": {"cpu": 1, "memory": "1Gi"}}).values()
+    (pod,) = [one for one in rendered if one["kind"] == "Pod"]
+    assert_accepted(server, {**pod, "metadata": {**pod["metadata"], "namespace": real.namespace}})

@@ -267,7 +267,7 @@ def test_spec_has_these_fields_and_nothing_more() -> None:
     replicas = schema["spec"]["properties"]["replicas"]
     assert (replicas["minimum"], replicas["maximum"], replicas["default"]) == (1, 9, 3)
     columns = [column["name"] for column in version["additionalPrinterColumns"]]
-    assert columns == ["Ready", "Status", "Leader", "Term", "Version", "Age"]
+    assert columns == ["Ready", "Status", "Leader", "Term", "Version", "Progress", "Health", "Age"]
     assert version["additionalPrinterColumns"][0]["jsonPath"] == ".status.readyReplicas"
     assert version["subresources"]["scale"]["specReplicasPath"] == ".spec.replicas"
 

@@ -38,7 +38,10 @@ spec:
           cpu: 10m
           memory: 64Mi
         limits:
-          cpu: 500m
+          {{- /* A quota on limits.cpu requires a limit of this pod too. */}}
+          {{- with ((.Values.resources).limits).cpu }}
+          cpu: {{ . | quote }}
+          {{- end }}
           memory: 256Mi
       securityContext:
         allowPrivilegeEscalation: false
