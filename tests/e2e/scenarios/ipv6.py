@@ -28,10 +28,10 @@ def ip_families(request: pytest.FixtureRequest) -> str:
 async def test_a_cluster_with_tls_is_operated_and_restored(
     ip_families: str, found: Found, logs: LogKeeper, tmp_path: pathlib.Path
 ) -> None:
-    cluster = found("six", https=True, tls={})
+    cluster = found("six", https=True, tls={}, service={"ipFamilyPolicy": "PreferDualStack"})
     kube, shell = cluster.kube, Shell(cluster.kube, tmp_path)
-    for pod in cluster.pods():
-        addresses = [one["ip"] for one in pod["status"]["podIPs"]]
+    of_pods = [[one["ip"] for one in pod["status"]["podIPs"]] for pod in cluster.pods()]
+    for addresses in (*of_pods, kube.get("service", "six")["spec"]["clusterIPs"]):
         assert ",".join(f"ipv{ipaddress.ip_address(one).version}" for one in addresses) == ip_families
         for address in addresses:
             assert await request(cluster, "GET", f"https://{host_port(address, 2379)}") == 404
