@@ -52,6 +52,7 @@ from .ensure import Apply, DeleteChild, Step
 from .evictions import remove
 from .kube import Kube, KubeError
 from .members import MemberError, Members
+from .ownership import TakeFields
 from .resources import certificates
 from .resources.secret import TOKEN, copy_of, secret, with_tokens
 from .world import Cluster, Manifest, SnapshotTry, World
@@ -66,6 +67,9 @@ async def make(step: Step, world: World, kube: Kube) -> str:
     if isinstance(step, DeleteChild):
         await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)  # its status may change at any time
         return f"deleted {step.manifest['kind']}/{step.manifest['metadata']['name']}"
+    if isinstance(step, TakeFields):
+        await kube.merge(step.manifest)
+        return f"took over the fields of {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, ReplaceSecret):
         return await _write(step.manifest, step.manifest, kube)
     if isinstance(step, ReplaceToken):

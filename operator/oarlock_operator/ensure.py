@@ -20,6 +20,7 @@ from .classes import differs
 from .credentials import ReplaceSecret, ReplaceToken
 from .diagnose import Diagnosis, Verdict, blocked_claims, everybody
 from .hibernation import places, replicas_before, resumes
+from .ownership import TakeFields, take_over
 from .resources import budget, claims, defaults, network, secret, services, statefulset
 from .resources.certificates import published
 from .resources.common import covers, orphaned, owned
@@ -48,7 +49,9 @@ class DeleteChild:
     orphan: bool = False
 
 
-Step: TypeAlias = Apply | MakeSecret | DeleteChild | MakeAuthority | WriteCertificate | ReplaceToken | ReplaceSecret
+Step: TypeAlias = (
+    Apply | MakeSecret | DeleteChild | MakeAuthority | WriteCertificate | ReplaceToken | ReplaceSecret | TakeFields
+)
 
 
 def is_optional(step: Step) -> bool:
@@ -125,7 +128,7 @@ def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
         if key in others:
             continue
         if live is None or ("deletionTimestamp" not in live["metadata"] and not covers(live, manifest)):
-            yield Apply(this(manifest, live))
+            yield from _applied(manifest, live)
     yield from _restarted(world, copies.foreign_pods(world))
     yield from _unwanted_services(world)
     yield from _budget(world, diagnosis)
@@ -290,7 +293,13 @@ def _budget(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
         return
     manifest = budget.budget(world.cluster, available)
     if live is None or not covers(live, manifest):
-        yield Apply(this(manifest, live))
+        yield from _applied(manifest, live)
+
+
+def _applied(manifest: Manifest, live: Manifest | None) -> Iterator[Step]:
+    if live is not None and (fields := take_over(live)) is not None:
+        yield fields
+    yield Apply(this(manifest, live))
 
 
 def _member_on(world: World, diagnosis: Diagnosis, volume: Volume) -> str:

@@ -155,7 +155,9 @@ def _suffrages(configuration: ConfigurationModel) -> list[tuple[str, str]]:
 def _state(node_id: str, seen: Seen | None, diagnosis: Diagnosis) -> str:
     if diagnosis.verdict is Verdict.HIBERNATED:
         return "Hibernated"
-    if node_id in diagnosis.losses and not diagnosis.losses[node_id].given_up:
+    answers = seen is not None and seen.status is not None and seen.status.node_id == node_id
+    kept = answers and (bool(diagnosis.copied_from) or node_id in diagnosis.restored)  # A recovery can use its data.
+    if node_id in diagnosis.losses and not diagnosis.losses[node_id].given_up and not kept:
         return "Lost"
     if seen is None or seen.status is None or seen.status.node_id != node_id:
         return "Unreachable"

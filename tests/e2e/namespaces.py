@@ -42,12 +42,12 @@ def restore(kube: Kubernetes, backup: Backup, namespace: str) -> None:
     """An object that exists already is left as it is."""
     kube.kubectl("create", "namespace", namespace)
     for claim in backup.claims:
-        kube.apply(_without_identity(claim, namespace))
+        kube.apply(without_identity(claim, namespace))
         _fill(kube, namespace, claim["metadata"]["name"], backup.directory)
     for one in backup.objects:
         if kube.find(one["kind"], one["metadata"]["name"], "-n", namespace) is None:
             try:
-                kube.create(_without_identity(one, namespace))
+                kube.create(without_identity(one, namespace))
             except RuntimeError as error:
                 if "AlreadyExists" not in str(error):
                     raise
@@ -60,7 +60,7 @@ def _fill(kube: Kubernetes, namespace: str, claim: str, directory: Path) -> None
         subprocess.run(["cp", "-a", f"{directory / claim}/.", target], check=True)
 
 
-def _without_identity(live: Object, namespace: str) -> Object:
+def without_identity(live: Object, namespace: str) -> Object:
     meta = {key: live["metadata"][key] for key in ("name", "labels", "finalizers") if key in live["metadata"]}
     meta["annotations"] = {k: v for k, v in live["metadata"].get("annotations", {}).items() if k not in BINDING}
     made = {key: value for key, value in live.items() if key != "status"}

@@ -72,6 +72,8 @@ async def test_a_copy_is_isolated_until_it_is_detached(
         assert told(sim, kind).reason == "Copied"
         assert f"a copy of prod/{NAME}" in told(sim, kind).message
         assert f"kubectl raft detach {NAME} -n {NAMESPACE}" in told(sim, kind).message
+    states = {one["state"] for one in sim.objects[(names.KIND, NAME)]["status"]["members"]}
+    assert states == {"Isolated" if old else "Copied"}
     assert not sim.calls, "no member is changed before a person asks"
 
     await recovered(sim, founded(prod)["clusterID"])
