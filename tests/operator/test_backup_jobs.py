@@ -20,7 +20,7 @@ from tests.operator.test_volumes import told
 from oarlock_operator import names
 from oarlock_operator.api.places import Destination
 from oarlock_operator.backups import __main__ as program
-from oarlock_operator.backups import planning, statuses
+from oarlock_operator.backups import final, planning, statuses
 from oarlock_operator.backups.news import BackupNews
 from oarlock_operator.backups.order import NAMESPACE_VARIABLE, Order, Outcome, Owner
 from oarlock_operator.backups.schedules import FAILED_KEPT
@@ -408,3 +408,19 @@ async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_th
     assert (await find(order("find", "staging"), root)).not_found
     assert (await find(order("find", "staging", any_namespace=True), root)).taken == taken
     assert taken.kubernetes == "k"
+
+
+async def test_an_unexpected_exception_shows_on_a_cluster_that_waits_for_its_last_backup(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    land = Land()
+    settled(land)
+    await live(land, 3)
+    land.remove(CLUSTER)
+    with monkeypatch.context() as patch:
+        patch.setattr(final, "step", lambda *_: 1 / 0)
+        await live(land, 3)
+    assert said(land)["reason"] == "JobStalled"
+    assert "ZeroDivisionError" in said(land)["message"]
+    await live(land, 30)
+    assert CLUSTER not in land.objects

@@ -17,6 +17,7 @@ import structlog
 from pydantic import BaseModel
 
 from .. import events, names
+from ..api.status import FinalBackupStatus, RestoreStatus
 from ..backoff import Backoff
 from ..kube import Kube, KubeError
 from ..metrics import Metrics
@@ -118,17 +119,23 @@ class BackupPasses:
             self._pending = True
 
     async def _cluster(self, seen: View, cluster: Cluster, now: datetime) -> None:
-        stands = restores.status(seen, cluster)
+        restore_step = final_step = None
+        stands, newest, last = None, cluster.status.last_backup, None
+        with self._isolated(cluster.uid):
+            stands, newest = restores.status(seen, cluster), statuses.last_backup(seen, cluster)
+            last = final.status(seen, cluster)
+            restore_step, final_step = restores.step(seen, cluster, self._image), final.step(seen, cluster, now)
+        if why := self._crashes.get(cluster.uid):
+            stands = RestoreStatus(reason="JobStalled", message=why) if restores.unsettled(cluster) else None
+            last = FinalBackupStatus(reason="JobStalled", message=why) if cluster.deleting else None
         if stands is not None and stands != cluster.status.restore:
             await self._tell(_status_field(cluster, "restore", stands), names.BACKUP_MANAGER)
-        await self._do(restores.step(seen, cluster, self._image))
-        newest = statuses.last_backup(seen, cluster)
+        await self._do(restore_step)
         if newest != cluster.status.last_backup:
             await self._tell(_status_field(cluster, "lastBackup", newest), names.LAST_BACKUP_MANAGER)
-        last = final.status(seen, cluster)
         if last is not None and last != cluster.status.final_backup:
             await self._tell(_status_field(cluster, "finalBackup", last), names.FINAL_MANAGER)
-        await self._do(final.step(seen, cluster, now), final.LetGo(cluster))
+        await self._do(final_step, final.LetGo(cluster))
 
     def _pause(self, seen: View, now: datetime) -> float:
         """Jobs are not watched, so they are polled: often while one runs, less often while everything only waits."""
