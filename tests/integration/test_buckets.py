@@ -16,7 +16,7 @@ from tests.e2e.cluster import until
 from tests.integration.members import free_ports
 from tests.operator.test_taking import Members
 from tests.s3 import server
-from tests.s3.proxy import proxying
+from tests.s3.proxy import Rule, proxying
 
 from oarlock_operator.api.places import Destination, S3Place
 from oarlock_operator.backups import listing, stored
@@ -208,3 +208,38 @@ def test_the_bucket_is_in_the_path_or_the_host_name(s3: server.Server, hosted: b
     """Signing a URL sends no request."""
     made = client(S3Place(bucket="backups", endpoint="https://s3.invalid", virtual_hosted_style=hosted), s3.environment)
     assert obstore.sign(made, "GET", "a", timedelta(minutes=1)).startswith(f"https://{url}")
+
+
+def archived(part: str) -> Rule:
+    """Rejects reads of the objects with this text in their name, as Amazon does for Glacier storage classes."""
+    error = (403, "InvalidObjectState", "The operation is not valid for the object's storage class")
+    return lambda request: error if request.method == "GET" and part in request.path else None
+
+
+async def test_an_archived_snapshot_is_noticed_before_a_restore(s3: server.Server, bucket: str) -> None:
+    """`kubectl raft restore` lists the backup's own directory before it deletes the old cluster."""
+    await taken(opened(s3, bucket))
+    assert [one.state for one in await listing.entries(opened(s3, bucket))] == ["Complete"]
+    async with proxying(s3.url, archived(".snapshot")) as url:
+        (entry,) = await listing.entries(opened(s3, bucket, endpoint=url))
+    assert entry.state == "Unreadable"
+    assert "InvalidObjectState" in entry.problem
+
+
+async def test_an_archived_backup_does_not_block_a_backup_of_another_name(s3: server.Server, bucket: str) -> None:
+    await taken(opened(s3, bucket))
+    same = ORDER.model_copy(update={"action": "find", "directory": ""})
+    other = same.model_copy(update={"owner": OWNER.model_copy(update={"backup": "two"})})
+    copied = same.model_copy(update={"owner": OWNER.model_copy(update={"namespace": "copy"}), "any_namespace": True})
+    async with proxying(s3.url, archived(DIRECTORY)) as url:
+        kept = opened(s3, bucket, directory="", endpoint=url)
+        assert (await stored.find(other, kept)).not_found
+        for order in (same, copied):
+            with pytest.raises(StoreError, match="InvalidObjectState"):
+                await stored.find(order, kept)
+
+
+@pytest.mark.parametrize("name", ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"])
+async def test_a_control_character_in_a_key_is_reported(s3: server.Server, bucket: str, name: str) -> None:
+    with pytest.raises(StoreError, match=f"{name} contains a line break"):
+        await opened(s3, bucket, {**s3.environment, name: "first\nsecond"}).names()

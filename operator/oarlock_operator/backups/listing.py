@@ -1,4 +1,4 @@
-"""Lists every backup below a location, at any depth. It reads the manifests, but no snapshot."""
+"""Lists every backup below a location, at any depth. It reads the manifests, but downloads no snapshot."""
 
 from __future__ import annotations
 
@@ -52,6 +52,9 @@ async def _entry(store: Store, directory: str, files: Mapping[str, int]) -> Entr
         return Entry(directory=directory, state="Incomplete", problem="it has no manifest")
     try:
         taken = await read_manifest(store.below(directory) if directory else store, files[MANIFEST])
+        if taken is not None and not directory:
+            # This one backup is about to be restored. An archived snapshot is listed, but cannot be read.
+            await store.size(taken.file)
     except StoreError as error:
         return Entry(directory=directory, state="Unreadable", problem=str(error))
     if taken is None:

@@ -14,7 +14,7 @@ import secrets
 from pydantic import ValidationError
 
 from .order import MANIFEST, NOT_OWNER, Order, Outcome, Owner, Taken
-from .stores import Store
+from .stores import Store, StoreError
 
 CONCURRENT_READS = 16
 MAX_MANIFEST_BYTES = 1 << 20
@@ -106,7 +106,7 @@ async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
     elsewhere: tuple[str, Taken | None] = "", None
     for start in range(0, len(names), CONCURRENT_READS):
         batch = names[start : start + CONCURRENT_READS]
-        manifests = await asyncio.gather(*(manifest(store.below(name)) for name in batch))
+        manifests = await asyncio.gather(*(_candidate(order, wanted, store.below(name)) for name in batch))
         for name, taken in zip(batch, manifests, strict=True):
             owner = taken.owned_by if taken is not None else None
             if owner is not None and wanted in (owner, owner.model_copy(update={"backup": ""})):
@@ -114,3 +114,16 @@ async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
             if order.any_namespace and not elsewhere[0] and owner is not None and owner.backup == wanted.backup:
                 elsewhere = name, taken
     return elsewhere
+
+
+async def _candidate(order: Order, wanted: Owner, store: Store) -> Taken | None:
+    """Like `manifest`, but skips an unreadable one, such as an archived one, if its snapshot has a different owner."""
+    try:
+        return await manifest(store)
+    except StoreError:
+        if order.any_namespace or not wanted.backup:  # several owners match, so their tags are not known
+            raise
+        tags = {tagged[1] for name in await store.names() if (tagged := _TAGGED.match(name))}
+        if not tags or _tag(wanted) in tags:
+            raise
+        return None

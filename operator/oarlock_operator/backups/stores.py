@@ -306,6 +306,9 @@ def client(place: S3Place, environment: Mapping[str, str], **settings: Any) -> S
             "there are no credentials: set s3.credentialsSecretName to a Secret with AWS_ACCESS_KEY_ID and "
             "AWS_SECRET_ACCESS_KEY, or on Amazon EKS set serviceAccountName to a ServiceAccount that has an IAM role"
         )
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"):  # obstore panics if a header cannot hold the value
+        if not given.get(name, "").isprintable():
+            raise StoreError(f"{name} contains a line break or another control character: correct it in the Secret")
     settings |= {name.lower(): given[name] for name in (*identity, "AWS_SESSION_TOKEN") if name in given}
     options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
     authority = Path(S3_SECRET) / "ca.crt"
