@@ -117,6 +117,20 @@ async def test_a_duplicate_that_runs_a_release_is_rejected(tmp_path: pathlib.Pat
         assert original.complaints() == []
 
 
+async def test_a_release_opens_a_bound_directory_and_the_scope_survives_the_rollback(tmp_path: pathlib.Path) -> None:
+    """The release rewrites the identity file without the scope, because it gets a new pod uid."""
+    async with cluster(tmp_path, "a", "b", options=["--scope=prod"]) as running:
+        member, current = running.members["b"], running.python
+        member.python = python("c3a9aec", tmp_path / "released")
+        await restart(running, "b", "--pod-uid=new")
+        await running.participating("a", "b")
+        assert b"scope" not in (member.directory / "identity").read_bytes()
+        member.python = current
+        await restart(running, "b", "--scope=prod")
+        await running.participating("a", "b")
+        assert (await restart(running, "b", "--scope=staging"))["copied_from"] == "prod"
+
+
 async def test_a_scope_is_set_by_a_rolling_restart_and_then_binds_the_directory(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, *NAMES) as running:
         async with writing(running) as writes:

@@ -147,6 +147,16 @@ def test_a_damaged_or_frozen_directory_of_a_release_is_known_as_a_copy(damage: s
         assert (found.state, found.copied_from) == ("Frozen" if damage == "frozen" else "Corrupt", "m0:2380")
 
 
+def test_a_copy_does_not_report_the_original_as_a_duplicate() -> None:
+    with scoped_cluster() as cluster:
+        member = cluster.followers[0]
+        member.kill()
+        member.scope = STAGING
+        start(cluster, member)
+        cluster.until(lambda: member.node and member.node.transport.counters.rejected["wrong_scope"])
+        assert (status(member).state, status(member).duplicates) == ("Copied", ())
+
+
 def test_a_member_is_bound_when_it_joins() -> None:
     with scoped_cluster() as cluster:
         newcomer = cluster.followers[0]

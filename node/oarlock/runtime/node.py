@@ -433,6 +433,8 @@ class Node(Shared):
             self.announce()
 
     def _found_double(self, hello: Hello) -> None:
+        if self.copied_from is not None:  # The rejected member is the original, which nobody should stop.
+            return
         log.error(
             "member_duplicated",
             member=hello.node_id,

@@ -145,7 +145,7 @@ def status_of(node: Shared) -> MemberStatus:
         recovered_from=identity.succession.old_cluster_id if identity.succession is not None else None,
         scope=node.settings.effective_scope or None,
         copied_from=node.copied_from,
-        duplicates=node.transport.duplicates.recent,
+        duplicates=node.transport.duplicates.recent if node.copied_from is None else (),
     )
 
 
