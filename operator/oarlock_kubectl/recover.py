@@ -155,7 +155,7 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
     name, status = cluster["metadata"]["name"], _status(cluster)
     if _reason(status, "Degraded") in (COPIED, RESTORED):
         say(printable(_condition(status, "Degraded")))
-        say("the newest volume is kept; the data on the others is moved to a quarantine, and revisions jump ahead")
+        say("the newest readable volume is kept, the others are moved to a quarantine, and revisions jump ahead")
         question = f"Continue {name} as a new cluster with this data? This cannot be undone"
     else:
         say(printable(_condition(status, "Available")))
