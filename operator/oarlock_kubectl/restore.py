@@ -100,7 +100,7 @@ def restore(
         if latest:
             place, backup = from_store(lister, source, place, of or name, cluster_id)
     else:
-        place, backup = from_record(kubectl, source)
+        place, backup = from_record(lister, source)
     wanted = {**place, **identity, "keyPrefix": prefix, "keepTokens": keep_tokens}
     old = _read(kubectl, CLUSTERS, name)
     if old and begins(old[0], wanted) and not dry_run:

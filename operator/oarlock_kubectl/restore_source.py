@@ -29,8 +29,9 @@ class Verified:
     taken: Taken | None = None  # the manifest, if it was read
 
 
-def from_record(kubectl: Kubectl, name: str) -> tuple[dict[str, Any], Verified]:
+def from_record(lister: Lister, name: str) -> tuple[dict[str, Any], Verified]:
     """Returns the fields of `spec.bootstrap.restore`, and the backup. Raises CommandError."""
+    kubectl = lister.kubectl
     backup = _record(kubectl, name)
     place, status = stored(backup), backup["status"]
 
@@ -38,7 +39,7 @@ def from_record(kubectl: Kubectl, name: str) -> tuple[dict[str, Any], Verified]:
         now = _record(kubectl, name)
         if now["metadata"].get("uid") != backup["metadata"].get("uid"):
             raise CommandError("the RaftBackup has been replaced meanwhile; nothing was deleted", reason="no_backup")
-        stored(now)
+        try_manifest(lister, stored(now))  # A lifecycle rule may have removed what the record describes.
 
     size = status.get("sizeBytes", 0) / 2**20
     about = f"{name}, taken at {status.get('startTime', 'an unknown time')}, {size:.1f} MiB"

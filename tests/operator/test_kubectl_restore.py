@@ -14,6 +14,7 @@ from oarlock.cli.output import CommandError
 from oarlock_kubectl import recover, restore
 from oarlock_kubectl.app import app
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Found
+from oarlock_kubectl.lister import Lister, Listing
 from oarlock_kubectl.restore_source import stored
 from oarlock_kubectl.storage import located
 from oarlock_operator import names
@@ -240,3 +241,11 @@ def test_a_restore_in_place_keeps_the_ca(monkeypatch: pytest.MonkeyPatch, observ
     assert there.done[:2] == ['{"spec": {"storage": {"retention": {"whenDeleted": "Retain"}}}}', "delete three"]
     assert there.clusters["three"]["spec"]["storage"]["retention"]["whenDeleted"] == "Delete"
     assert ("its CA is replaced" in " ".join(done.output.split())) == (not observed)
+
+
+def test_nothing_is_deleted_for_a_record_whose_stored_backup_has_expired(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Lister, "list", lambda *_: Listing("here", []))
+    there = Namespace("three", claims=("data-three-0",))
+    done = run(monkeypatch, there, "three", "--from", "one", "--yes")
+    assert "no backup at that location" in " ".join(done.output.split())
+    assert there.done == []
