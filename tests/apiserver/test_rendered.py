@@ -122,7 +122,7 @@ def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
     backup = view.backup(raw)
     for action in ("take", "delete", "find"):
         order = Order(action=action, cluster=cluster.name, destination=backup.spec.destination)
-        yield job.job(backup, order, "oarlock/operator:1", cluster)
+        yield job.job(view.View(clusters={backup.spec.cluster.name: cluster}), backup, order, "oarlock/operator:1")
     if cluster.spec.bootstrap is not None and (restore := cluster.spec.bootstrap.restore) is not None:
         order = Order(action="restore", cluster=cluster.name, destination=restore)
         yield job.restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)

@@ -50,8 +50,8 @@ async def test_a_user_gets_its_secret_and_is_told(real: Port) -> None:
     logins = Logins(real.kube, members, "", lambda: 0.0)  # type: ignore[arg-type]  # it has the calls
     says = {n: answer(n, configuration(range(3)), 0, cluster_version=2, access_rights=True) for n in range(3)}
     healthy = world(answers=says)
+    diagnosis = diagnose(healthy)  # In another namespace, members with these URLs would be a copy.
     healthy = replace(healthy, cluster=replace(healthy.cluster.with_spec(auth=Auth()), namespace=real.namespace))
-    diagnosis = diagnose(healthy)
 
     async def passes() -> int:
         """Until nothing is left to do; how many steps it took."""
