@@ -254,7 +254,7 @@ TIERS = (
         whole_prepares=(proxies, s3_server),
     ),
     Tier(
-        *("planner", 2.5, ("tests/operator",)),
+        *("planner", 4, ("tests/operator",)),
         quick=1.5,
         computes=True,
         options=BOTH,
@@ -274,7 +274,7 @@ TIERS = (
         prepares=(conformance,),
     ),
     Tier(
-        *("apiserver", 1, ("tests/apiserver",)),
+        *("apiserver", 3, ("tests/apiserver",)),
         permits=(machine.go,),
         prepares=(kubernetes, helm),
         first_time=COMPILED,

@@ -15,6 +15,7 @@ UID = "oarlock-cluster"
 NAME = "oarlock-dashboard"
 
 LEFT_OUT = {
+    "oarlock_peer_duplicates": "It is zero unless the alert OarlockDuplicateMember fires.",
     "oarlock_access_rights": "a setting, in the status too",
     "oarlock_operator_backup_due_timestamp_seconds": "for the alert that a backup is overdue",
     "oarlock_operator_backup_last_success_timestamp_seconds": "in `kubectl get raftbackupschedules`",

@@ -20,7 +20,8 @@ def restored(seen: Seen) -> Iterator[Finding]:
     told = seen.condition("Degraded")
     if told is not None and told.reason == "VolumesRestored":
         what = f"{seen.name} runs on restored volumes"
-        yield Finding(told.reason, what, told.message, (raft(seen, "recover"),), "docs/velero.md#restore-a-namespace")
+        section = "docs/velero.md#restore-a-namespace"
+        yield Finding("VolumesRestored", what, told.message, (raft(seen, "recover"),), section)
 
 
 def duplicates(seen: Seen) -> Iterator[Finding]:

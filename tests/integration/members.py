@@ -183,6 +183,11 @@ class Cluster:
         if len(names) > 1:
             await self.reconfigure(*names)
         await self.ready(*names)
+        if list(self.python) == [sys.executable]:  # Leases and permissions are rejected until version 2 is committed.
+            async with asyncio.timeout(30):
+                for name in names:
+                    while (await self.status(name))["cluster_version"] < 2:  # noqa: ASYNC110
+                        await asyncio.sleep(0.02)
 
     async def status(self, name: str) -> dict[str, Any]:
         answer = await self.http.get(f"{self.members[name].peer_url}/admin/status")

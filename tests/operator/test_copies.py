@@ -10,12 +10,10 @@ from tests.operator import restoring, simtls
 from tests.operator.restoring import DATA, EVERYTHING, as_written_by_the_last_release, original, restore
 from tests.operator.sim import NAME, NAMESPACE, Crash, Sim
 from tests.operator.simkube import token_of
-from tests.operator.test_kubectl_raft import HEALTHY, away, condition
 from tests.operator.test_recovery import ask, founded, frozen, latch, running, voters
 from tests.operator.test_volumes import told
 
 from oarlock.scopes import scope_of
-from oarlock_kubectl.doctor import examine
 from oarlock_operator import names
 from oarlock_operator.resources.secret import tokens_in
 
@@ -244,17 +242,3 @@ async def test_a_copied_volume_in_a_healthy_cluster_is_replaced(monkeypatch: pyt
     await sim.run(20, operator)
     assert told(sim, "Degraded").reason == "AllHealthy"
     assert sim.disks[claim].quarantined == 1
-
-
-@pytest.mark.parametrize(("reason", "command"), [("Copied", "detach"), ("VolumesRestored", "recover")])
-def test_the_doctor_names_the_command(reason: str, command: str) -> None:
-    status = {"conditions": [condition("Progressing", "False", reason), condition("Degraded", "True", reason)]}
-    (finding,) = examine(replace(HEALTHY, cluster={**HEALTHY.cluster, "status": status}))
-    assert finding.code == reason
-    assert finding.commands[0].startswith(f"kubectl raft {command} ")
-
-
-def test_the_doctor_reports_a_duplicate_member() -> None:
-    (finding,) = examine(replace(HEALTHY, answers=away(duplicates=["demo-1-0123456789abcdef"])))
-    assert finding.code == "DuplicateMember"
-    assert "demo-1-0123456789abcdef" in finding.what

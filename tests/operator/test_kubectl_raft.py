@@ -157,6 +157,12 @@ def having(*dependents: Any) -> Seen:
 
 CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, and words of the remedy
     "two members away": (replace(HEALTHY, **NO_LEADER), "QuorumUncertain", f"describe pod {NAME}-1"),
+    "a copy": (changed(status={"conditions": [condition("Degraded", "True", "Copied")]}), "Copied", "raft detach"),
+    "restored volumes": (
+        changed(status={"conditions": [condition("Degraded", "True", "VolumesRestored")]}),
+        *("VolumesRestored", "raft recover"),
+    ),
+    "a duplicate": (replace(HEALTHY, answers=away(duplicates=[node_id(1)])), "DuplicateMember", f"logs {NAME}-0"),
     "members that cannot be asked": (
         replace(HEALTHY, answers={}, silent={f"{NAME}-0": "the kubelet does not answer"}),
         *("NotAsked", f"exec {NAME}-0 -- oarlock member status"),

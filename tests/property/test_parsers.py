@@ -423,6 +423,9 @@ class Owner:
     def deliver(self, message: PeerMessage) -> None:
         self.delivered.append(message)
 
+    def admit_answer(self, answer: Hello) -> None:
+        pass
+
     def heard_hello(self, hello: Hello) -> None:
         pass
 
@@ -434,7 +437,7 @@ async def hear(data: bytes, peer: str, kind: StreamKind) -> tuple[PeerCounters, 
     owner = Owner(data)
     link = Link(owner, peer, kind)  # type: ignore[arg-type]
     link.start()
-    await owner.ended.wait()
+    await asyncio.wait_for(owner.ended.wait(), 60)
     await asyncio.gather(link.stop(), return_exceptions=True)
     return owner.counters, owner.delivered
 

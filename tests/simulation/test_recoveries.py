@@ -12,14 +12,14 @@ from tests.simulation.story import tell
 EVENTS = 15_000
 
 
-@pytest.mark.parametrize("first", range(0, 16, 4))
+@pytest.mark.parametrize("first", range(0, 16, 8))
 def test_two_clusters_never_both_accept_writes(first: int) -> None:
     """Keep seed 15 in this range: it failed once, when an interrupted recovery left a learner frozen."""
     reached: Counter[str] = Counter()
-    for seed in range(first, first + 4):
+    for seed in range(first, first + 8):
         reached += tell(seed, EVENTS, kind=Recoveries).world.reached
-    assert reached["a cluster was recovered"] >= 3
-    assert reached["a disk was destroyed"] >= 3
+    assert reached["a cluster was recovered"] >= 6
+    assert reached["a disk was destroyed"] >= 6
 
 
 def test_the_oracles_fire() -> None:

@@ -170,16 +170,18 @@ class Node(Shared):
 
     async def _bind_scope(self, recovered: Recovered) -> Held | None:
         """Binds the directory to this member's scope. If it is a copy, closes it instead and returns what it holds."""
-        with contextlib.ExitStack() as unless_bound:
-            unless_bound.callback(recovered.close)
+        try:
             held = held_in(recovered.snapshot, recovered.hard_state, recovered.entries)
             await copies.examine(self, held.configurations)
-            if self.copied_from is not None:
-                return held
-            if (scope := copies.unbound_scope(self, held.configurations)) is not None:
+            if self.copied_from is None and (scope := copies.unbound_scope(self, held.configurations)) is not None:
                 await self._with_space(lambda: self._amend(None, {"scope": scope}))
-            unless_bound.pop_all()
-        return None
+        except (Exception, asyncio.CancelledError):  # not GeneratorExit, which comes only after the loop has ended
+            recovered.close()
+            raise
+        if self.copied_from is None:
+            return None
+        recovered.close()
+        return held
 
     async def _with_space(self, work: Callable[[], Awaitable[T]]) -> T:
         """Waits for room where the machine has none (rule 5). A thread is never left behind: if this task is cancelled,
