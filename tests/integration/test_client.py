@@ -84,7 +84,8 @@ async def test_commands_and_queries(tmp_path: Path) -> None:
         async with AsyncClient(running.members["m1"].client_url, timeout=0.5) as store:
             with pytest.raises(Error) as nobody:
                 await store.do("open", who="eve", amount=1)
-            assert (nobody.value.code, nobody.value.outcome) == ("unreachable", "not_applied")
+            # The outcome depends on whether an attempt is open at the deadline: see tests/unit/test_client_steps.py.
+            assert nobody.value.code == "unreachable"
 
 
 def test_it_imports_nothing_of_the_server() -> None:

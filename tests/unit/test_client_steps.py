@@ -281,3 +281,10 @@ def test_numbers_and_bytes_are_sent_unchanged_or_rejected():
         with pytest.raises(Error) as failure:
             next(steps)
         assert (failure.value.code, failure.value.outcome) == ("invalid_argument", "not_applied")
+
+
+@pytest.mark.parametrize("tenths", range(20, 50))
+def test_a_write_that_was_never_sent_is_not_retried_so_late_that_its_outcome_is_unknown(world, tenths):
+    with pytest.raises(Error) as failure:
+        world.run(put(Calls(URLS[:1], tenths / 10)), lambda request: (0.2, httpx.ConnectError("refused")))
+    assert failure.value.outcome == "not_applied"

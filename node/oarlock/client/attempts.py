@@ -36,6 +36,7 @@ PATIENCE_SECONDS = 2.0
 PATIENCE_GROWTH = 1.5
 LONGEST_SECONDS = 24 * 3600.0  # of any single wait, because the timeout may be infinite
 LATE_SECONDS = 0.05  # after the deadline, for open attempts to report whether they were sent at all
+LAST_ATTEMPT_SECONDS = 0.5  # the least time that is left for the retry of a write that was never applied
 FIRST_PAUSE_SECONDS = 0.05
 LAST_PAUSE_SECONDS = 1.0
 
@@ -135,7 +136,9 @@ class Attempts:
                     call.silent(url)
                 elif (response := call.ended(reply)) is not None:
                     return response
-            if time.monotonic() + pause >= deadline or not any(map(is_temporary, call.errors.values())):
+            # A retry that the deadline cuts off would turn the outcome "not_applied" into "unknown".
+            margin = min(LAST_ATTEMPT_SECONDS, timeout / 4) if write and not write.may_be_applied else 0.0
+            if time.monotonic() + pause + margin >= deadline or not any(map(is_temporary, call.errors.values())):
                 break
             if reply is None:  # waiting for the silent member was the pause
                 continue
