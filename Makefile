@@ -54,7 +54,7 @@ rotation: ## print the seeds and the Kubernetes scenario that CI runs for this c
 	@$(PYTHON) -m tests.rotation
 
 test-long: .venv/ready ## PART=e2e, chaos, alerts or mutants, or PART=soak HOURS=N: the longest tests; writes docs/evidence.md
-	@$(BIN)/python -m tests.long $(PART) $(HOURS)
+	@$(BIN)/python -m tests.long $(PART) $(HOURS) $(if $(FIXED),--fixed)
 
 SEEDS ?= 20
 HOURS ?=

@@ -2,6 +2,9 @@
 
 A part is a list of scenarios. When it was interrupted, the next run on the same commit goes on with the first scenario
 that has not ended. The page is written once all of them have. It names a commit, so uncommitted sources are refused.
+
+After a fix, FIXED=1 repeats only the scenarios that failed. The page then keeps the first commit, and names those
+scenarios and the commit on which they passed. A failure cannot be repeated on the same commit, which would hide it.
 """
 
 from __future__ import annotations
@@ -55,9 +58,10 @@ def scenarios(part: str, hours: float) -> Scenarios:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(usage=f"make test-long PART={'|'.join(PARTS)} [HOURS=N]")
+    parser = argparse.ArgumentParser(usage=f"make test-long PART={'|'.join(PARTS)} [HOURS=N] [FIXED=1]")
     parser.add_argument("part", choices=PARTS)
     parser.add_argument("hours", nargs="?", type=float, default=0.0, help="how long the part soak runs")
+    parser.add_argument("--fixed", action="store_true", help="repeat the scenarios that failed on an earlier commit")
     arguments = parser.parse_args()
     part, hours = arguments.part, arguments.hours
     if (part == "soak") != (hours > 0):
@@ -71,32 +75,37 @@ def main() -> int:
                 tiers.next_images()
                 tiers.prepare(sys.executable, "-m", "tests.kube.cert_manager")
     progress = tiers.ROOT / f"build/long-{part}.json"
-    results = run(scenarios(part, hours), commit, progress)
+    results = run(scenarios(part, hours), commit, progress, fixed=arguments.fixed)
     ended = evidence.Run(
         part,
-        commit[:12],
+        json.loads(progress.read_text())["commit"][:12],
         datetime.datetime.now(datetime.UTC).date().isoformat(),
         "passed" if all(result["passed"] for result in results.values()) else "failed",
         summed(results),
         tuple(test for result in results.values() for test in result.get("tests", ())),
     )
     evidence.write(ended)
-    progress.unlink()
+    if ended.outcome == "passed":
+        progress.unlink()
     print(f"{part} {ended.outcome}: {ended.figures}\nwritten to {evidence.PAGE}")
     return 0 if ended.outcome == "passed" else 1
 
 
-def run(chosen: Scenarios, commit: str, progress: pathlib.Path) -> dict[str, Result]:
-    """Each scenario's result. `progress` has those that ended before, if they ran on this commit."""
+def run(chosen: Scenarios, commit: str, progress: pathlib.Path, *, fixed: bool = False) -> dict[str, Result]:
+    """Returns each scenario's result. Earlier results in `progress` are kept if they are of this commit, or `fixed`."""
     kept = json.loads(progress.read_text()) if progress.exists() else {}
-    results: dict[str, Result] = kept["results"] if kept.get("commit") == commit else {}
+    if fixed and not kept:
+        raise SystemExit(f"FIXED=1 needs the results of an earlier run, and {progress} does not exist")
+    first = kept["commit"] if fixed else commit
+    results: dict[str, Result] = kept["results"] if kept.get("commit") == first else {}
     if results:
-        print(f"{len(results)} scenarios ended before the interruption; without {progress} all of them run", flush=True)
+        print(f"{len(results)} scenarios have a result already; delete {progress} to run all of them", flush=True)
     for name, scenario in chosen.items():
-        if name not in results:
-            results[name] = scenario()
-            evidence.refuse_changes(commit)  # made meanwhile: then nobody knows what it tested
-            progress.write_text(json.dumps({"commit": commit, "results": results}))
+        earlier = results.get(name)
+        if earlier is None or (not earlier["passed"] and earlier.get("repeated_on", first) != commit):
+            results[name] = {**scenario(), **({"repeated_on": commit} if earlier else {})}
+            evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
+            progress.write_text(json.dumps({"commit": first, "results": results}))
         print(f"{name}: {'passed' if results[name]['passed'] else 'FAILED'}", flush=True)
     return results
 
@@ -111,6 +120,12 @@ def summed(results: Mapping[str, Result]) -> str:
     if pauses := [(seconds, name) for result in results.values() for seconds, name in result.get("pauses", ())]:
         median, (longest, cause) = statistics.median(seconds for seconds, _ in pauses), max(pauses)
         figures += f"; pause of clients: {median:.1f} s in the median, {longest:.1f} s at most ({cause})"
+    repeated: dict[str, list[str]] = {}
+    for name, result in results.items():
+        if result["passed"] and "repeated_on" in result:
+            repeated.setdefault(result["repeated_on"][:12], []).append(f'"{name}"')
+    for commit, names in repeated.items():
+        figures += f"; {', '.join(names)} failed at first, and passed on `{commit}` after a fix"
     if failed := [name for name, result in results.items() if not result["passed"]]:
         figures += f"; failed: {', '.join(failed)}"
     return figures

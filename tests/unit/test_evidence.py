@@ -70,6 +70,23 @@ def test_an_interrupted_part_goes_on_with_what_has_not_ended(tmp_path: pathlib.P
     assert ran == ["a", "b", "b", "a", "b"]
 
 
+def test_failed_scenarios_are_repeated_only_on_a_later_commit(tmp_path: pathlib.Path, monkeypatch) -> None:
+    monkeypatch.setattr(evidence, "refuse_changes", lambda commit: None)
+    progress = tmp_path / "progress.json"
+
+    def outcomes(**passed: bool) -> long.Scenarios:
+        return {name: lambda ok=ok: {"passed": ok, "seconds": 60, "counts": {}} for name, ok in passed.items()}
+
+    with pytest.raises(SystemExit, match="needs the results of an earlier run"):
+        long.run(outcomes(a=True), "first", progress, fixed=True)
+    long.run(outcomes(a=True, b=False), "first", progress)
+    assert not long.run(outcomes(a=True, b=True), "first", progress, fixed=True)["b"]["passed"]
+    assert not long.run(outcomes(a=True, b=False), "second", progress, fixed=True)["b"]["passed"]
+    assert not long.run(outcomes(a=True, b=True), "second", progress, fixed=True)["b"]["passed"]
+    results = long.run(outcomes(a=False, b=True), "third", progress, fixed=True)
+    assert long.summed(results) == '2 minutes; "b" failed at first, and passed on `third` after a fix'
+
+
 def test_every_alert_is_fired_by_a_fault_or_by_a_test_elsewhere() -> None:
     calls = [node for node in ast.walk(ast.parse(FAULTS.read_text())) if isinstance(node, ast.Call)]
     fires = [call for call in calls if isinstance(call.func, ast.Attribute) and call.func.attr == "fires"]
