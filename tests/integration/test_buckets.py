@@ -21,7 +21,7 @@ from tests.s3.proxy import Rule, proxying
 from oarlock_operator.api.places import Destination, S3Place
 from oarlock_operator.backups import listing, stored
 from oarlock_operator.backups.order import MANIFEST, Order, Owner, Taken
-from oarlock_operator.backups.stores import PART_BYTES, Exists, Store, StoreError, client, store
+from oarlock_operator.backups.stores import PAGE_KEYS, PART_BYTES, Exists, Store, StoreError, client, store
 from oarlock_operator.backups.taking import take
 from oarlock_operator.world import Endpoint
 
@@ -237,6 +237,42 @@ async def test_an_archived_backup_does_not_block_a_backup_of_another_name(s3: se
         for order in (same, copied):
             with pytest.raises(StoreError, match="InvalidObjectState"):
                 await stored.find(order, kept)
+
+
+async def test_an_archived_backup_is_deleted_by_its_owner_only(s3: server.Server, bucket: str) -> None:
+    await taken(opened(s3, bucket))
+    copied = ORDER.model_copy(update={"owner": OWNER.model_copy(update={"namespace": "copy"})})
+    async with proxying(s3.url, archived(DIRECTORY)) as url:
+        kept = opened(s3, bucket, endpoint=url)
+        with pytest.raises(stored.Failed, match="a different RaftBackup's snapshot"):
+            await stored.delete(copied, kept)
+        assert len(await kept.names()) == 2
+        await stored.delete(ORDER, kept)
+        assert await kept.names() == []
+
+
+async def test_an_archived_backup_of_a_release_blocks_no_lookup(s3: server.Server, bucket: str) -> None:
+    await taken(opened(s3, bucket))
+    newer = "demo/20260202T000000Z-89abcdef"
+    for name in (MANIFEST, "0123456789abcdef.snapshot"):
+        await opened(s3, bucket, directory=newer).create(name, b"archived")
+    order = ORDER.model_copy(update={"action": "find", "directory": "", "any_namespace": True})
+    async with proxying(s3.url, archived(newer)) as url:
+        assert (await stored.find(order, opened(s3, bucket, directory="", endpoint=url))).directory == DIRECTORY
+
+
+async def test_a_listing_that_an_old_store_cuts_short_is_an_error(s3: server.Server, bucket: str) -> None:
+    writer, kept = client(S3Place(bucket=bucket, endpoint=s3.url), s3.environment), opened(s3, bucket, directory="")
+    for number in range(PAGE_KEYS):
+        await obstore.put_async(writer, f"raft/{number:04}/{MANIFEST}", b"{}")
+    assert len(await kept.names()) == len(await kept.directories()) == PAGE_KEYS
+    await obstore.put_async(writer, f"raft/newest/{MANIFEST}", b"{}")
+    async with proxying(s3.url, lambda _: None, old_listings=True) as url:
+        old = opened(s3, bucket, directory="", endpoint=url)
+        assert await old.below("newest").names() == [MANIFEST]
+        for listed in (old.names, old.directories):
+            with pytest.raises(StoreError, match="does not support ListObjectsV2"):
+                await listed()
 
 
 @pytest.mark.parametrize("name", ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import AsyncIterator, Callable
 
 import httpx
@@ -13,8 +14,12 @@ Rule = Callable[[web.BaseRequest], tuple[int, str, str] | None]
 
 
 @contextlib.asynccontextmanager
-async def proxying(upstream: str, rule: Rule) -> AsyncIterator[str]:
-    """Yields the proxy's URL. The Host header is forwarded unchanged, so signatures stay valid."""
+async def proxying(upstream: str, rule: Rule, *, old_listings: bool = False) -> AsyncIterator[str]:
+    """Yields the proxy's URL. The Host header is forwarded unchanged, so signatures stay valid.
+
+    With `old_listings`, every listing is the first page and has no continuation token, as in ListObjects version 1.
+    """
+    first_pages: dict[tuple[str, ...], bytes] = {}
 
     async def handle(request: web.BaseRequest) -> web.Response:
         body = await request.content.read()
@@ -24,6 +29,10 @@ async def proxying(upstream: str, rule: Rule) -> AsyncIterator[str]:
             return web.Response(status=status, text=f'<?xml version="1.0" encoding="UTF-8"?>\n{document}')
         sent = httpx.Request(request.method, upstream + request.raw_path, headers=request.raw_headers, content=body)
         response = await http.send(sent)
+        if old_listings and "list-type" in request.query:
+            page = re.sub(rb"<NextContinuationToken>.*?</NextContinuationToken>", b"", response.content)
+            listed = (request.query.get("prefix", ""), request.query.get("delimiter", ""))
+            return web.Response(body=first_pages.setdefault(listed, page))
         return web.Response(status=response.status_code, headers=dict(response.headers), body=response.content)
 
     runner = web.ServerRunner(web.Server(handle))

@@ -55,6 +55,10 @@ def _tag(owner: Owner) -> str:
     return hashlib.sha256(f"{owner.namespace}/{owner.cluster}/{owner.backup}".encode()).hexdigest()[:12]
 
 
+def _snapshots(names: list[str]) -> list[str]:
+    return [name for name in names if name.endswith(".snapshot")]
+
+
 def check_owner(order: Order, store: Store, taken: Taken) -> None:
     """Raises Failed if the manifest names a different owner than the order."""
     if taken.owned_by not in (None, order.owned_by):
@@ -74,8 +78,12 @@ async def own_files(order: Order, store: Store) -> list[str]:
 
 async def delete(order: Order, store: Store) -> None:
     """Deletes the manifest first, so that an interrupted deletion leaves no backup. Raises Failed, StoreError."""
-    if (taken := await manifest(store)) is not None:
-        check_owner(order, store, taken)
+    try:
+        if (taken := await manifest(store)) is not None:
+            check_owner(order, store, taken)
+    except StoreError:  # The manifest may be archived. The snapshot's name also identifies the owner.
+        if not _snapshots(await store.names()):
+            raise
     for name in sorted(await own_files(order, store), key=lambda name: name != MANIFEST):
         await store.delete(name)
 
@@ -117,13 +125,15 @@ async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
 
 
 async def _candidate(order: Order, wanted: Owner, store: Store) -> Taken | None:
-    """Like `manifest`, but skips an unreadable one, such as an archived one, if its snapshot has a different owner."""
+    """Like `manifest`, but skips an unreadable one, such as an archived one, that cannot be the wanted backup."""
     try:
         return await manifest(store)
     except StoreError:
-        if order.any_namespace or not wanted.backup:  # several owners match, so their tags are not known
-            raise
-        tags = {tagged[1] for name in await store.names() if (tagged := _TAGGED.match(name))}
-        if not tags or _tag(wanted) in tags:
+        snapshots = _snapshots(await store.names())
+        tags = {tagged[1] for name in snapshots if (tagged := _TAGGED.match(name))}
+        if snapshots and not tags:  # Earlier releases recorded no owner, so their backups never match.
+            return None
+        several_owners_match = order.any_namespace or not wanted.backup
+        if several_owners_match or not tags or _tag(wanted) in tags:
             raise
         return None

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 PART_BYTES = 8 << 20
 MOST_PARTS = 9_000  # S3 takes 10,000
+PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
 PARTIAL = ".partial"
 FILE_SYSTEM_DIRECTORIES = ("lost+found", ".snapshot", ".zfs")  # the last two show older copies of a volume
 ABORT_SECONDS = 20.0  # less than the grace period of the Job's pod
@@ -267,11 +268,14 @@ class Bucket:
             raise self._failed(error) from error
 
     async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
+        keys, last = 0, ""
         try:
             async for batch in obstore.list(self._store, self._prefix):
                 for item in batch:
+                    keys, last = keys + 1, item["path"]
                     if item["path"].startswith(self._key("")):  # not the object by which a console marks a folder
                         yield item["path"].removeprefix(self._key("")), item["size"]
+            await self._check_paging(keys, last)
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
@@ -281,9 +285,26 @@ class Bucket:
     async def directories(self) -> list[str]:
         try:
             listed = await obstore.list_with_delimiter_async(self._store, self._prefix)
+            paths = [*listed["common_prefixes"], *(item["path"] for item in listed["objects"])]
+            await self._check_paging(len(paths), max(paths, default=""))
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
         return sorted(one.removeprefix(self._key("")) for one in listed["common_prefixes"])
+
+    async def _check_paging(self, keys: int, last: str) -> None:
+        """Raises StoreError if a listing of exactly one full page may be incomplete.
+
+        A store without ListObjectsV2 sends no continuation token, which obstore takes for the end of the listing. Such
+        a store also ignores `start-after`, and that can be detected.
+        """
+        if keys != PAGE_KEYS:
+            return
+        following = await anext(aiter(obstore.list(self._store, self._prefix, offset=last, chunk_size=1)), None)
+        if following and following[0]["path"] < last:
+            raise StoreError(
+                f"{self.location}: the store does not support ListObjectsV2, so only the first {PAGE_KEYS} entries can "
+                "be listed: choose a longer prefix, or name the backup's own directory"
+            )
 
     async def delete(self, name: str) -> None:
         try:
