@@ -33,7 +33,7 @@ from typing import IO, Any
 
 SERVERS = 3
 REQUEST_BYTES = 1 << 20
-LOADED_LATER = ("oarlock.api.server", "oarlock.api.admin", "oarlock.api.client_routes", "uvloop", "httpcore")
+LOADED_LATER = ("oarlock.api.server", "oarlock.api.admin.routes", "oarlock.api.client_routes", "uvloop", "httpcore")
 
 
 class Forked:

@@ -16,9 +16,9 @@ import httpx
 from tests.state_driver import apply
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.limits import Limits
-from oarlock.api.ops import OpsApp
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.limits import Limits
+from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
 from oarlock.kv import KvMachine
 from oarlock.machine import Batch, Command, Environment, Machine, encode_batch

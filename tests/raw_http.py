@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 from tests.member import PATIENCE_SECONDS
 from uvicorn.server import ServerState
 
-from oarlock.api.asgi import App
-from oarlock.api.limits import Limits
-from oarlock.api.protocol import BoundedProtocol
+from oarlock.api.http.asgi import App
+from oarlock.api.http.connection import BoundedProtocol
+from oarlock.api.http.limits import Limits
 from oarlock.api.server import configuration
 
 DATE = b"Thu, 01 Jan 2026 00:00:00 GMT"

@@ -20,7 +20,7 @@ import pytest
 from tests.flood import NUMBER_BYTES, Writer
 from tests.integration.members import Cluster, MemberProcess, cluster, pause, resume
 
-from oarlock.api.limits import Limits
+from oarlock.api.http.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import KvMachine
 from oarlock.machine import records

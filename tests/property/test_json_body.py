@@ -13,14 +13,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.property.test_parsers import bends, bent
 
-from oarlock.api import json_body
-from oarlock.api.coordination import BatchBody, CompactBody, GrantBody
-from oarlock.api.elections import CampaignBody, ProclaimBody
-from oarlock.api.limits import Limits
-from oarlock.api.locks import LockBody, TokenBody, wanted
-from oarlock.api.plain_app import decoded
-from oarlock.api.problems import ApiError
-from oarlock.api.txn import Body, parse
+from oarlock.api.http import json_body
+from oarlock.api.http.base_app import decoded
+from oarlock.api.http.errors import ApiError
+from oarlock.api.http.limits import Limits
+from oarlock.api.kv.elections import CampaignBody, ProclaimBody
+from oarlock.api.kv.locks import LockBody, TokenBody, wanted
+from oarlock.api.kv.routes import BatchBody, CompactBody, GrantBody
+from oarlock.api.kv.txn import Body, parse
 from oarlock.kv.commands import encode
 
 TXN = (

@@ -8,7 +8,7 @@ import pytest
 from tests.simulation.process import Process
 from tests.simulation.scripted import Call, Cluster, running_cluster
 
-from oarlock.api import locks
+from oarlock.api.kv import locks
 from oarlock.kv import lessor
 from oarlock.runtime import keeping
 

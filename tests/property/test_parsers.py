@@ -27,10 +27,11 @@ from tests.state_driver import Driver
 from tests.unit.test_peers_messages import EXAMPLE_IDS, EXAMPLES
 
 from oarlock import Machine, Value, command
-from oarlock.api import conditions, kv_app, kv_list, parsing, watches
-from oarlock.api.callers import RequestHeaders
-from oarlock.api.limits import Limits
-from oarlock.api.problems import ApiError
+from oarlock.api.http import parsing
+from oarlock.api.http.auth import RequestHeaders
+from oarlock.api.http.errors import ApiError
+from oarlock.api.http.limits import Limits
+from oarlock.api.kv import keys, listing, preconditions, watch
 from oarlock.cli.authority import Authority
 from oarlock.client.answers import error_of
 from oarlock.errors import Error as OarlockError
@@ -122,8 +123,8 @@ QUERY_READERS: dict[str, Callable[[Mapping[str, bytes]], object]] = {
     "after": lambda given: given.get("after"),
     "min_revision": lambda given: parsing.number(given, "min_revision", 1, parsing.MAX_REVISION),
     "wait_revision": lambda given: parsing.number(given, "wait_revision", 0, parsing.MAX_REVISION),
-    "wait_seconds": lambda given: parsing.number(given, "wait_seconds", 0, kv_app.MOST_WAIT_SECONDS),
-    **{name: partial(lambda given, name: kv_app.lease_of(only(given, name)), name=name) for name in TTL},
+    "wait_seconds": lambda given: parsing.number(given, "wait_seconds", 0, keys.MOST_WAIT_SECONDS),
+    **{name: partial(lambda given, name: keys.lease_of(only(given, name)), name=name) for name in TTL},
 }
 
 
@@ -160,10 +161,10 @@ def read_headers(data: bytes) -> None:
 
 
 CONDITION_READERS: dict[bytes, Callable[[RequestHeaders], object]] = {
-    b"if-match": partial(conditions.conditions_of, key=b"a"),
-    b"if-none-match": partial(conditions.conditions_of, key=b"a"),
-    b"oarlock-fence": conditions.fence_of,
-    b"last-event-id": watches.resumed,
+    b"if-match": partial(preconditions.conditions_of, key=b"a"),
+    b"if-none-match": partial(preconditions.conditions_of, key=b"a"),
+    b"oarlock-fence": preconditions.fence_of,
+    b"last-event-id": watch.resumed,
 }
 
 
@@ -363,7 +364,7 @@ def test_what_is_bent_was_sound_before(name: str) -> None:
 
 def test_every_parameter_of_a_query_is_bent() -> None:
     """What the routes of keys know; those of the framework's routes are asked in test_queries.py."""
-    known = kv_app.GET_PARAMETERS | kv_app.PUT_PARAMETERS | kv_app.DELETE_PARAMETERS | kv_list.PARAMETERS
+    known = keys.GET_PARAMETERS | keys.PUT_PARAMETERS | keys.DELETE_PARAMETERS | listing.PARAMETERS
     assert set(QUERY_READERS) == set(parsing.parse_query(QUERY, known)) == known
 
 

@@ -18,10 +18,10 @@ from hypothesis import strategies as st
 from tests.member import TOKEN, RunningMember, running_member
 from tests.property.test_parsers import bends, bent
 
-from oarlock.api import kv_app, kv_list, watches
-from oarlock.api.asgi import Message
 from oarlock.api.client_port import ClientApp
-from oarlock.api.limits import Limits
+from oarlock.api.http.asgi import Message
+from oarlock.api.http.limits import Limits
+from oarlock.api.kv import keys, listing, watch
 from oarlock.api.peer_port import PeerApp
 
 
@@ -35,9 +35,9 @@ class Call(NamedTuple):
 
 
 BEARER = ((b"authorization", f"Bearer {TOKEN}".encode()),)
-GET = kv_app.GET_PARAMETERS - {"key_b64", "wait_seconds"}
-PUT = kv_app.PUT_PARAMETERS - {"key_b64"}
-DELETE = kv_app.DELETE_PARAMETERS - {"key_b64"}
+GET = keys.GET_PARAMETERS - {"key_b64", "wait_seconds"}
+PUT = keys.PUT_PARAMETERS - {"key_b64"}
+DELETE = keys.DELETE_PARAMETERS - {"key_b64"}
 WHAT = frozenset({"key", "key_b64", "prefix", "prefix_b64"})
 CALLS = {
     "get": Call("client", "GET", "/v1/kv/a", GET),
@@ -49,15 +49,15 @@ CALLS = {
     "put without a path": Call("client", "PUT", "/v1/kv", frozenset({"key_b64"})),
     "direct put": Call("client", "PUT", "/v1/kv/put", PUT, headers=((b"content-length", b"1"),)),
     "delete": Call("client", "DELETE", "/v1/kv/put", DELETE),
-    "delete below": Call("client", "DELETE", "/v1/kv", kv_app.PREFIX_PARAMETERS),
+    "delete below": Call("client", "DELETE", "/v1/kv", keys.PREFIX_PARAMETERS),
     "watch": Call("client", "GET", "/v1/watch", WHAT),
-    "watch below": Call("client", "GET", "/v1/watch", watches.PARAMETERS - WHAT, b"prefix=&"),
+    "watch below": Call("client", "GET", "/v1/watch", watch.PARAMETERS - WHAT, b"prefix=&"),
     "leases": Call("client", "GET", "/v1/leases", frozenset({"after", "consistency", "min_revision"})),
     "lock": Call("client", "GET", "/v1/locks/a", frozenset({"consistency"})),
     "leader": Call("client", "GET", "/v1/elections/a", frozenset({"consistency"})),
-    "list": Call("client", "GET", "/v1/kv", kv_list.PARAMETERS),
-    "stream": Call("client", "GET", "/v1/kv", kv_list.PARAMETERS, headers=((b"accept", kv_list.NDJSON),)),
-    "list's head": Call("client", "HEAD", "/v1/kv", kv_list.PARAMETERS),
+    "list": Call("client", "GET", "/v1/kv", listing.PARAMETERS),
+    "stream": Call("client", "GET", "/v1/kv", listing.PARAMETERS, headers=((b"accept", listing.NDJSON),)),
+    "list's head": Call("client", "HEAD", "/v1/kv", listing.PARAMETERS),
     "status": Call("client", "GET", "/v1/status", frozenset()),
     "snapshot": Call("client", "GET", "/v1/snapshot", frozenset({"fresh"})),
     "snapshot's head": Call("client", "HEAD", "/v1/snapshot", frozenset({"fresh"})),
@@ -131,8 +131,8 @@ class World(NamedTuple):
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     context = running_member(tmp_path_factory.mktemp("member") / "data")
     with asyncio.Runner() as runner, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(kv_app, "WAIT_SECONDS", 0.01)
-        patch.setattr(kv_app, "MOST_WAIT_SECONDS", 0)
+        patch.setattr(keys, "WAIT_SECONDS", 0.01)
+        patch.setattr(keys, "MOST_WAIT_SECONDS", 0)
         member = runner.run(context.__aenter__())
         try:
             client = ClientApp(member.node, member.limits, member.counts)

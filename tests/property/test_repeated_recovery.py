@@ -16,9 +16,9 @@ from tests.member import RunningMember, running_member, until
 from tests.simulation.scripted import running_cluster
 from tests.state_driver import Driver
 
-from oarlock.api.limits import Limits
-from oarlock.api.snapshot_file import CHUNK_BYTES
-from oarlock.api.tokens import Tokens
+from oarlock.api.admin.snapshot_download import CHUNK_BYTES
+from oarlock.api.admin.tokens import Tokens
+from oarlock.api.http.limits import Limits
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine.restoring import restore
 from oarlock.raft.types import Configuration

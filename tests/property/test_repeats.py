@@ -7,7 +7,7 @@ import random
 import httptools
 import pytest
 
-from oarlock.api.repeats import Heads
+from oarlock.api.http.header_cache import Heads
 
 KNOWN = (
     b"PUT /v1/kv/some/key HTTP/1.1\r\nHost: a:2379\r\nUser-Agent: x\r\nContent-Length: 5\r\nAccept: */*\r\n\r\nvalue",

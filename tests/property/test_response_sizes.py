@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from tests.member import RunningMember, running_member
 
-from oarlock.api import coordination, locks, txn
-from oarlock.api.limits import Limits
+from oarlock.api.http.limits import Limits
+from oarlock.api.kv import locks, routes, txn
 from oarlock.kv.commands import DeleteKeys, Enter, Grant, Operation, PutKey, Txn, encode
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS
 
@@ -105,14 +105,14 @@ async def test_later_pages_do_not_show_later_writes(member: RunningMember) -> No
     assert found == [(key, "v") for key in keys]
 
 
-@pytest.mark.parametrize("count", around(coordination.PAGE))
+@pytest.mark.parametrize("count", around(routes.PAGE))
 async def test_many_leases_and_a_lease_with_many_keys(member: RunningMember, count: int) -> None:
     await apply(member, (Grant(lease, 3_600_000) for lease in range(1, count + 1)))
     found = await pages(member, "/v1/leases", "leases")
     assert [int(one["lease"], 16) for one in found] == list(range(1, count + 1))
     await put(member, names(count), lease=1)
     shown = await get(member, "/v1/leases/1")
-    assert (shown["keys"], shown.get("more", False)) == (names(count)[: coordination.PAGE], count > coordination.PAGE)
+    assert (shown["keys"], shown.get("more", False)) == (names(count)[: routes.PAGE], count > routes.PAGE)
     assert (await member.client.delete("/v1/leases/1")).status_code == 204
     assert (await get(member, "/v1/kv?prefix=k/&count_only=true"))["count"] == 0
 
@@ -152,7 +152,7 @@ async def test_the_largest_transaction(member: RunningMember, count: int, status
     await check_listings(member, {key: key for key in names(count) if status == 200})
 
 
-@pytest.mark.parametrize("count", [513, coordination.MOST_IN_BATCH])
+@pytest.mark.parametrize("count", [513, routes.MOST_IN_BATCH])
 async def test_a_batch_that_spans_log_entries_is_applied_once_and_in_order(member: RunningMember, count: int) -> None:
     body = {"operations": [{"put": key, "value": key} for key in names(count)]}
     first, again = [await member.client.post("/v1/batch", json=body, headers={"idempotency-key": "a"}) for _ in "12"]
@@ -160,7 +160,7 @@ async def test_a_batch_that_spans_log_entries_is_applied_once_and_in_order(membe
         zip(names(count), range(1, count + 1), strict=True)
     )
     assert (again.json(), member.node.revision) == (first.json(), count)
-    too_many = {"operations": [{"delete": key} for key in names(coordination.MOST_IN_BATCH + 1)]}
+    too_many = {"operations": [{"delete": key} for key in names(routes.MOST_IN_BATCH + 1)]}
     assert (await member.client.post("/v1/batch", json=too_many)).status_code == 400
     await check_listings(member, {key: key for key in names(count)})
 

@@ -10,7 +10,8 @@ import pytest
 from tests.member import running_member
 from tests.state_driver import Driver
 
-from oarlock.api import conditions, locks, repeats
+from oarlock.api.http import header_cache
+from oarlock.api.kv import locks, preconditions
 from oarlock.kv import KvMachine, coordination
 from oarlock.kv.commands import DeleteKeys, Enter, Grant, PutKey, Revoke, Txn, encode
 from oarlock.machine import Command, Status, records
@@ -78,21 +79,21 @@ def test_stored_results_count_against_their_limit_until_they_expire(
 
 
 def test_more_request_heads_than_the_cache_holds_are_never_confused() -> None:
-    heads, rng, hits = repeats.Heads(), random.Random(0), 0
-    for _ in range(8 * repeats.MOST_HEADS):
-        header = (b"authorization", b"Bearer %d" % rng.randrange(2 * repeats.MOST_HEADS))
+    heads, rng, hits = header_cache.Heads(), random.Random(0), 0
+    for _ in range(8 * header_cache.MOST_HEADS):
+        header = (b"authorization", b"Bearer %d" % rng.randrange(2 * header_cache.MOST_HEADS))
         request = b"GET /v1/kv/a HTTP/1.1\r\n%s: %s\r\n\r\n" % header
         if heads.find(request) is None:
             heads.remember(request, {"headers": [header]})
         else:
             hits += 1
         assert heads.find(request) == ({"headers": [header], "raw_path": b"/v1/kv/a"}, b"")
-    assert repeats.MOST_HEADS < hits < 4 * repeats.MOST_HEADS, "the cache must be used, and must evict"
+    assert header_cache.MOST_HEADS < hits < 4 * header_cache.MOST_HEADS, "the cache must be used, and must evict"
 
 
 async def test_the_last_of_the_most_etags_counts(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
-        for count, status in ((conditions.MOST_ETAGS, 200), (conditions.MOST_ETAGS + 1, 400)):
+        for count, status in ((preconditions.MOST_ETAGS, 200), (preconditions.MOST_ETAGS + 1, 400)):
             etag = (await member.client.put("/v1/kv/a", content=b"")).headers["etag"]
             etags = ",".join([*(f'"{1000 + number}"' for number in range(count - 1)), etag])
             assert (await member.client.put("/v1/kv/a", headers={"if-match": etags})).status_code == status

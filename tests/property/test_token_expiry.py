@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from tests.simulation.scripted import Call, Cluster, running_cluster
 
-from oarlock.api import callers
-from oarlock.api.callers import OURSELVES
-from oarlock.api.limits import Limits
-from oarlock.api.tokens import Tokens
+from oarlock.api.admin.tokens import Tokens
+from oarlock.api.http import auth
+from oarlock.api.http.auth import OURSELVES
+from oarlock.api.http.limits import Limits
 from oarlock.machine import access
 from oarlock.runtime.guarding import ALONE_SECONDS
 from oarlock.wire.access import AccessRequest, TokenRequest
@@ -61,7 +61,7 @@ def test_every_request_succeeds_until_the_expiry_and_none_after_it(cluster: Clus
         ("POST", "/v1/locks/job/keepalive", {"token": held["token"]}),
     ]
     calls: list[tuple[str, Call]] = []
-    while cluster.now < expires_at + 2 * callers.KNOWN_SECONDS:
+    while cluster.now < expires_at + 2 * auth.KNOWN_SECONDS:
         for member in cluster.members:
             calls += [(f"{one[0]} {one[1]}", cluster.send(member, *one, authorization=token)) for one in requests]
         cluster.sleep(cluster.rng.uniform(0.2, 0.35))
@@ -119,7 +119,7 @@ def test_idle_streams_end_after_the_expiry(cluster: Cluster) -> None:
 def test_more_tokens_than_the_cache_holds_keep_their_own_permissions(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(callers, "MOST_KNOWN", 3)
+    monkeypatch.setattr(auth, "MOST_KNOWN", 3)
     tokens = [issue(cluster, f"user{number}", write=[f"{number}/"]) for number in range(7)]
     for _ in range(80):
         user, owner = cluster.rng.randrange(7), cluster.rng.randrange(7)
@@ -157,6 +157,6 @@ def test_continuous_use_does_not_keep_a_token_cached_on_an_isolated_member(clust
     cluster.isolate(follower)
     start = cluster.now
     while cluster.call(follower, "GET", "/v1/kv/key?consistency=stale", authorization=token).status == 200:
-        assert cluster.now < start + ALONE_SECONDS + callers.KNOWN_SECONDS + MARGIN < start + 32
+        assert cluster.now < start + ALONE_SECONDS + auth.KNOWN_SECONDS + MARGIN < start + 32
         cluster.sleep(0.4)
     assert cluster.now > start + ALONE_SECONDS - 1

@@ -15,14 +15,14 @@ from tests.kv_model import Model
 from tests.member import RunningMember, running_member, until
 from tests.unit.test_api_watching import Client
 
-from oarlock.api import watching
-from oarlock.api.events import PIECE_BYTES, PIECE_CHANGES, Form
-from oarlock.api.store import envelope
-from oarlock.api.watching import Watcher, Watching
+from oarlock.api.kv import watch_hub
+from oarlock.api.kv.responses import envelope
+from oarlock.api.kv.watch_encoding import PIECE_BYTES, PIECE_CHANGES, Form
+from oarlock.api.kv.watch_hub import Watcher, Watching
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
 from oarlock.kv.history import PART_BYTES
 
-COUNTS = sorted({1, 2, *(n * part + d for part in (watching.PART, PIECE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))})
+COUNTS = sorted({1, 2, *(n * part + d for part in (watch_hub.PART, PIECE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))})
 VALUE_BYTES = (PIECE_BYTES - 130, PIECE_BYTES, 2 * PIECE_BYTES + 1, PART_BYTES // 2 + 1)
 MOST_TURNS = 20_000
 
@@ -115,7 +115,7 @@ class Watches:
 
 @pytest.fixture
 async def watches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Watches]:
-    monkeypatch.setattr(watching, "SLOW_SECONDS", 3600.0)  # a busy machine must not turn a stall into a timeout
+    monkeypatch.setattr(watch_hub, "SLOW_SECONDS", 3600.0)  # a busy machine must not turn a stall into a timeout
     async with running_member(tmp_path / "data") as member:
         yield Watches(member, Watching(member.node, member.counts))
 
@@ -187,13 +187,13 @@ async def test_a_watcher_that_leaves_during_a_large_message_does_not_disturb_the
 
 @pytest.mark.parametrize("size", [1, PIECE_BYTES // 2, 2 * PIECE_BYTES])
 async def test_more_watchers_than_one_turn_serves(watches: Watches, size: int) -> None:
-    for _ in range(2 * watching.TURN_BYTES // (watching.WRITE_BYTES + size) + 3):
+    for _ in range(2 * watch_hub.TURN_BYTES // (watch_hub.WRITE_BYTES + size) + 3):
         watches.watch()
     await watches.write(*(puts("a/", 1, letter * size) for letter in "xyz"))
     await watches.check()
 
 
-@pytest.mark.parametrize("revisions", [watching.PART // 3, watching.PART // 3 + 1, watching.PART + 1])
+@pytest.mark.parametrize("revisions", [watch_hub.PART // 3, watch_hub.PART // 3 + 1, watch_hub.PART + 1])
 async def test_small_revisions_are_not_split_at_the_edge_of_a_part(watches: Watches, revisions: int) -> None:
     watches.watch()
     await watches.write(*(puts("a/", 3, str(number)) for number in range(revisions)))
@@ -201,14 +201,14 @@ async def test_small_revisions_are_not_split_at_the_edge_of_a_part(watches: Watc
     await watches.check()
 
 
-@pytest.mark.parametrize(("count", "size"), [(1, 2 * PIECE_BYTES), (watching.PART + 1, 1)])
+@pytest.mark.parametrize(("count", "size"), [(1, 2 * PIECE_BYTES), (watch_hub.PART + 1, 1)])
 async def test_a_watcher_that_times_out_before_a_large_message_resumes_with_it(
     watches: Watches, monkeypatch: pytest.MonkeyPatch, count: int, size: int
 ) -> None:
     client = watches.watch()
     await watches.write(puts("a/", 1, "small"))
     await watches.check()
-    monkeypatch.setattr(watching, "SLOW_SECONDS", 0.0)
+    monkeypatch.setattr(watch_hub, "SLOW_SECONDS", 0.0)
     client.paused = True
     await watches.write(puts("a/", count, "x" * size), puts("a/", 1, "later"))
     await until(watches.member.node, lambda: client.ended)

@@ -1,7 +1,7 @@
 """One HTTP request to a member, on its loop: the real application of its client port, under a connection in memory.
 
-Rule of this module: what uvicorn and `oarlock.api.protocol` do around the application is done here in a few lines;
-whatever the answer says is the application's. To others on its loop, a turn that it leaves to them takes time.
+Rule of this module: what uvicorn and `oarlock.api.http.connection` do around the application is done here in a few
+lines; whatever the answer says is the application's. To others on its loop, a turn that it leaves to them takes time.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
-from oarlock.api.lines import Lines, lines_of, pairs_of
-from oarlock.api.whole import SCOPE_KEY, Stream
+from oarlock.api.http.header_bytes import Lines, lines_of, pairs_of
+from oarlock.api.http.response_writer import SCOPE_KEY, Stream
 from oarlock.machine.command import Command
 from oarlock.runtime.node import Node
 from oarlock.runtime.turn import ResultWaiter
@@ -24,9 +24,9 @@ from oarlock.runtime.turn import ResultWaiter
 if TYPE_CHECKING:
     from tests.simulation.process import Process
 
-    from oarlock.api.asgi import Message
-    from oarlock.api.kv_app import KvApp
-    from oarlock.api.problems import Headers
+    from oarlock.api.http.asgi import Message
+    from oarlock.api.http.errors import Headers
+    from oarlock.api.kv.keys import KvApp
 
 TURN_SECONDS = (0.0, 0.01)  # a busy member's
 

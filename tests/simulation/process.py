@@ -19,9 +19,9 @@ from tests.simulation.exchange import mark_writes
 from tests.simulation.network import Client, Network
 from tests.simulation.scheduler import RATES, Loop, Violated, World
 
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.kv_app import KvApp
-from oarlock.api.limits import Limits
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.limits import Limits
+from oarlock.api.kv.keys import KvApp
 from oarlock.kv import trail
 from oarlock.kv.layout import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession

@@ -19,7 +19,7 @@ from tests.simulation.network import Network
 from tests.simulation.process import Process
 from tests.simulation.scheduler import Loop, Violated, World
 
-from oarlock.api.status import frozen_answer, status_answer
+from oarlock.api.admin.status import frozen_answer, status_answer
 from oarlock.kv.commands import encode_put
 from oarlock.runtime.errors import Refused
 from oarlock.storage.identity import Identity, decode_identity

@@ -11,9 +11,9 @@ from contextlib import ExitStack
 import pytest
 from structlog.testing import capture_logs
 
-from oarlock.api import accepting
-from oarlock.api.accepting import Acceptor
-from oarlock.api.limits import Limits
+from oarlock.api.http import acceptor as accepting
+from oarlock.api.http.acceptor import Acceptor
+from oarlock.api.http.limits import Limits
 from oarlock.api.server import _Server, bind, configuration
 
 

@@ -15,12 +15,12 @@ import pytest
 import pytest_asyncio
 from tests.member import RunningMember, running_member, until
 
-from oarlock.api import coordination
-from oarlock.api.callers import Caller
-from oarlock.api.events import Form
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.kv_app import KvApp
-from oarlock.api.watching import Watcher
+from oarlock.api.http.auth import Caller
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.kv import routes
+from oarlock.api.kv.keys import KvApp
+from oarlock.api.kv.watch_encoding import Form
+from oarlock.api.kv.watch_hub import Watcher
 from oarlock.runtime import guarding
 
 module_loop = pytest.mark.asyncio(loop_scope="module")
@@ -137,7 +137,7 @@ def test_no_route_is_forgotten() -> None:
 
 
 def _routes() -> dict[str, dict[str, str]]:
-    return {coordination.template(shape): methods for shape, methods in coordination.ROUTES.items()}
+    return {routes.template(shape): methods for shape, methods in routes.ROUTES.items()}
 
 
 @module_loop
@@ -326,7 +326,7 @@ async def test_a_member_without_a_leader_forgets_whom_it_knew(
     member: RunningMember, tokens: dict[str, dict[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A token may have been revoked meanwhile; without access rights, it answers stale reads for ever."""
-    monkeypatch.setattr("oarlock.api.callers.contact_age", lambda *_: 30.1)
+    monkeypatch.setattr("oarlock.api.http.auth.contact_age", lambda *_: 30.1)
     answer = await member.client.get("/v1/kv/a/x?consistency=stale", headers=tokens["root"])
     assert (answer.status_code, answer.json()["code"]) == (503, "no_leader")
 

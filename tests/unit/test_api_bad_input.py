@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 from tests.member import TOKEN, RunningMember, running_member
 
-from oarlock.api.asgi import LINGER_BYTES
+from oarlock.api.http.asgi import LINGER_BYTES
 from oarlock.wire.problem import Problem
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

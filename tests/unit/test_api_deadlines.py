@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from oarlock.api.deadlines import DeadlineExceeded, Deadlines
-from oarlock.api.problems import timed_out
+from oarlock.api.http.deadlines import DeadlineExceeded, Deadlines
+from oarlock.api.http.errors import timed_out
 
 
 async def test_result_that_is_there_is_returned_without_waiting() -> None:

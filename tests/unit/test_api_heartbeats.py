@@ -9,9 +9,9 @@ import pytest
 from tests.member import running_member, until
 from tests.unit.test_api_watching import watch, write
 
-from oarlock.api import watching
-from oarlock.api.callers import Caller
-from oarlock.api.watching import Watching
+from oarlock.api.http.auth import Caller
+from oarlock.api.kv import watch_hub
+from oarlock.api.kv.watch_hub import Watching
 from oarlock.kv import encode_put
 
 WAIT = {"ttl_seconds": 60, "wait_seconds": 60}
@@ -92,7 +92,7 @@ def tick(hub, count):
 async def test_each_watcher_gets_progress_at_its_own_interval(member):
     hub = Watching(member.node, member.counts)
     clients = [(await watch(member, hub, heartbeat_seconds=seconds))[0] for seconds in (1, 3, 60, None)]
-    tick(hub, 2 * watching.RINGS)
+    tick(hub, 2 * watch_hub.RINGS)
     assert [len(client.messages) - 1 for client in clients] == [19, 6, 2, 2]
 
 

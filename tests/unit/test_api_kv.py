@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 from tests.member import RunningMember, running_member, until
 
-from oarlock.api.problems import ApiError
+from oarlock.api.http.errors import ApiError
 from oarlock.runtime.errors import Refused
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

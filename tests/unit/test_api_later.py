@@ -8,8 +8,8 @@ import sys
 import httpx
 import pytest
 
-from oarlock.api.asgi import App, Receive, Scope, Send, respond
-from oarlock.api.later import Later
+from oarlock.api.framework.lazy_app import Later
+from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
 
 
 def test_a_start_does_not_load_the_framework() -> None:

@@ -14,7 +14,7 @@ import pytest
 from tests.member import RunningMember, running_member
 
 from oarlock import Machine, Rejected, Table, command, query
-from oarlock.api.plain_app import PlainApp
+from oarlock.api.http.base_app import PlainApp
 from oarlock.typed import TypedMachine
 
 

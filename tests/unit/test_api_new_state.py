@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from tests.member import RunningMember, install, running_member
 
-from oarlock.api.asgi import CLIENT_CLOSED, Message
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http_counts import HttpCounts
+from oarlock.api.http.asgi import CLIENT_CLOSED, Message
+from oarlock.api.http.counters import HttpCounts
 from oarlock.kv import encode_delete, encode_put, query
 
 NDJSON = b"application/x-ndjson"

@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.member import PATIENCE_SECONDS, RunningMember, running_member
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.limits import Limits
+from oarlock.api.http.limits import Limits
 from oarlock.runtime.metrics import FAST_SECONDS, Histogram
 from oarlock.runtime.snapshotting import MOST_READERS
 

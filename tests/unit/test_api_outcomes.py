@@ -12,9 +12,9 @@ from tests.member import TOKEN, RunningMember, running_member
 from tests.raw_http import DATE, Connection, Port
 
 from oarlock.api.client_port import ClientApp
+from oarlock.api.http.base_app import PlainApp
+from oarlock.api.http.errors import ApiError
 from oarlock.api.peer_port import PeerApp
-from oarlock.api.plain_app import PlainApp
-from oarlock.api.problems import ApiError
 from oarlock.runtime import freezing
 from oarlock.runtime.errors import Refused
 

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from oarlock import kv
-from oarlock.api import parsing
-from oarlock.api.limits import Limits
-from oarlock.api.problems import ApiError
+from oarlock.api.http import parsing
+from oarlock.api.http.errors import ApiError
+from oarlock.api.http.limits import Limits
 
 LIMITS = Limits()
 KNOWN = frozenset({"prefix", "limit", "after"})

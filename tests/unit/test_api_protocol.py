@@ -13,8 +13,8 @@ import pytest
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
-from oarlock.api.limits import Limits
-from oarlock.api.protocol import SETTLED_SECONDS, UNTIL_CLOSED, BoundedProtocol
+from oarlock.api.http.connection import SETTLED_SECONDS, UNTIL_CLOSED, BoundedProtocol
+from oarlock.api.http.limits import Limits
 from oarlock.api.server import configuration
 
 LIMITS = Limits(max_head_bytes=1024, max_connections=2, head_seconds=10, body_seconds=30, stalled_write_seconds=30)
@@ -448,7 +448,7 @@ async def test_connections_beyond_the_bound_are_told() -> None:
 
 async def test_a_request_on_its_way_to_a_port_that_goes_down_is_answered(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cut off, a write would have an unknown outcome. The answer is the last one there; an idle connection ends."""
-    monkeypatch.setattr("oarlock.api.protocol.PARTING_SECONDS", 0)
+    monkeypatch.setattr("oarlock.api.http.connection.PARTING_SECONDS", 0)
     port = Port()
     busy, answered = port.connect()
     idle, silent = port.connect()

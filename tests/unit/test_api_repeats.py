@@ -14,10 +14,10 @@ from tests.unit.test_api_access import issued
 from tests.unit.test_api_protocol import Port
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.direct import DirectAnswer
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.protocol import MOST_UNLIKE
-from oarlock.api.whole import BURST_BODY_BYTES
+from oarlock.api.http.connection import MOST_UNLIKE
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.fast_path import DirectAnswer
+from oarlock.api.http.response_writer import BURST_BODY_BYTES
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from tests.unit.test_api_protocol import Port, Transport
 
-from oarlock.api.asgi import Receive, Scope, Send
+from oarlock.api.http.asgi import Receive, Scope, Send
 
 
 class Streaming(Port):

@@ -11,10 +11,10 @@ import msgspec
 import pytest
 from tests.member import RunningMember, install, running_member
 
-from oarlock.api import events, watching
-from oarlock.api.events import Form
-from oarlock.api.problems import ApiError
-from oarlock.api.watching import Watcher, Watching
+from oarlock.api.http.errors import ApiError
+from oarlock.api.kv import watch_encoding, watch_hub
+from oarlock.api.kv.watch_encoding import Form
+from oarlock.api.kv.watch_hub import Watcher, Watching
 from oarlock.kv import encode_put
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
 
@@ -127,7 +127,7 @@ async def test_who_does_not_read_misses_nothing_and_costs_nothing(member: Runnin
 async def test_who_reads_too_slowly_is_told_where_to_go_on(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watching, "SLOW_SECONDS", 0.1)
+    monkeypatch.setattr(watch_hub, "SLOW_SECONDS", 0.1)
     hub = Watching(member.node, member.counts)
     client, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"1"))
@@ -143,7 +143,7 @@ async def test_who_reads_too_slowly_is_told_where_to_go_on(
 
 async def test_a_long_message_comes_in_pieces_and_whole(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
     """A revision with many changes, and one with a large value: nothing of them waits in memory."""
-    monkeypatch.setattr(events, "PIECE_BYTES", 500)
+    monkeypatch.setattr(watch_encoding, "PIECE_BYTES", 500)
     hub = Watching(member.node, member.counts)
     puts = [PutKey(b"k%04d" % n, b"v") for n in range(400)]
     for at in range(0, 400, 100):
@@ -163,8 +163,8 @@ async def test_a_long_message_comes_in_pieces_and_whole(member: RunningMember, m
 
 async def test_many_watchers_are_told_in_many_turns(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each hears each revision once, whoever was told of it first."""
-    monkeypatch.setattr(watching, "TURN_BYTES", 3 * watching.WRITE_BYTES)
-    monkeypatch.setattr(watching, "RINGS", 1)
+    monkeypatch.setattr(watch_hub, "TURN_BYTES", 3 * watch_hub.WRITE_BYTES)
+    monkeypatch.setattr(watch_hub, "RINGS", 1)
     hub = Watching(member.node, member.counts)
     clients = [(await watch(member, hub, b"a" if n % 2 else b""))[0] for n in range(20)]
 
@@ -187,7 +187,7 @@ async def test_who_comes_after_the_last_has_left_hears_all(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The last one left in the middle of a large revision."""
-    monkeypatch.setattr(watching, "PART", 10)
+    monkeypatch.setattr(watch_hub, "PART", 10)
     hub = Watching(member.node, member.counts)
     _, watcher = await watch(member, hub)
     await member.node.propose(encode(Txn((), tuple([PutKey(b"k%04d" % n, b"v") for n in range(100)]))))

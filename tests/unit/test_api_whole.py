@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from tests.unit.test_api_protocol import Port, Transport
 
-from oarlock.api.asgi import Receive, Scope, Send, respond
-from oarlock.api.lines import lines_of
-from oarlock.api.whole import SCOPE_KEY
+from oarlock.api.http.asgi import Receive, Scope, Send, respond
+from oarlock.api.http.header_bytes import lines_of
+from oarlock.api.http.response_writer import SCOPE_KEY
 
 HEADERS = [(b"etag", b'"7"'), (b"content-type", b"application/json")]
 

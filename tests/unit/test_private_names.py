@@ -22,7 +22,7 @@ from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
-from oarlock.api.protocol import BoundedProtocol
+from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.server import _Server
 from oarlock_operator import access
 

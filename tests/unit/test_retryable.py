@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 import oarlock
-from oarlock.api import store
+from oarlock.api.kv import responses
 from oarlock.cli.output import CommandError
 from oarlock.embedded import member as embedded
 from oarlock.errors import Error
@@ -106,7 +106,7 @@ def test_the_check_finds_a_disagreement(body: str, flags: list[bool]) -> None:
 
 
 def test_errors_from_tables_that_ask_for_a_retry_are_retryable() -> None:
-    errors = [(text, retryable) for _, _, retryable, text in store._REFUSALS.values()]
+    errors = [(text, retryable) for _, _, retryable, text in responses._REFUSALS.values()]
     errors += [(text, hello.STATUS[verdict] == 503) for verdict, text in asgi._WHY.items()]
     flags = [retryable for text, retryable in errors if ASKS_FOR_RETRY.search(text)]
     assert len(flags) > 4

@@ -17,11 +17,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from oarlock import issuing
-from oarlock.api import accepting
-from oarlock.api.accepting import NEEDS_TLS, Acceptor, Door
-from oarlock.api.asgi import Message, Receive, Scope, Send, respond
+from oarlock.api.http import acceptor as accepting
+from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, Door
+from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
+from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.peer_port import RequireCertificate
-from oarlock.api.protocol import CERTIFICATE
 from oarlock.cli.authority import Authority
 from oarlock.cli.certificate_files import Certificates
 from oarlock.issuing import Pair, issue, new_authority, vouched_for

@@ -7,7 +7,7 @@ import json
 import pytest
 from pydantic import ValidationError
 
-from oarlock.api.problems import ApiError, body_of
+from oarlock.api.http.errors import ApiError, body_of
 from oarlock.runtime.status import State as RuntimeState
 from oarlock.wire.admin import (
     BootstrapRequest,

@@ -4,18 +4,18 @@
 
 from __future__ import annotations
 
-from oarlock.api.asgi import App, Receive, Scope, Send
-from oarlock.api.callers import CALLER_KEY, Caller
-from oarlock.api.coordination import RESOURCES
-from oarlock.api.deadlines import DeadlineExceeded
-from oarlock.api.guard import Guarded
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.kv_app import PREFIX, KvApp
-from oarlock.api.later import Later
-from oarlock.api.limits import Limits
+from oarlock.api.framework.lazy_app import Later
+from oarlock.api.framework.middleware import Guarded
+from oarlock.api.http.asgi import App, Receive, Scope, Send
+from oarlock.api.http.auth import CALLER_KEY, Caller
+from oarlock.api.http.base_app import PlainApp, headers_of
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.deadlines import DeadlineExceeded
+from oarlock.api.http.errors import ApiError, from_refused, timed_out
+from oarlock.api.http.limits import Limits
+from oarlock.api.kv.keys import PREFIX, KvApp
+from oarlock.api.kv.routes import RESOURCES
 from oarlock.api.machine_app import COMMANDS, QUERIES, MachineApp
-from oarlock.api.plain_app import PlainApp, headers_of
-from oarlock.api.problems import ApiError, from_refused, timed_out
 from oarlock.runtime.errors import Refused
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine

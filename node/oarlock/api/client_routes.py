@@ -13,14 +13,14 @@ from fastapi.openapi.utils import get_openapi
 from fastapi.responses import Response
 from starlette.requests import Request
 
-from oarlock.api.callers import CALLER_KEY, EVERYBODY
-from oarlock.api.framework import json_response, known_parameters, make_app
-from oarlock.api.limits import Limits
+from oarlock.api.admin.snapshot_download import OCTETS, snapshot_answer, snapshot_headers
+from oarlock.api.admin.status import client_status_answer, cluster_answer
+from oarlock.api.admin.tokens import Tokens, add_token_routes, client_of
+from oarlock.api.framework.app_factory import json_response, known_parameters, make_app
+from oarlock.api.http.auth import CALLER_KEY, EVERYBODY
+from oarlock.api.http.errors import ApiError, Headers
+from oarlock.api.http.limits import Limits
 from oarlock.api.openapi import add_kv_paths, add_machine_paths
-from oarlock.api.problems import ApiError, Headers
-from oarlock.api.snapshot_file import OCTETS, snapshot_answer, snapshot_headers
-from oarlock.api.status import client_status_answer, cluster_answer
-from oarlock.api.tokens import Tokens, add_token_routes, client_of
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine
 from oarlock.wire.client import ClientStatusAnswer, ClusterAnswer

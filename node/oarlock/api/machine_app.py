@@ -13,17 +13,17 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
-from oarlock.api.asgi import Receive, Scope, Send
-from oarlock.api.callers import RequestHeaders
-from oarlock.api.direct import Answer, DirectAnswer, is_small
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.json_body import check_names
-from oarlock.api.limits import Limits
-from oarlock.api.lines import UNCACHED_JSON
-from oarlock.api.parsing import MAX_PARAMETERS
-from oarlock.api.plain_app import Found, PlainApp, check_origin, once
-from oarlock.api.problems import ApiError, bad_request
-from oarlock.api.store import refusal
+from oarlock.api.http.asgi import Receive, Scope, Send
+from oarlock.api.http.auth import RequestHeaders
+from oarlock.api.http.base_app import Found, PlainApp, check_origin, once
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.errors import ApiError, bad_request
+from oarlock.api.http.fast_path import Answer, DirectAnswer, is_small
+from oarlock.api.http.header_bytes import UNCACHED_JSON
+from oarlock.api.http.json_body import check_names
+from oarlock.api.http.limits import Limits
+from oarlock.api.http.parsing import MAX_PARAMETERS
+from oarlock.api.kv.responses import refusal
 from oarlock.errors import Rejected
 from oarlock.logs import log
 from oarlock.machine import Result, Status

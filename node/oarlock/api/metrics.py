@@ -13,7 +13,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
 from oarlock import stdio
-from oarlock.api.http_counts import HttpCounts
+from oarlock.api.http.counters import HttpCounts
 from oarlock.kv import KvMachine
 from oarlock.kv.leases import read_lease_head
 from oarlock.raft.errors import REMOTE_ERRORS

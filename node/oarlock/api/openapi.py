@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 import msgspec
 from pydantic.json_schema import models_json_schema
 
-from oarlock.api.coordination import BatchBody, CompactBody, GrantBody
-from oarlock.api.elections import CampaignBody, ProclaimBody
-from oarlock.api.locks import LockBody, TokenBody
-from oarlock.api.txn import Body
+from oarlock.api.kv.elections import CampaignBody, ProclaimBody
+from oarlock.api.kv.locks import LockBody, TokenBody
+from oarlock.api.kv.routes import BatchBody, CompactBody, GrantBody
+from oarlock.api.kv.txn import Body
 from oarlock.typed import Machine
 from oarlock.wire.client import CountAnswer, KeyAnswer, ListAnswer, PutAnswer
 from oarlock.wire.problem import Problem

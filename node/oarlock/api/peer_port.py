@@ -9,17 +9,17 @@ from __future__ import annotations
 import sys
 from typing import Final
 
-from oarlock.api.asgi import JSON, App, Receive, Scope, Send, respond, respond_problem
-from oarlock.api.backups import BACKUPS, ReceiveBackup
-from oarlock.api.guard import Guarded, RequireToken, Route
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.later import Later
-from oarlock.api.limits import Limits
-from oarlock.api.parsing import parse_query
-from oarlock.api.problems import ApiError
-from oarlock.api.protocol import CERTIFICATE, UNTIL_CLOSED
-from oarlock.api.status import status_answer
-from oarlock.api.whole import SCOPE_KEY
+from oarlock.api.admin.backup_upload import BACKUPS, ReceiveBackup
+from oarlock.api.admin.status import status_answer
+from oarlock.api.framework.lazy_app import Later
+from oarlock.api.framework.middleware import Guarded, RequireToken, Route
+from oarlock.api.http.asgi import JSON, App, Receive, Scope, Send, respond, respond_problem
+from oarlock.api.http.connection import CERTIFICATE, UNTIL_CLOSED
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.errors import ApiError
+from oarlock.api.http.limits import Limits
+from oarlock.api.http.parsing import parse_query
+from oarlock.api.http.response_writer import SCOPE_KEY
 from oarlock.logs import log
 from oarlock.peers.hello import HEADER_NAME, BadHello, decode_hello, split_url
 from oarlock.peers.outgoing import DIRECT_KEY
@@ -36,7 +36,7 @@ class PeerApp:
         """`certified`: members have to show a certificate of theirs."""
 
         def admin() -> App:
-            from oarlock.api.admin import admin_app
+            from oarlock.api.admin.routes import admin_app
 
             return admin_app(node, limits)
 

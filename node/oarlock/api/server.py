@@ -18,14 +18,14 @@ from typing import Any
 import uvicorn
 
 from oarlock import system
-from oarlock.api.accepting import Acceptor, Door
-from oarlock.api.asgi import App
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.limits import Limits
-from oarlock.api.ops import OpsApp
+from oarlock.api.http.acceptor import Acceptor, Door
+from oarlock.api.http.asgi import App
+from oarlock.api.http.connection import protocol_for, sweep_for_ever
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.limits import Limits
+from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
-from oarlock.api.protocol import protocol_for, sweep_for_ever
 from oarlock.runtime.node import Node
 from oarlock.tls import Mode
 

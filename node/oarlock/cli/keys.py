@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 import typer
 
-from oarlock.api.limits import Limits
+from oarlock.api.http.limits import Limits
 from oarlock.cli.formats import json_text, number, text_field
 from oarlock.cli.http import Endpoints, connect, error_of
 from oarlock.cli.inputs import argument_bytes, read_body, too_large

@@ -32,7 +32,7 @@ from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin import NODE_ID
 
 if TYPE_CHECKING:
-    from oarlock.api.limits import Limits
+    from oarlock.api.http.limits import Limits
     from oarlock.machine.protocol import Machine
     from oarlock.runtime.settings import NodeSettings
 
@@ -291,7 +291,7 @@ def serve(
             further_peers=_further(peers),
         )
         runs = machine_of(machine, frozenset(skip or ()))
-        from oarlock.api.limits import Limits
+        from oarlock.api.http.limits import Limits
 
         configure(chosen, log_level, member=own_name)
         connections = share_files(max_connections)
@@ -334,7 +334,7 @@ async def _run(
     modes: list[Mode],
     certificates: Certificates | None,
 ) -> int:
-    from oarlock.api.accepting import Door
+    from oarlock.api.http.acceptor import Door
     from oarlock.api.server import Doors, Listeners, Servers, bind
     from oarlock.logs import log
     from oarlock.peers.client import PeerClient

@@ -8,8 +8,8 @@ from __future__ import annotations
 from starlette.requests import Request
 from starlette.responses import Response
 
-from oarlock.api.framework import problem_response
-from oarlock.api.problems import ApiError
+from oarlock.api.framework.app_factory import problem_response
+from oarlock.api.http.errors import ApiError
 from oarlock.errors import Error
 
 

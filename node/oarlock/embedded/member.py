@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
-from oarlock.api.asgi import Receive, Scope, Send
-from oarlock.api.http_counts import HttpCounts
-from oarlock.api.limits import Limits
+from oarlock.api.http.asgi import Receive, Scope, Send
+from oarlock.api.http.counters import HttpCounts
+from oarlock.api.http.limits import Limits
 from oarlock.api.peer_port import PeerApp
 from oarlock.cli.admin_client import Admin, removing
 from oarlock.cli.output import UNKNOWN, CommandError

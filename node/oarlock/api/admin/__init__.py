@@ -1,0 +1,1 @@
+"""The HTTP routes for administrators: status, membership, snapshots, backups and tokens."""

@@ -1,0 +1,75 @@
+"""A finished snapshot as an answer: the same file for clients (2379) and for backups of the operator (2380)."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+from fastapi.responses import Response, StreamingResponse
+
+from oarlock.api.http.asgi import CACHE_CONTROL, Receive, Scope, Send
+from oarlock.api.http.auth import Caller, note
+from oarlock.api.http.limits import Limits
+from oarlock.machine.inspecting import head_of
+from oarlock.raft.types import SnapshotMeta
+from oarlock.runtime.node import Node
+
+CHUNK_BYTES = 256 * 1024
+
+OCTETS = "application/octet-stream"
+
+
+async def snapshot_answer(
+    node: Node, limits: Limits, caller: Caller, common: dict[str, str], *, fresh: bool, revision: bool = False
+) -> Response:
+    """`common`: headers of every answer on that port. `revision`: tell that of the snapshot, too. Raises Refused."""
+    headers = dict(common)
+
+    def add_revision(path: Path) -> None:
+        headers["oarlock-snapshot-revision"] = str(head_of(path, node.machine).revision)
+
+    async with AsyncExitStack() as stack:
+        opening = node.newest_snapshot(fresh=fresh, inspect=add_revision if revision else None)
+        meta, file = await stack.enter_async_context(opening)
+        note(node, caller, "snapshot_downloaded", index=meta.index)
+        read = partial(asyncio.to_thread, file.read, CHUNK_BYTES)
+        seconds = limits.snapshot_seconds + meta.size_bytes / limits.snapshot_bytes_per_second
+        return _FileAnswer(_chunks(read), headers | snapshot_headers(meta), stack.pop_all(), seconds)
+
+
+def snapshot_headers(meta: SnapshotMeta) -> dict[str, str]:
+    digest = base64.b64encode(bytes.fromhex(meta.digest)).decode()
+    return {
+        "content-length": str(meta.size_bytes),
+        "repr-digest": f"sha-256=:{digest}:",
+        "content-disposition": f'attachment; filename="oarlock-{meta.term}-{meta.index}.snapshot"',
+        "cache-control": CACHE_CONTROL,
+        "oarlock-snapshot-index": str(meta.index),
+        "oarlock-snapshot-term": str(meta.term),
+    }
+
+
+class _FileAnswer(StreamingResponse):
+    """Streams an open file, which is closed however the answer ends; after `seconds` it ends, whole or not."""
+
+    def __init__(
+        self, content: AsyncIterator[bytes], headers: dict[str, str], stack: AsyncExitStack, seconds: float
+    ) -> None:
+        super().__init__(content, 200, headers, OCTETS)
+        self._stack = stack
+        self._seconds = seconds
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async with self._stack:
+            with suppress(TimeoutError):  # uvicorn closes the connection of an answer that is not whole, and says so
+                async with asyncio.timeout(self._seconds):
+                    await super().__call__(scope, receive, send)
+
+
+async def _chunks(read: Callable[[], Awaitable[bytes]]) -> AsyncIterator[bytes]:
+    while chunk := await read():
+        yield chunk

@@ -1,0 +1,1 @@
+"""The FastAPI setup for rarely used routes, which is loaded on the first request that needs it."""

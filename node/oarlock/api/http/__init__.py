@@ -1,0 +1,1 @@
+"""HTTP mechanics that all ports share: connections, parsing, responses and errors."""

@@ -1,0 +1,61 @@
+"""A JSON body beyond what its parser looks at: how much it is made of, and whether an object names a member twice.
+
+* A megabyte may hold half a million objects, whose parsing holds up everybody for a quarter of a second. More than any
+  call takes is refused before anything is parsed.
+* Of two members of one name every parser takes the last, in silence: half of a transaction would be gone.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from oarlock.api.http.errors import bad_request
+
+MOST_PARTS: Final = 8192
+"""Objects and strings together. A batch of 1,000 operations has 7,000 at most, a transaction of 128 fewer."""
+
+
+class NamedTwice(ValueError):
+    """A sentence, with the member's name."""
+
+
+def check_size(body: bytes) -> None:
+    """Raises 400 for a body of more than MOST_PARTS."""
+    if body.count(b'"') // 2 + body.count(b"{") <= MOST_PARTS:
+        return
+    bare = body.replace(b"\\\\", b"").replace(b'\\"', b"")  # perhaps they stand within a value: that is one string
+    parts = bare.count(b'"') // 2
+    if parts <= MOST_PARTS:
+        parts += sum(between.count(b"{") for between in bare.split(b'"')[::2])
+    if parts > MOST_PARTS:
+        raise bad_request("the body has more objects and strings than any call takes: send it in several requests")
+
+
+def check_names(body: bytes) -> None:
+    """Of a body that has been parsed. Raises 400 if an object has two members of one name."""
+    if b"\\" not in body:
+        strings = body.split(b'"')[1::2]
+        if len(set(strings)) == len(strings):
+            return  # the usual case, at a tenth of the price
+    try:
+        loads(body.decode())
+    except (ValueError, RecursionError) as e:
+        raise bad_request(f"the body: {e}") from None
+
+
+def loads(text: str) -> Any:
+    """As `json.loads`. Raises NamedTwice, too."""
+    return _decoder.decode(text)
+
+
+def _once(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    made = dict(members)
+    if len(made) < len(members):
+        names = [name for name, _ in members]
+        twice = next(name for name in made if names.count(name) > 1)
+        raise NamedTwice(f"an object has two members {twice[:64]!r}: give one")
+    return made
+
+
+_decoder = json.JSONDecoder(object_pairs_hook=_once)

@@ -1,0 +1,38 @@
+"""Checks of a request's line and headers that the parser does not make. They apply to every port."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from oarlock.api.http.errors import ApiError, Headers, bad_request
+
+_CHECKED: Final = frozenset({b"host", b"content-range", b"transfer-encoding"})
+
+
+def head_error(method: bytes, version: str, headers: Headers) -> ApiError | None:
+    """Returns the reason to reject the request before its body is read, or None. Header names are in lower case."""
+    if version not in ("1.0", "1.1"):
+        return malformed()
+    hosts = 0
+    codings: list[bytes] = []
+    for name, value in headers:
+        if name not in _CHECKED:
+            continue
+        if name == b"host":
+            hosts += 1
+        elif name == b"transfer-encoding":
+            codings += [coding.strip().lower() for coding in value.split(b",")]
+        elif method in (b"PUT", b"POST"):  # RFC 9110, 14.5: the part would be stored as the whole value
+            return bad_request("partial writes are not supported: send the complete body, without Content-Range")
+    if hosts != 1 and version == "1.1":
+        # A proxy in front may go by one of two, and a member by the other (RFC 9112, 3.2).
+        return malformed("a request has one Host header, and no more")
+    # The parser removes the chunks and nothing else. It rejects a list that does not end with them (RFC 9112, 6.1).
+    if codings and codings[-1] == b"chunked" and set(codings[:-1]) - {b"identity", b""}:
+        why = "only the transfer coding `chunked` is supported: send the body without any other Transfer-Encoding"
+        return ApiError(501, "unsupported_transfer_encoding", why)
+    return None
+
+
+def malformed(why: str = "this is not a valid HTTP/1.1 request") -> ApiError:
+    return bad_request(why, "malformed_request")
