@@ -42,8 +42,8 @@ from oarlock.raft.types import (
     SnapshotMeta,
 )
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.replica import Replica
-from oarlock.runtime.turn import Limits, Turn
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.replica.types import Limits, Turn
 
 LATENCY = 0.001
 MOST_EVENTS = 1000  # in one instant

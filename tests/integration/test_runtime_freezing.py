@@ -18,9 +18,10 @@ from oarlock.machine import Batch, Command, encode_batch
 from oarlock.machine.restoring import LEAP
 from oarlock.peers.hello import Verdict
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime import freezing, joining
+from oarlock.runtime import peer_admission
+from oarlock.runtime.admin import freeze as freezing
+from oarlock.runtime.admin.freeze import Frozen
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.freezing import Frozen
 from oarlock.runtime.node import Node
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
@@ -57,7 +58,7 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
         assert "--cancel" in status.reason
         with pytest.raises(Refused, match="frozen"):
             await add(node, b"x")
-        assert await joining.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
+        assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
     assert written_format(tmp_path) == 2, "an older version, which does not know the latch, must not start here"
 
     async with running(tmp_path) as node:

@@ -19,12 +19,13 @@ from tests.counter_machine import CounterMachine
 from oarlock.peers.hello import Hello, HelloKind, Verdict
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
-from oarlock.runtime import guarding, joining, recovery
+from oarlock.runtime import auth_gate, peer_admission
 from oarlock.runtime.errors import Refused
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import housekeep
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.startup import crash_recovery
 from oarlock.storage import frame as frame_module
 from oarlock.storage import segment as segment_module
 from oarlock.storage.ballast import Ballast
@@ -186,7 +187,7 @@ async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) 
     async with running(tmp_path) as node:
         await until(node, "Idle")
         verdict, answer = await asyncio.gather(
-            joining.judge(node, hello(node, "theirs+1")), node.bootstrap("r1", "main", 1), return_exceptions=True
+            peer_admission.judge(node, hello(node, "theirs+1")), node.bootstrap("r1", "main", 1), return_exceptions=True
         )
         assert verdict is Verdict.OK
         assert isinstance(answer, Refused)
@@ -207,11 +208,11 @@ async def test_a_newcomer_is_never_open(tmp_path: Path) -> None:
 
         node.directory.save = slowly  # type: ignore[method-assign]
         theirs = msgspec.structs.replace(hello(node, "theirs+1"), access_at=7)
-        joined = asyncio.create_task(joining.judge(node, theirs))
+        joined = asyncio.create_task(peer_admission.judge(node, theirs))
         while not joined.done():
             if node.cluster_id is not None:
                 try:
-                    found.append(guarding.settled(node).on)  # as each request asks
+                    found.append(auth_gate.settled(node).on)  # as each request asks
                 except Refused:
                     found.append(True)
             await asyncio.sleep(0)
@@ -419,7 +420,7 @@ async def test_a_state_gone_astray_is_remembered_until_a_reset(tmp_path: Path) -
             assert mine in why
             assert why.endswith("replace this member")
             assert (await refusal(node.read())).code == "corrupt"
-            assert await joining.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
+            assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
         await node.reset("q1", node.node_id)
@@ -439,7 +440,7 @@ async def test_a_member_whose_log_is_gone_stays_out(tmp_path: Path) -> None:
             await until(node, "Corrupt")
             assert "its log is gone: replace this member" in node.status().reason
             assert node.driver is None
-            assert await joining.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
+            assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
             assert (await refusal(node.bootstrap("r1", "main", 1))).code == "corrupt"
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
@@ -625,9 +626,9 @@ async def test_a_member_that_only_joined_keeps_its_place(tmp_path: Path, wiped: 
     """D15: its log has no entry yet, and is no lost one."""
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
-    verdicts = await asyncio.gather(*(joining.judge(node, hello(node, "theirs+1")) for _ in range(3)))
+    verdicts = await asyncio.gather(*(peer_admission.judge(node, hello(node, "theirs+1")) for _ in range(3)))
     assert verdicts == [Verdict.OK] * 3
-    assert await joining.judge(node, hello(node, "others+1")) is Verdict.WRONG_CLUSTER
+    assert await peer_admission.judge(node, hello(node, "others+1")) is Verdict.WRONG_CLUSTER
     await drop(node)
     for _ in range(2):
         if wiped:
@@ -648,14 +649,14 @@ async def test_who_joins_has_a_log_first(tmp_path: Path, monkeypatch: pytest.Mon
             patch.setattr(Wal, "begin", failing(OutOfSpace("no space")))
         else:
             patch.setattr(node.directory, "save", failing(OSError(errno.ENOSPC, "no space")))
-        assert await joining.judge(node, hello(node, "theirs+1")) is Verdict.NOT_READY
+        assert await peer_admission.judge(node, hello(node, "theirs+1")) is Verdict.NOT_READY
         assert (await refusal(node.bootstrap("r1", "main", 1))).code == "out_of_space"
     assert node.cluster_id is None
     await drop(node)
     async with running(tmp_path) as node:
         await until(node, "Idle")
         assert node.cluster_id is None
-        assert await joining.judge(node, hello(node, "theirs+2")) is Verdict.OK
+        assert await peer_admission.judge(node, hello(node, "theirs+2")) is Verdict.OK
         assert node.cluster_id == "theirs+2"
 
 
@@ -664,12 +665,12 @@ async def test_a_full_disk_delays_the_start(tmp_path: Path, monkeypatch: pytest.
     monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
     tries = 0
 
-    def full(*args: object) -> recovery.Recovered:
+    def full(*args: object) -> crash_recovery.Recovered:
         nonlocal tries
         tries += 1
         if tries < 4:
             raise OutOfSpace("no space")
-        return recovery.recover(*args)  # type: ignore[arg-type]
+        return crash_recovery.recover(*args)  # type: ignore[arg-type]
 
     monkeypatch.setattr("oarlock.runtime.node.recover", full)
     async with running(tmp_path) as node:

@@ -34,8 +34,8 @@ from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.machine.command import Status
 from oarlock.machine.records import LIFETIME_MS
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member
-from oarlock.runtime import recovery
-from oarlock.runtime.recovery import recover
+from oarlock.runtime.startup import crash_recovery
+from oarlock.runtime.startup.crash_recovery import recover
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.files import RealFiles
 from oarlock.storage.frame import Frame
@@ -290,7 +290,7 @@ def test_the_state_is_what_the_log_says() -> None:
 def test_the_model_notices(wrong: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires: rule 21 left out."""
     if wrong == "trusts any state":
-        monkeypatch.setattr(recovery, "_vouched_for", lambda path, *rest: Environment.peek(path) is not None)
+        monkeypatch.setattr(crash_recovery, "_vouched_for", lambda path, *rest: Environment.peek(path) is not None)
     else:
         monkeypatch.setattr(DataDirectory, "stopped_cleanly", property(lambda self: True))
     with pytest.raises(BaseException, match=r"entries that are not in the log|was trusted"):

@@ -28,7 +28,7 @@ from tests.wal_model import entries, frame, meta
 from oarlock.machine import Applied, Content
 from oarlock.machine.restoring import Restored
 from oarlock.raft.types import Configuration, SnapshotMeta
-from oarlock.runtime import recovery, restored
+from oarlock.runtime.startup import crash_recovery, restore_staging
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -108,10 +108,10 @@ def publish(store: SnapshotStore, disk: SimulatedFiles, log: list[tuple[int, int
     return store.publish(path, one)
 
 
-def start(disk: SimulatedFiles) -> recovery.Recovered:
+def start(disk: SimulatedFiles) -> crash_recovery.Recovered:
     nonces = random.Random(str(disk.listdir(HOME / "wal")) if disk.exists(HOME / "wal") else "")
     directory = open_directory(disk)
-    return recovery.recover(directory, None, SEGMENT, lambda: nonces.randbytes(16))  # type: ignore[arg-type]
+    return crash_recovery.recover(directory, None, SEGMENT, lambda: nonces.randbytes(16))  # type: ignore[arg-type]
 
 
 @pytest.fixture(autouse=True)
@@ -120,9 +120,9 @@ def _without_lmdb(monkeypatch: pytest.MonkeyPatch) -> None:
         applied = SimpleNamespace(index=snapshot.index if snapshot else 0)
         return SimpleNamespace(applied=applied, close=lambda: None), False
 
-    monkeypatch.setattr(recovery, "_open_state", nothing)
+    monkeypatch.setattr(crash_recovery, "_open_state", nothing)
     content = Content(Applied(*RESTORED[-1], 50), meta(*RESTORED[-1]).placed, 1)
-    monkeypatch.setattr(restored, "restore", lambda *_, **__: Restored(content, 1, 1, "0", 0))
+    monkeypatch.setattr(restore_staging, "restore", lambda *_, **__: Restored(content, 1, 1, "0", 0))
 
 
 def member_life(disk: SimulatedFiles, promise: Promise) -> None:
@@ -152,7 +152,7 @@ def member_life(disk: SimulatedFiles, promise: Promise) -> None:
     found.close()
 
 
-def whole_log(disk: SimulatedFiles, found: recovery.Recovered) -> list[tuple[int, int]]:
+def whole_log(disk: SimulatedFiles, found: crash_recovery.Recovered) -> list[tuple[int, int]]:
     """What snapshot and log amount to; the snapshots are whole, and nothing unfinished lies beside them."""
     log: list[tuple[int, int]] = []
     if found.snapshot is not None:
@@ -302,11 +302,11 @@ def restore_life(disk: SimulatedFiles, promise: Promise) -> None:
     found.close()
     disk.kill()
     directory = open_directory(disk)
-    handle = restored.begin(directory)
+    handle = restore_staging.begin(directory)
     disk.write(handle, (contents(RESTORED),), 0)
     disk.close(handle)
-    restored.keep(directory)
-    restored.prepare(directory, None, Configuration(), wall_seconds=0, keep_tokens=False, prefix=b"")  # type: ignore[arg-type]
+    restore_staging.keep(directory)
+    restore_staging.prepare(directory, None, Configuration(), wall_seconds=0, keep_tokens=False, prefix=b"")  # type: ignore[arg-type]
     plan = BootstrapRecord("r", "c", 1, restored=RestoreRecord(("0", "", False), 1, 1, "0"))
     directory.save(msgspec.structs.replace(directory.identity, cluster_id="c-1", bootstrap=plan))
     promise(1)

@@ -24,8 +24,8 @@ from tests.state_driver import apply, publish, replay
 
 from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import NOBODY, Configuration, Entry, EntryKind, HardState, Member
-from oarlock.runtime import recovery
-from oarlock.runtime.recovery import Recovered, recover, sync_state
+from oarlock.runtime.startup import crash_recovery
+from oarlock.runtime.startup.crash_recovery import Recovered, recover, sync_state
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.frame import Frame
 
@@ -73,11 +73,11 @@ def life(disk: Disk) -> None:
         assert found.reused_state
         assert found.environment.applied.index == FIRST_STOP
         replay(found.environment, ENTRIES[:SNAPSHOT])
-        path = recovery.next_state(directory)  # as a leader's snapshot is installed
-        recovery.copy_state(found.store.path(publish(found.environment, found.store, disk)), path)
+        path = crash_recovery.next_state(directory)  # as a leader's snapshot is installed
+        crash_recovery.copy_state(found.store.path(publish(found.environment, found.store, disk)), path)
         found.environment.close()
         found.environment = Environment.open(path, CounterMachine())
-        recovery.drop_states(directory, but=path)
+        crash_recovery.drop_states(directory, but=path)
         replay(found.environment, ENTRIES)
 
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from oarlock.raft.types import Configuration, Member
-from oarlock.runtime.divergence import Finding, States, compare
+from oarlock.runtime.replica.divergence import Finding, States, compare
 
 STEPS = 4
 Strays = int | None  # at which step, or never

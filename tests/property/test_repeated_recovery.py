@@ -22,9 +22,9 @@ from oarlock.api.http.limits import Limits
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine.restoring import restore
 from oarlock.raft.types import Configuration
-from oarlock.runtime.divergence import CHECKPOINT_ENTRIES
 from oarlock.runtime.node import Node
-from oarlock.runtime.snapshotting import MOST_READERS
+from oarlock.runtime.replica.divergence import CHECKPOINT_ENTRIES
+from oarlock.runtime.snapshots.snapshotter import MOST_READERS
 from oarlock.wire.access import AccessRequest
 
 

@@ -23,7 +23,7 @@ from tests.wal_model import entries
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.recovery import _base
+from oarlock.runtime.startup.crash_recovery import _base
 from oarlock.storage import snapshots
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.files import FileSystem, read_file, write_file

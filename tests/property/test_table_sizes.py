@@ -16,7 +16,7 @@ from oarlock.kv import KvMachine, coordination
 from oarlock.kv.commands import DeleteKeys, Enter, Grant, PutKey, Revoke, Txn, encode
 from oarlock.machine import Command, Status, records
 from oarlock.raft.types import EntryKind
-from oarlock.runtime.recovery import copy_state
+from oarlock.runtime.startup.crash_recovery import copy_state
 from oarlock.typed import Machine, TypedMachine, command
 from oarlock.typed.calling import call_of, payload_of, value_of
 from oarlock.typed.session import KEPT_RESULT_BYTES

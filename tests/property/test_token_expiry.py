@@ -16,7 +16,7 @@ from oarlock.api.http import auth
 from oarlock.api.http.auth import OURSELVES
 from oarlock.api.http.limits import Limits
 from oarlock.machine import access
-from oarlock.runtime.guarding import ALONE_SECONDS
+from oarlock.runtime.auth_gate import ALONE_SECONDS
 from oarlock.wire.access import AccessRequest, TokenRequest
 
 NDJSON = "application/x-ndjson"

@@ -19,7 +19,7 @@ from oarlock.api.http.header_bytes import Lines, lines_of, pairs_of
 from oarlock.api.http.response_writer import SCOPE_KEY, Stream
 from oarlock.machine.command import Command
 from oarlock.runtime.node import Node
-from oarlock.runtime.turn import ResultWaiter
+from oarlock.runtime.replica.types import ResultWaiter
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process

@@ -21,7 +21,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, NodeId, PlacedConfiguration
-from oarlock.runtime.replica import members_of
+from oarlock.runtime.replica.replica import members_of
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process

@@ -37,7 +37,7 @@ def test_a_copy_never_affects_its_original(first: int) -> None:
 @pytest.mark.parametrize(
     ("check", "result", "finding"),
     [
-        ("oarlock.runtime.copies.look_before_opening", None, "takes part"),
+        ("oarlock.runtime.copy_detection.look_before_opening", None, "takes part"),
         ("oarlock.peers.hello.scopes_differ", False, "has accepted a copy"),
     ],
 )

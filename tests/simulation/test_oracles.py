@@ -21,8 +21,8 @@ from oarlock.machine.command import Result
 from oarlock.peers.places import Places
 from oarlock.peers.transport import _Peer
 from oarlock.raft.core import Core
-from oarlock.runtime.divergence import StateDiverged
 from oarlock.runtime.errors import out_of_order
+from oarlock.runtime.replica.divergence import StateDiverged
 
 SEED = 3
 

@@ -12,7 +12,7 @@ from oarlock.machine.access import Change, Issue, Revoke, Switch, digest_of, enc
 from oarlock.machine.command import MEMBER, Batch, Command, changes_access, encode_batch
 from oarlock.machine.rights import Rights
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.apply import PATIENCE_SECONDS
+from oarlock.runtime.applier import PATIENCE_SECONDS
 from oarlock.runtime.node import Node
 
 SECRET = b"web.secret"

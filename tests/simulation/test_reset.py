@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.simulation.story import opened
 
+from oarlock.runtime.admin.reset import _why_unneeded
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.resetting import _why_unneeded
 
 
 def test_a_voter_refuses_a_reset_until_its_removal_is_committed() -> None:

@@ -21,7 +21,7 @@ from oarlock.api.kv import routes
 from oarlock.api.kv.keys import KvApp
 from oarlock.api.kv.watch_encoding import Form
 from oarlock.api.kv.watch_hub import Watcher
-from oarlock.runtime import guarding
+from oarlock.runtime import auth_gate
 
 module_loop = pytest.mark.asyncio(loop_scope="module")
 
@@ -309,7 +309,7 @@ async def test_a_member_that_cannot_tell_serves_nobody(
     """It has heard of a switch that it has not applied: a newcomer, or one that reads its log."""
     node, root = member.node, tokens["root"]
     before = node.access_at
-    guarding.hear(node, node.status().applied_index + 3)
+    auth_gate.hear(node, node.status().applied_index + 3)
     try:
         for path in ("/v1/kv/a/x?consistency=stale", "/v1/status"):
             answer = await member.client.get(path, headers=root)

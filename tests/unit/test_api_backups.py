@@ -17,7 +17,7 @@ from tests.unit.test_api_protocol import Port
 from tests.unit.test_restoring import OLD
 
 from oarlock.api.peer_port import PeerApp
-from oarlock.runtime.admin import finish_bootstrap
+from oarlock.runtime.admin.membership import finish_bootstrap
 from oarlock.runtime.node import Node
 from oarlock.storage.files import RealFiles
 

@@ -15,7 +15,7 @@ from tests.member import PATIENCE_SECONDS, RunningMember, running_member
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.limits import Limits
 from oarlock.runtime.metrics import FAST_SECONDS, Histogram
-from oarlock.runtime.snapshotting import MOST_READERS
+from oarlock.runtime.snapshots.snapshotter import MOST_READERS
 
 NAMES = {
     "oarlock_raft_term": "gauge",

@@ -15,7 +15,7 @@ from oarlock.api.client_port import ClientApp
 from oarlock.api.http.base_app import PlainApp
 from oarlock.api.http.errors import ApiError
 from oarlock.api.peer_port import PeerApp
-from oarlock.runtime import freezing
+from oarlock.runtime.admin import freeze
 from oarlock.runtime.errors import Refused
 
 PUT = b"PUT /v1/kv/k HTTP/1.1\r\nhost: x\r\n"
@@ -103,10 +103,10 @@ async def test_a_command_that_leaves_no_change_is_not_applied(member: RunningMem
 async def test_a_freeze_that_another_request_takes_over_is_unknown(member: RunningMember) -> None:
     node = member.node
     assert node.cluster_id is not None
-    await freezing.freeze(node, node, "first", node.cluster_id, None)
+    await freeze.freeze(node, node, "first", node.cluster_id, None)
     await asyncio.wait_for(node.freeze("second", node.cluster_id), 20)
     with pytest.raises(Refused) as refused:
-        await freezing.frozen_by(node, "first", before=False)
+        await freeze.frozen_by(node, "first", before=False)
     assert refused.value.outcome == "unknown"
 
 

@@ -20,7 +20,7 @@ from oarlock.machine.rights import Rights
 from oarlock.raft.roles import become_follower
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.keeping import PREVIEW_BYTES
+from oarlock.runtime.leader_requests import PREVIEW_BYTES
 
 HEAVY = encode_put(b"heavy", b"")
 

@@ -21,7 +21,7 @@ from oarlock.errors import Error
 from oarlock.peers import asgi, hello
 from oarlock.peers.client import OpeningRefused
 from oarlock.raft.types import Member
-from oarlock.runtime import admin
+from oarlock.runtime.admin import membership
 from oarlock.runtime.errors import Refused
 
 ASKS_FOR_RETRY = re.compile(
@@ -119,7 +119,7 @@ async def test_member_refused_is_retryable_if_the_new_members_error_is(status: i
         raise OpeningRefused(status, code, "why", None)
 
     with pytest.raises(Refused) as caught:
-        await admin._dial(SimpleNamespace(transport=SimpleNamespace(dial=dial)), Member("m", "http://m:2380", ""))
+        await membership._dial(SimpleNamespace(transport=SimpleNamespace(dial=dial)), Member("m", "http://m:2380", ""))
     assert (caught.value.code, caught.value.retryable) == ("member_refused", retryable)
 
 

@@ -12,9 +12,9 @@ import pytest
 from oarlock.machine.errors import OutOfSpace, UnknownEntry
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import Entry, SnapshotMeta
-from oarlock.runtime import apply
-from oarlock.runtime.apply import Applier
-from oarlock.runtime.divergence import CHECKPOINT_ENTRIES
+from oarlock.runtime import applier
+from oarlock.runtime.applier import Applier
+from oarlock.runtime.replica.divergence import CHECKPOINT_ENTRIES
 
 
 def entry(index: int, size: int = 1) -> Entry:
@@ -168,7 +168,7 @@ def test_one_slice_a_turn_however_often_it_is_asked() -> None:
 def test_entries_are_joined_up_to_a_bound_and_applied_in_order(at_once: int) -> None:
     """Rule 27. A backlog that comes at once, as after a restart, is divided likewise."""
     bench = Bench()
-    third = apply.JOB_BYTES // 3
+    third = applier.JOB_BYTES // 3
     for first in range(1, 9, at_once):
         bench.applier.add([entry(index, third) for index in range(first, min(9, first + at_once))])
     bench.applier.run()
@@ -270,7 +270,7 @@ async def test_readers_never_find_a_closed_environment() -> None:
 @pytest.mark.parametrize("refusal", [OutOfSpace("full"), OSError(errno.EMFILE, "too many open files")], ids=repr)
 async def test_a_swap_waits_for_room(monkeypatch: pytest.MonkeyPatch, refusal: Exception) -> None:
     """Rule 5: no room for the copy of an installed snapshot, or no file to open it, ends nothing."""
-    monkeypatch.setattr(apply, "NO_SPACE_SECONDS", 0.0)
+    monkeypatch.setattr(applier, "NO_SPACE_SECONDS", 0.0)
     bench = Bench()
     bench.swap_refused = refusal
     bench.applier.add_swap(meta(10))
@@ -286,7 +286,7 @@ async def test_a_swap_waits_for_room(monkeypatch: pytest.MonkeyPatch, refusal: E
 
 
 async def test_a_stop_during_a_swap_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apply, "NO_SPACE_SECONDS", 0.0)
+    monkeypatch.setattr(applier, "NO_SPACE_SECONDS", 0.0)
     bench = Bench()
     bench.swap_refused = OutOfSpace("full")
     bench.applier.add_swap(meta(10))

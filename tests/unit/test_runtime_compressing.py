@@ -10,8 +10,8 @@ from tests.unit.test_runtime_snapshotting import rot
 
 from oarlock.kv import KvMachine
 from oarlock.runtime import node as node_module
-from oarlock.runtime import snapshotting, write_back
 from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.snapshots import snapshotter, write_back
 from oarlock.storage.files import RealFiles
 from oarlock.storage.wal import Wal
 
@@ -75,7 +75,7 @@ async def test_it_is_not_deleted_for_room_that_it_no_longer_takes(tmp_path, monk
         await keep_house(member)
         monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0)
         rooms = []
-        monkeypatch.setattr(snapshotting, "next_step", lambda room, **_: rooms.append(room))
+        monkeypatch.setattr(snapshotter, "next_step", lambda room, **_: rooms.append(room))
         monkeypatch.setattr(Wal, "releasable_bytes", lambda *_: 0)
         await keep_house(member)
         (file,) = tmp_path.glob("snapshots/*/*.zst")

@@ -8,7 +8,7 @@ from tests.raft_cluster import node_id
 
 from oarlock.peers.messages import Compared, Diverged, Report
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
-from oarlock.runtime.divergence import (
+from oarlock.runtime.replica.divergence import (
     CHECKPOINT_ENTRIES,
     CHECKPOINTS_KEPT,
     CHECKPOINTS_TOLD,

@@ -10,7 +10,7 @@ from tests.raft_cluster import first_entry, node_id
 
 from oarlock.raft.core import Core
 from oarlock.raft.types import Entry, HardState
-from oarlock.runtime.snapshotting import trailing_index
+from oarlock.runtime.snapshots.snapshotter import trailing_index
 from oarlock.runtime.timer import Timer
 
 

@@ -9,7 +9,7 @@ from tests.raft_cluster import node_id
 from oarlock.raft.messages import ReadIndex, ReadIndexReply
 from oarlock.raft.state import Role
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.turn import Limits
+from oarlock.runtime.replica.types import Limits
 
 
 def others(cluster: Cluster, name: str) -> str:

@@ -16,8 +16,8 @@ from oarlock.machine.command import Batch, Command, encode_batch
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import OutOfSpace
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, SnapshotMeta
-from oarlock.runtime import recovery
-from oarlock.runtime.recovery import Recovered, copy_state, newest_state, next_state, recover
+from oarlock.runtime.startup import crash_recovery
+from oarlock.runtime.startup.crash_recovery import Recovered, copy_state, newest_state, next_state, recover
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.errors import OutOfSpace as NoRoom
@@ -134,7 +134,7 @@ def test_a_state_that_fills_half_of_its_map_gives_room_back(home: Home, monkeypa
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.snapshot(entries(1, 5))
     size = home.state(entries(1, 7)).stat().st_size
-    monkeypatch.setattr(recovery, "map_bytes", lambda: 2 * size - 1)
+    monkeypatch.setattr(crash_recovery, "map_bytes", lambda: 2 * size - 1)
     assert figures(home.restart(clean=True)) == (False, 5, 6, 9)
 
 
@@ -146,7 +146,7 @@ def test_what_an_untrusted_state_held_is_free_before_its_successor_is_copied(
     home.snapshot(entries(1, 5))
     old = home.state(entries(1, 7))
     there = []
-    monkeypatch.setattr(recovery, "copy_state", lambda *paths: (there.append(old.exists()), copy_state(*paths)))
+    monkeypatch.setattr(crash_recovery, "copy_state", lambda *paths: (there.append(old.exists()), copy_state(*paths)))
     assert figures(home.restart()) == (False, 5, 6, 9)
     assert there == [False]
 

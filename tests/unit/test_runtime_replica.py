@@ -12,11 +12,11 @@ from oarlock.peers.messages import Forward, ForwardedCommand, ForwardReply, Forw
 from oarlock.raft.messages import Append, AppendReply, TimeoutNow
 from oarlock.raft.options import Options
 from oarlock.raft.types import EntryKind
-from oarlock.runtime.divergence import WITNESS_SECONDS
 from oarlock.runtime.errors import Refused, leader_changed
-from oarlock.runtime.forwarding import to_wire, unpack
-from oarlock.runtime.reads import Asked
-from oarlock.runtime.turn import Limits
+from oarlock.runtime.replica.divergence import WITNESS_SECONDS
+from oarlock.runtime.replica.forwarding import to_wire, unpack
+from oarlock.runtime.replica.reads import Asked
+from oarlock.runtime.replica.types import Limits
 
 UNDECIDED = Limits().undecided_seconds
 

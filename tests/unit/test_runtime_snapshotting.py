@@ -16,11 +16,11 @@ from tests.unit.test_runtime_recovery import apply, entries
 
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime import snapshotting
 from oarlock.runtime.errors import Refused
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.snapshotting import MOST_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, due
+from oarlock.runtime.snapshots import snapshotter
+from oarlock.runtime.snapshots.snapshotter import MOST_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, due
 from oarlock.storage.files import RealFiles
 from oarlock.storage.snapshots import SnapshotStore
 
@@ -137,7 +137,7 @@ async def test_published_only_when_the_log_is_durable(bench: Bench, monkeypatch:
     async with asyncio.timeout(PATIENCE):
         assert (await taking).index == 3
 
-    monkeypatch.setattr(snapshotting, "DURABLE_SECONDS", 0.0)
+    monkeypatch.setattr(snapshotter, "DURABLE_SECONDS", 0.0)
     bench.move(5)
     with pytest.raises(Refused) as refusal:
         await bench.snapshots.take()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from oarlock.runtime.space import SLACK_BYTES, Room, Step, is_low, next_step
+from oarlock.runtime.disk_space import SLACK_BYTES, Room, Step, is_low, next_step
 
 MB = 1 << 20
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from tests.raft_solo import snapshot_meta
 
 from oarlock.peers.messages import TakeState
-from oarlock.runtime.state_transfer import StateTransfer
+from oarlock.runtime.snapshots.state_repair import StateTransfer
 
 
 def test_an_offer_no_later_than_its_own_snapshot_makes_it_take_none_for_a_while() -> None:

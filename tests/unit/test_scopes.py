@@ -11,8 +11,8 @@ from oarlock.peers.client import OpeningRefused, removed_by, stale_by
 from oarlock.peers.duplicates import MAX_TRACKED, Duplicates
 from oarlock.peers.hello import Hello, HelloKind, LocalIdentity, Process, make_hello
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
-from oarlock.runtime.origin import foreign_origin, without_original_urls
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.startup.origin import foreign_origin, without_original_urls
 from oarlock.scopes import check_scope, may_follow, scope_of, scopes_differ
 from oarlock.storage.identity import Identity, encode_identity
 from oarlock_operator import names

@@ -25,22 +25,22 @@ from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
-from oarlock.runtime.apply import SLICE_SECONDS, Applier
-from oarlock.runtime.changes import Changes, Events
-from oarlock.runtime.divergence import StateDiverged, job_length
+from oarlock.runtime.applier import SLICE_SECONDS, Applier
 from oarlock.runtime.errors import OUTDATED, Refused, out_of_order, stopping
-from oarlock.runtime.forwarding import Pending, Slot, questions_of
 from oarlock.runtime.host import Host
-from oarlock.runtime.keeping import Keeping
+from oarlock.runtime.leader_requests import Keeping
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.reads import Asked
-from oarlock.runtime.recovery import Recovered, drop_states, newest_state, next_state, sync_state
-from oarlock.runtime.replica import Replica
+from oarlock.runtime.notifications import Changes, Events
+from oarlock.runtime.replica.divergence import StateDiverged, job_length
+from oarlock.runtime.replica.forwarding import Pending, Slot, questions_of
+from oarlock.runtime.replica.reads import Asked
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.replica.types import Limits, ReadWaiter, ResultWaiter, Turn
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.snapshotting import Snapshotter
-from oarlock.runtime.state_transfer import StateTransfer
+from oarlock.runtime.snapshots.snapshotter import Snapshotter
+from oarlock.runtime.snapshots.state_repair import StateTransfer
+from oarlock.runtime.startup.crash_recovery import Recovered, drop_states, newest_state, next_state, sync_state
 from oarlock.runtime.timer import Timer
-from oarlock.runtime.turn import Limits, ReadWaiter, ResultWaiter, Turn
 from oarlock.runtime.wal_thread import Durable, Submission
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.frame import Frame

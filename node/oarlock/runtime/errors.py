@@ -10,7 +10,7 @@ from typing import Literal
 
 from oarlock.machine.errors import CannotApply, NewerState, UnknownEntry
 from oarlock.raft.types import NOBODY, NodeId
-from oarlock.runtime.divergence import StateDiverged
+from oarlock.runtime.replica.divergence import StateDiverged
 from oarlock.storage.errors import SPACE_ERRNOS, NewerFormat
 
 Outcome = Literal["not_applied", "unknown"]

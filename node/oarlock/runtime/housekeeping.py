@@ -12,13 +12,14 @@ from collections.abc import Awaitable
 from oarlock.logs import log
 from oarlock.machine.command import MEMBER, Result
 from oarlock.raft.state import Role
-from oarlock.runtime import admin, guarding, restoring
-from oarlock.runtime.divergence import Finding
+from oarlock.runtime import auth_gate
+from oarlock.runtime.admin import membership, restore
+from oarlock.runtime.disk_space import is_low
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.shared import Shared
-from oarlock.runtime.snapshotting import LogBytes
-from oarlock.runtime.space import is_low
+from oarlock.runtime.node_state import Shared
+from oarlock.runtime.replica.divergence import Finding
+from oarlock.runtime.snapshots.snapshotter import LogBytes
 from oarlock.storage.wal import Wal
 
 
@@ -37,14 +38,14 @@ async def housekeep(node: Shared) -> None:
 
     await attempt("look at the disk", _look_at_disk(node))
     await attempt("let quarantines go", discard_quarantines(node, _wanted_bytes(node)))
-    await attempt("let a backup go", restoring.let_go(node))
+    await attempt("let a backup go", restore.let_go(node))
     driver = node.driver
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
         await attempt("keep space", _keep_space(node, driver))
         await attempt("keep the log short", _keep_log_short(node, driver))
         await attempt("look after the machine", _look_after_machine(node, driver))
-        await attempt("note the access rights", guarding.note(node))
+        await attempt("note the access rights", auth_gate.note(node))
         node.note_alike(driver.replica.reports.states_alike)
     node.housekeeping_failures = failures
 
@@ -146,7 +147,7 @@ async def _rehearse_migration(node: Shared, driver: Driver) -> None:
 async def finish_bootstrap(node: Shared) -> None:
     """A bootstrap that was broken off is tried again until it is done."""
     try:
-        await admin.finish_bootstrap(node)
+        await membership.finish_bootstrap(node)
     except Refused as e:
         log.error("bootstrap_delayed", why=e.why)
 

@@ -23,19 +23,23 @@ from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
-from oarlock.runtime import admin, copies, freezing, guarding, joining, resetting, restoring, succession
-from oarlock.runtime.changes import Events
+from oarlock.runtime import auth_gate, copy_detection, peer_admission
+from oarlock.runtime.admin import force_new_cluster, membership
+from oarlock.runtime.admin import freeze as freezing
+from oarlock.runtime.admin import reset as resetting
+from oarlock.runtime.admin import restore as restoring
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import OUTDATED, OutOfOrder, Refused, out_of_order
 from oarlock.runtime.handover import hand_over
-from oarlock.runtime.held import Held, held_in
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
-from oarlock.runtime.recovery import Recovered, recover
+from oarlock.runtime.node_state import Shared
+from oarlock.runtime.notifications import Events
+from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.startup.crash_recovery import Recovered, recover
+from oarlock.runtime.startup.frozen_log import Held, held_in
 from oarlock.runtime.status import MemberStatus, is_ready, status_of
-from oarlock.runtime.turn import ResultWaiter
 from oarlock.scopes import scope_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
@@ -68,8 +72,8 @@ class Node(Shared):
             local_id=lambda: self.directory.identity.node_id,
             tokens=self.tokens,
             on_message=self._received,
-            judge=lambda hello: joining.judge(self, hello),
-            is_removed=lambda node_id: joining.is_removed(self, node_id),
+            judge=lambda hello: peer_admission.judge(self, hello),
+            is_removed=lambda node_id: peer_admission.is_removed(self, node_id),
             on_connected=self._connected,
             on_disconnected=self._disconnected,
             on_unheard=self._unheard,
@@ -122,7 +126,7 @@ class Node(Shared):
             self.fatal(f"the member failed: {e!r}")
 
     async def _recover(self) -> None:
-        copy = await self._with_space(lambda: copies.look_before_opening(self))
+        copy = await self._with_space(lambda: copy_detection.look_before_opening(self))
         if self.settings.pod_uid and copy is None:
             await self._with_space(lambda: self._amend(None, {"pod_uid": self.settings.pod_uid}))
         if self.directory.identity.frozen is not None:
@@ -131,7 +135,7 @@ class Node(Shared):
         if self.broken is not None:  # found before a reset that the disk refused, and not noted yet
             return
         if copy is not None:
-            copies.hold(self, copy)
+            copy_detection.hold(self, copy)
             return
         if (why := self.directory.identity.diverged) is not None:
             self._found_out_of_order(OutOfOrder("Corrupt", why))
@@ -146,14 +150,14 @@ class Node(Shared):
             self._found_out_of_order(out_of_order(e))
             return
         if (copy := await self._bind_scope(recovered)) is not None:
-            copies.hold(self, copy)
+            copy_detection.hold(self, copy)
             return
         events = Events(
-            *(self.on_applied, lambda: guarding.look(self), self.announce),
+            *(self.on_applied, lambda: auth_gate.look(self), self.announce),
             *(self._found_out_of_order, self.fatal, lambda: self._told_removed(NOBODY)),
         )
         driver = self.driver = await self._set_to_work(recovered, events)
-        guarding.look(self)
+        auth_gate.look(self)
         log.info(
             "member_recovered",
             node_id=self.node_id,
@@ -172,8 +176,11 @@ class Node(Shared):
         """Binds the directory to this member's scope. If it is a copy, closes it instead and returns what it holds."""
         try:
             held = held_in(recovered.snapshot, recovered.hard_state, recovered.entries)
-            await copies.examine(self, held.configurations)
-            if self.copied_from is None and (scope := copies.unbound_scope(self, held.configurations)) is not None:
+            await copy_detection.examine(self, held.configurations)
+            if (
+                self.copied_from is None
+                and (scope := copy_detection.unbound_scope(self, held.configurations)) is not None
+            ):
                 await self._with_space(lambda: self._amend(None, {"scope": scope}))
         except (Exception, asyncio.CancelledError):  # not GeneratorExit, which comes only after the loop has ended
             recovered.close()
@@ -320,7 +327,7 @@ class Node(Shared):
     # -- operators --------------------------------------------------------------------------------------------------
 
     async def bootstrap(self, request_id: str, cluster_id: str, min_voters: int) -> str:
-        return await admin.bootstrap(self, request_id, cluster_id, min_voters)
+        return await membership.bootstrap(self, request_id, cluster_id, min_voters)
 
     async def receive_backup(self, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
         await restoring.receive(self, digest, size_bytes, parts)
@@ -333,13 +340,13 @@ class Node(Shared):
     async def change_configuration(
         self, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
     ) -> str:
-        return await admin.change_configuration(self, voters, learners, if_config, timeout_seconds)
+        return await membership.change_configuration(self, voters, learners, if_config, timeout_seconds)
 
     async def transfer(self, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
-        return await admin.transfer(self, target, timeout_seconds)
+        return await membership.transfer(self, target, timeout_seconds)
 
     async def barrier(self, timeout_seconds: float) -> tuple[int, int]:
-        return await admin.barrier(self, timeout_seconds)
+        return await membership.barrier(self, timeout_seconds)
 
     async def take_snapshot(self) -> SnapshotMeta:
         return await self.working().snapshots.take()
@@ -364,8 +371,8 @@ class Node(Shared):
     async def unfreeze(self, request_id: str) -> None:
         await self._to_the_end(freezing.unfreeze(self, self, request_id))
 
-    async def recover_cluster(self, request_id: str, cluster_id: str, min_voters: int) -> succession.Recovered:
-        return await self._to_the_end(succession.recover_cluster(self, self, request_id, cluster_id, min_voters))
+    async def recover_cluster(self, request_id: str, cluster_id: str, min_voters: int) -> force_new_cluster.Recovered:
+        return await self._to_the_end(force_new_cluster.recover_cluster(self, self, request_id, cluster_id, min_voters))
 
     def _to_the_end(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Whoever asked may go away meanwhile."""
@@ -419,7 +426,7 @@ class Node(Shared):
     def _heard_hello(self, hello: Hello) -> None:
         if self.driver is not None:
             self.driver.heard_version(hello.node_id, hello.version, hello.class_version)
-        guarding.hear(self, hello.access_at)
+        auth_gate.hear(self, hello.access_at)
         self.stale = None
 
     def _told_removed(self, by: NodeId) -> None:

@@ -9,8 +9,8 @@ from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.held import Held
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
+from oarlock.runtime.startup.frozen_log import Held
 from oarlock.storage.quarantine import Quarantine
 
 State = Literal[

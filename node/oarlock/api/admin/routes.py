@@ -23,8 +23,8 @@ from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
 from oarlock.peers.hello import BadHello, split_url
 from oarlock.raft.types import Member
+from oarlock.runtime.admin.restore import Backup
 from oarlock.runtime.node import Node
-from oarlock.runtime.restoring import Backup
 from oarlock.tls import names_of
 from oarlock.wire.access import AccessAnswer, AccessRequest
 from oarlock.wire.admin import (

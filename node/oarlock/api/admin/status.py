@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from oarlock.peers.tokens import Tokens
 from oarlock.raft.types import Member, NodeId, PlacedConfiguration
-from oarlock.runtime.freezing import Frozen
+from oarlock.runtime.admin.freeze import Frozen
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.status import MemberStatus
 from oarlock.storage.quarantine import Quarantine

@@ -33,8 +33,8 @@ from oarlock.kv import history
 from oarlock.kv.history import Change
 from oarlock.kv.layout import LAST_SUB
 from oarlock.machine import Trees
+from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.errors import Refused, no_leader, stopping
-from oarlock.runtime.guarding import UNKNOWN
 from oarlock.runtime.node import Node
 
 PART: Final = 256  # changes in a turn

@@ -20,12 +20,12 @@ from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import OutOfOrder, Refused, disk_refused
-from oarlock.runtime.held import Held
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.origin import foreign_origin
+from oarlock.runtime.replica.types import ReadWaiter
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.turn import ReadWaiter
+from oarlock.runtime.startup.frozen_log import Held
+from oarlock.runtime.startup.origin import foreign_origin
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.identity import Identity
 from oarlock.storage.quarantine import Quarantine

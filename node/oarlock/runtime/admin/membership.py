@@ -19,7 +19,7 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, NodeId
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import Refused, no_leader, not_leader, overloaded, unknown_outcome
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
 from oarlock.storage.errors import OutOfSpace
 from oarlock.storage.identity import BootstrapRecord
 

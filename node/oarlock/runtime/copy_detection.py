@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from oarlock.logs import log
 from oarlock.raft.types import PlacedConfiguration
 from oarlock.runtime.errors import OutOfOrder
-from oarlock.runtime.held import Held, peek_held
-from oarlock.runtime.origin import foreign_origin, previous_url, without_original_urls
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
+from oarlock.runtime.startup.frozen_log import Held, peek_held
+from oarlock.runtime.startup.origin import foreign_origin, previous_url, without_original_urls
 from oarlock.scopes import address_of
 
 DETACH = (

@@ -12,9 +12,9 @@ from typing import Protocol
 
 from oarlock.logs import log
 from oarlock.raft.types import NodeId
-from oarlock.runtime import guarding
+from oarlock.runtime import auth_gate
 from oarlock.runtime.errors import FROZEN, OutOfOrder, Refused, disk_refused, stopping
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
 from oarlock.storage.quarantine import Why
 
 
@@ -118,7 +118,7 @@ def begin_again(node: Shared, life: Life, broken: OutOfOrder | None = None) -> N
         node.copied_from, node.examined_id = None, node.node_id
     node.broken = broken if node.directory.identity.frozen is None else FROZEN
     node.access_at = node.directory.identity.access_at
-    guarding.look(node)
+    auth_gate.look(node)
     node.removed = False
     node.quarantines, node.quarantines_known = (), False
     node.alarmed = frozenset()

@@ -17,13 +17,13 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, NotLeader
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, NodeId, SnapshotMeta
-from oarlock.runtime.answers import Answers
 from oarlock.runtime.errors import Refused, no_leader, stopping
-from oarlock.runtime.forwarding import Pending, unpack
-from oarlock.runtime.reads import Asked, Reads
-from oarlock.runtime.reports import Reports, remember
-from oarlock.runtime.turn import Limits, Turn, Waiter
-from oarlock.runtime.writes import Writes
+from oarlock.runtime.replica.forwarding import Pending, unpack
+from oarlock.runtime.replica.outputs import Answers
+from oarlock.runtime.replica.peer_reports import Reports, remember
+from oarlock.runtime.replica.proposals import Writes
+from oarlock.runtime.replica.reads import Asked, Reads
+from oarlock.runtime.replica.types import Limits, Turn, Waiter
 
 _OURS = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState})
 
@@ -76,7 +76,7 @@ class Replica:
             self.reports.compared(message, now)
         elif isinstance(message, Diverged):
             self.reports.diverged(message)
-        # TakeState is the driver's: see state_transfer.py
+        # TakeState is the driver's: see snapshots/state_repair.py
 
     def not_sent(self, message: PeerMessage) -> None:
         """The transport had no room or no stream for it. Raft repeats its own messages."""

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 
 from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
 from oarlock.raft.types import Entry, HardState, PlacedConfiguration, SnapshotMeta
-from oarlock.runtime import restored
 from oarlock.runtime.errors import out_of_order
-from oarlock.runtime.recovery import entries_after, open_log
+from oarlock.runtime.startup import restore_staging
+from oarlock.runtime.startup.crash_recovery import entries_after, open_log
 from oarlock.storage import inspect
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
@@ -48,7 +48,7 @@ def peek_held(directory: DataDirectory) -> Held:
     OSError.
     """
     files = directory.files
-    snapshot = restored.pending_meta(directory) or max(
+    snapshot = restore_staging.pending_meta(directory) or max(
         readable_metas(directory.snapshots, files), key=lambda meta: meta.index, default=None
     )
     try:

@@ -16,7 +16,6 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, Entry, NodeId
-from oarlock.runtime.answers import Answers
 from oarlock.runtime.errors import (
     Refused,
     leader_changed,
@@ -26,9 +25,18 @@ from oarlock.runtime.errors import (
     stopping,
     unknown_outcome,
 )
-from oarlock.runtime.forwarding import COMMAND_OVERHEAD_BYTES, Forwards, Handed, Pending, Slot, from_wire, unpack
-from oarlock.runtime.reports import Reports
-from oarlock.runtime.turn import Limits, Waiter
+from oarlock.runtime.replica.forwarding import (
+    COMMAND_OVERHEAD_BYTES,
+    Forwards,
+    Handed,
+    Pending,
+    Slot,
+    from_wire,
+    unpack,
+)
+from oarlock.runtime.replica.outputs import Answers
+from oarlock.runtime.replica.peer_reports import Reports
+from oarlock.runtime.replica.types import Limits, Waiter
 
 NEVER = float("inf")
 

@@ -16,7 +16,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import LocalError
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import Refused, overloaded
-from oarlock.runtime.forwarding import Pending
+from oarlock.runtime.replica.forwarding import Pending
 
 Group = list[tuple[Any, float]]  # (waiter, when it came)
 NO_ONE_YET = "\0"  # no member has this id
@@ -25,7 +25,7 @@ RESERVED_QUESTIONS = 8192  # beyond the limit, so that reads that wait for the m
 
 class Asked:
     """A question to the leader's memory, which waits for a read round like a read (rule 29). The driver answers those
-    of a turn together. It does not wait here for the machine: `keeping.py` decides whether it has to."""
+    of a turn together. It does not wait here for the machine: `leader_requests.py` decides whether it has to."""
 
     __slots__ = ("_refuse", "asked")
 

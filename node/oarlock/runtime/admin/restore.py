@@ -1,7 +1,7 @@
 """How an Idle member takes a backup, and begins a cluster with it (docs/rules.md, 16 and 35).
 
 Rules of this module: none but an Idle member is touched; no more of the backup is in memory than a part; whatever
-breaks off leaves the member Idle, or in the new cluster, whole (runtime/restored.py says how).
+breaks off leaves the member Idle, or in the new cluster, whole (runtime/startup/restore_staging.py says how).
 """
 
 from __future__ import annotations
@@ -16,10 +16,11 @@ from oarlock.logs import log
 from oarlock.machine.errors import CannotApply, CannotRestore, OutOfSpace, WrongState
 from oarlock.machine.restoring import Restored
 from oarlock.raft.types import Configuration, Member
-from oarlock.runtime import guarding, restored
+from oarlock.runtime import auth_gate
+from oarlock.runtime.admin.reset import Life
 from oarlock.runtime.errors import Refused, disk_refused, overloaded, stopping
-from oarlock.runtime.resetting import Life
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
+from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.files import CHUNK_BYTES
 from oarlock.storage.identity import BootstrapRecord, RestoreRecord
@@ -49,7 +50,7 @@ async def receive(node: Shared, digest: str, size_bytes: int, parts: AsyncIterat
             if found != (digest, size_bytes):
                 why = f"{found[1]} bytes came with the digest {found[0]}, not {size_bytes} with {digest}: send it again"
                 raise Refused("wrong_digest", why, status=400)
-            await asyncio.to_thread(restored.keep, node.directory)
+            await asyncio.to_thread(restore_staging.keep, node.directory)
             done, node.received = True, digest
         except OSError as e:
             raise disk_refused("the backup could not be written", e) from e
@@ -64,13 +65,13 @@ async def let_go(node: Shared) -> None:
     if node.received and node.cluster_id is not None and not node.restoring.locked():
         async with node.restoring:
             node.received = ""
-            await asyncio.to_thread(restored.discard, node.directory)
+            await asyncio.to_thread(restore_staging.discard, node.directory)
 
 
 async def _write(node: Shared, parts: AsyncIterator[bytes]) -> tuple[str, int]:
     """(digest, size). Hashes and writes in a thread."""
     files, digest, size = node.directory.files, hashlib.sha256(), 0
-    handle = await asyncio.to_thread(restored.begin, node.directory)
+    handle = await asyncio.to_thread(restore_staging.begin, node.directory)
 
     def write(buffers: list[bytes], offset: int) -> None:
         for buffer in buffers:
@@ -147,7 +148,7 @@ async def _bootstrap(
             await driver.begin_log()
         except storage_errors.OutOfSpace:
             raise Refused("out_of_space", "the disk is full: there is no room for a log", status=507) from None
-        with guarding.joining(node):
+        with auth_gate.joining(node):
             if not await node.amend_identity(identity, **changes):
                 return  # a cluster has added this member meanwhile, or somebody has reset or bootstrapped it
             await life.end_work()
@@ -161,7 +162,7 @@ async def _prepare(node: Shared, configuration: Configuration, backup: Backup) -
     """Raises Refused; where the backup itself is at fault, it can be used for another try."""
 
     def prepare() -> Restored:
-        return restored.prepare(
+        return restore_staging.prepare(
             *(node.directory, node.machine, configuration),
             wall_seconds=node.host.wall_ms() / 1000,
             keep_tokens=backup.keep_tokens,
@@ -212,4 +213,4 @@ async def _check_room(node: Shared, size_bytes: int) -> None:
 
 async def _discard(node: Shared) -> None:
     with suppress(OSError):  # the next start does it
-        await asyncio.to_thread(restored.discard, node.directory)
+        await asyncio.to_thread(restore_staging.discard, node.directory)

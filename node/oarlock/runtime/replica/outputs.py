@@ -11,8 +11,8 @@ from oarlock.machine.command import Result
 from oarlock.peers.messages import RESULT, ForwardResult, PeerMessage
 from oarlock.raft.effects import Ready
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.forwarding import Slot, to_wire
-from oarlock.runtime.turn import Turn, Waiter
+from oarlock.runtime.replica.forwarding import Slot, to_wire
+from oarlock.runtime.replica.types import Turn, Waiter
 
 _NOTHING_READY = Ready()
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from oarlock.machine.access import Access
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
 
 OPEN: Final = Access()
 UNKNOWN: Final = Access(on=True)

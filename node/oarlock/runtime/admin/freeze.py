@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from oarlock.logs import log
 from oarlock.raft.types import NodeId
-from oarlock.runtime import copies
+from oarlock.runtime import copy_detection
+from oarlock.runtime.admin.reset import Life, begin_again, cease
 from oarlock.runtime.errors import FROZEN, OUTDATED, Refused, disk_refused, out_of_order, stopping
-from oarlock.runtime.held import Held, read_held
-from oarlock.runtime.recovery import drop_states
-from oarlock.runtime.resetting import Life, begin_again, cease
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
+from oarlock.runtime.startup.crash_recovery import drop_states
+from oarlock.runtime.startup.frozen_log import Held, read_held
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.identity import FreezeRecord
 
@@ -91,8 +91,8 @@ async def hold(node: Shared, with_space: Callable[[Callable[[], Awaitable[Held]]
         except (Corrupt, *OUTDATED) as e:
             found = out_of_order(e)
             held = Held(failure=found.why, outdated=found.state == "Outdated")
-    await copies.examine(node, held.configurations)
-    node.held = copies.presented(node, held)
+    await copy_detection.examine(node, held.configurations)
+    node.held = copy_detection.presented(node, held)
     node.announce()
 
 

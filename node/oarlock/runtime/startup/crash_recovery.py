@@ -21,7 +21,7 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import OutOfSpace, out_of_space
 from oarlock.machine.protocol import Machine
 from oarlock.raft.types import NOBODY, Entry, HardState, SnapshotMeta
-from oarlock.runtime import restored
+from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -74,7 +74,7 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
     files = directory.files
     store = SnapshotStore(directory.snapshots, files)
     store.discard_partial()
-    begins_restored = restored.settle(directory, store)
+    begins_restored = restore_staging.settle(directory, store)
     try:
         wal, log = Wal.open(directory.wal, files, segment_bytes=segment_bytes, new_nonce=new_nonce)
     except storage_errors.OutOfSpace:

@@ -13,7 +13,7 @@ from typing import Any
 
 from oarlock.logs import log
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.write_back import BYTES_PER_SECOND
+from oarlock.runtime.snapshots.write_back import BYTES_PER_SECOND
 from oarlock.storage.compressed import STEP_BYTES
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.snapshots import SnapshotStore

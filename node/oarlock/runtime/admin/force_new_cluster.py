@@ -18,13 +18,13 @@ from oarlock.machine.protocol import Machine
 from oarlock.machine.restoring import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
-from oarlock.runtime.divergence import job_length
+from oarlock.runtime.admin.reset import Life, begin_again, cease
 from oarlock.runtime.errors import OUTDATED, Refused, disk_refused, out_of_order, stopping
 from oarlock.runtime.host import Host
-from oarlock.runtime.recovery import Opened, copy_snapshot, open_log
-from oarlock.runtime.resetting import Life, begin_again, cease
+from oarlock.runtime.node_state import Shared
+from oarlock.runtime.replica.divergence import job_length
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.startup.crash_recovery import Opened, copy_snapshot, open_log
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt

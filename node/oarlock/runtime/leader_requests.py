@@ -25,9 +25,9 @@ from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.errors import Refused, leader_changed
-from oarlock.runtime.forwarding import Pending, Slot, questions_of
 from oarlock.runtime.host import Host
-from oarlock.runtime.turn import ResultWaiter
+from oarlock.runtime.replica.forwarding import Pending, Slot, questions_of
+from oarlock.runtime.replica.types import ResultWaiter
 
 PREVIEW_BYTES: Final = 64 << 10  # of entries that the keeper is shown in one iteration of the event loop
 ENTRY_BYTES: Final = 64  # what an entry counts for, in addition to its data

@@ -19,14 +19,14 @@ from oarlock.machine.environment import Content, Environment
 from oarlock.machine.errors import Closed, out_of_space
 from oarlock.raft.core import Core
 from oarlock.raft.types import Configuration, NodeId, PlacedConfiguration, SnapshotMeta
-from oarlock.runtime.compressing import SINCE_VERSION, Compressor
+from oarlock.runtime.disk_space import SLACK_BYTES, Room, Step, next_step
 from oarlock.runtime.errors import Refused, overloaded, starting_a_thread, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.recovery import copy_snapshot
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.space import SLACK_BYTES, Room, Step, next_step
-from oarlock.runtime.write_back import BYTES_PER_SECOND, write_back
+from oarlock.runtime.snapshots.compressor import SINCE_VERSION, Compressor
+from oarlock.runtime.snapshots.write_back import BYTES_PER_SECOND, write_back
+from oarlock.runtime.startup.crash_recovery import copy_snapshot
 from oarlock.storage.snapshots import SETTLING_BYTES, Settling, SnapshotStore
 from oarlock.storage.wal import Wal
 

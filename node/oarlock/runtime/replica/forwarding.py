@@ -15,7 +15,7 @@ from oarlock.machine.command import Command
 from oarlock.peers.messages import ERROR, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.types import NodeId
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.turn import Waiter
+from oarlock.runtime.replica.types import Waiter
 
 COMMAND_OVERHEAD_BYTES = 128  # what a queued command costs beside its payload
 

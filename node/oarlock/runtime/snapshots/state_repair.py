@@ -20,8 +20,8 @@ from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import EntryKind, NodeId, SnapshotMeta
 from oarlock.runtime.host import Host
-from oarlock.runtime.replica import Replica
-from oarlock.runtime.snapshotting import Snapshotter
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.snapshots.snapshotter import Snapshotter
 
 PAUSE_SECONDS = 10.0  # between two offers: a member may be busy with something else
 

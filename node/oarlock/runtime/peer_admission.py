@@ -9,9 +9,9 @@ from __future__ import annotations
 from oarlock.logs import log
 from oarlock.peers.hello import Hello, HelloKind, Verdict
 from oarlock.raft.types import NodeId
-from oarlock.runtime import guarding
+from oarlock.runtime import auth_gate
 from oarlock.runtime.errors import Refused
-from oarlock.runtime.shared import Shared
+from oarlock.runtime.node_state import Shared
 from oarlock.storage.errors import OutOfSpace
 
 
@@ -31,7 +31,7 @@ async def judge(node: Shared, hello: Hello) -> Verdict:
     if node.cluster_id not in (None, hello.cluster_id):
         return Verdict.WRONG_CLUSTER
     if node.cluster_id is not None:
-        guarding.hear(node, hello.access_at)  # before anything of that cluster is applied here
+        auth_gate.hear(node, hello.access_at)  # before anything of that cluster is applied here
     return Verdict.OK
 
 
@@ -48,10 +48,10 @@ async def _join(node: Shared, hello: Hello) -> None:
             raise Refused("not_ready", "this member is stopping, or being reset", status=503)
         await driver.begin_log()
         joined = {"cluster_id": hello.cluster_id, "access_at": hello.access_at}
-        with guarding.joining(node):
+        with auth_gate.joining(node):
             done = await node.amend_identity(identity, **joined)  # False: something came between
             if done:
-                guarding.hear(node, hello.access_at)
+                auth_gate.hear(node, hello.access_at)
         if done:
             log.info("cluster_joined", cluster_id=hello.cluster_id)
             node.announce()

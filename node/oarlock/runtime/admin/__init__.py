@@ -1,0 +1,1 @@
+"""Administrative operations: bootstrap, membership changes, reset, restore and quorum recovery."""

@@ -1,0 +1,1 @@
+"""Takes, compresses, fetches and installs snapshots."""
