@@ -12,7 +12,7 @@ from rich.console import Console, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from oarlock.cli.command import Command
+from oarlock.cli.command_base import Command
 from oarlock.cli.formats import table
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import FAILED, USAGE, CommandError, Output, say, show, show_change, stdout_is_terminal

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from contextvars import ContextVar
 from typing import Any
 
-from oarlock.cli.command import Root
+from oarlock.cli.command_base import Root
 
 WITH_VALUE = (
     *("--as", "--as-group", "--as-uid", "--as-user-extra", "--user", "--token", "--client-certificate", "--client-key"),

@@ -33,7 +33,7 @@ from tests.benchmarks.systems import DATA, NAMES
 from tests.benchmarks.watching import own_memory
 from tests.integration.members import Cluster, MemberProcess, cluster
 
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 
 WATCHERS, LEASES, KEYS = 10_000, 10_000, 100_000
 PUTS = Case("put", 64)

@@ -20,7 +20,7 @@ from tests.integration.copying import copy_directory, digests, events, eventuall
 from tests.integration.members import PROGRAM, Cluster, MemberProcess, free_ports
 from tests.released import python
 
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 
 NAMES = ("db-0", "db-1", "db-2")
 NETWORKS = {"prod": "127.38.1", "staging": "127.38.2"}

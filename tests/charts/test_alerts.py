@@ -35,7 +35,7 @@ from tests.integration.members import cluster
 from tests.member import running_member
 
 from charts import alerts
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 from oarlock_operator.metrics import Metrics
 
 pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="needs Prometheus (Debian: prometheus)")

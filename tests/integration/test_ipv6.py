@@ -9,7 +9,7 @@ import socket
 import pytest
 from tests.integration.members import Cluster
 
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 from oarlock.client import AsyncClient
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this kernel has no IPv6")]

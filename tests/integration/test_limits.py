@@ -16,8 +16,8 @@ import pytest
 from tests.integration.members import Cluster, MemberProcess, cluster
 
 from oarlock.api.server import bind
-from oarlock.cli.allowances import start_threads
 from oarlock.cli.output import CommandError
+from oarlock.cli.process.preflight import start_threads
 
 OPEN_FILES = 256
 CLIENTS = 300

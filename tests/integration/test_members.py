@@ -12,7 +12,7 @@ from tests.integration.members import Cluster, MemberProcess
 
 LOGGING = """
 import structlog
-from oarlock.cli.logs import LogFormat, LogLevel, configure
+from oarlock.cli.process.log_setup import LogFormat, LogLevel, configure
 configure(LogFormat.JSON, LogLevel.INFO, member="a")
 log = structlog.get_logger()
 {}

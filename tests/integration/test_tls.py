@@ -14,7 +14,7 @@ import httpx
 import pytest
 from tests.integration.members import Cluster, MemberProcess, cluster
 
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 from oarlock.client import AsyncClient
 from oarlock.peers.hello import HEADER_NAME, HelloKind, LocalIdentity, encode_hello, make_hello
 from oarlock.tls import TlsFiles

@@ -32,7 +32,7 @@ from oarlock.api.http.auth import RequestHeaders
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.kv import keys, listing, preconditions, watch
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 from oarlock.client.answers import error_of
 from oarlock.errors import Error as OarlockError
 from oarlock.kv import KvMachine

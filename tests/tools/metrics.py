@@ -19,7 +19,7 @@ from tests.member import running_member
 
 from oarlock import Machine, command
 from oarlock.api.metrics import MemberCollector
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 from oarlock.tls import read_credentials
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics

@@ -14,7 +14,7 @@ from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
 
 def test_a_start_does_not_load_the_framework() -> None:
     """That would double its time."""
-    program = "import sys, oarlock.cli.serve, oarlock.api.server; print('fastapi' in sys.modules)"
+    program = "import sys, oarlock.cli.commands.serve, oarlock.api.server; print('fastapi' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout == "False\n"
 

@@ -16,9 +16,9 @@ from typer.testing import CliRunner
 from oarlock import __version__
 from oarlock.api.server import bind
 from oarlock.cli.app import make
+from oarlock.cli.commands.serve import STOP_SECONDS, Address
 from oarlock.cli.inputs import ip_argument
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
-from oarlock.cli.serve import STOP_SECONDS, Address
 from oarlock.tls import Mode
 
 WANTED = {

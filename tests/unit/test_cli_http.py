@@ -14,7 +14,7 @@ import pytest
 from oarlock.cli import http
 from oarlock.cli.http import Endpoints, Mistake, error_of, make_client, split_endpoints
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
-from oarlock.cli.token_files import read_token
+from oarlock.cli.process.token_reload import read_token
 from oarlock.stdio import printable
 
 URLS = ["http://a", "http://b"]

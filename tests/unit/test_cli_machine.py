@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from oarlock.cli.machine import load
 from oarlock.cli.output import CommandError
+from oarlock.cli.process.machine_loader import load
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import resource
 
 import pytest
 
-from oarlock.cli.open_files import LEAST_FILES, OWN_FILES, USUAL_FILES, raise_limit, share
+from oarlock.cli.process.fd_limits import LEAST_FILES, OWN_FILES, USUAL_FILES, raise_limit, share
 
 
 def test_nobody_gets_less_than_asked_for_where_there_are_enough_files() -> None:

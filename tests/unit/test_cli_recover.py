@@ -10,8 +10,8 @@ import pytest
 from tests.property.test_recovery_decision import member
 from tests.property.test_recovery_steps import CLUSTER, Model, three
 
-from oarlock.cli import recover
 from oarlock.cli.admin_client import Admin
+from oarlock.cli.commands import cluster_recover
 from oarlock.cli.output import CommandError
 from oarlock.wire.admin import FreezeRequest, RecoverRequest, UnfreezeRequest
 from oarlock.wire.recovering import Call, Refusal
@@ -41,11 +41,13 @@ def test_a_member_that_is_missing_is_named_with_what_helps() -> None:
     models = three()
     models[member("b").peer_url].up = False
     with pytest.raises(CommandError, match=f"start it, or if its data is lost for good, add --gone {member('b').id}"):
-        recover._recover(admin_of(models), CLUSTER, [], start_over=False, ask=False)
+        cluster_recover._recover(admin_of(models), CLUSTER, [], start_over=False, ask=False)
     with pytest.raises(CommandError, match=f"{member('c').id} answers, and is not gone"):
-        recover._recover(admin_of(models), CLUSTER, [member("b").id, member("c").id], start_over=False, ask=False)
+        cluster_recover._recover(
+            admin_of(models), CLUSTER, [member("b").id, member("c").id], start_over=False, ask=False
+        )
     with pytest.raises(CommandError, match="stop it for good, and name it with --gone"):
-        recover._recover(admin_of(models, old="c"), CLUSTER, [member("b").id], start_over=False, ask=False)
+        cluster_recover._recover(admin_of(models, old="c"), CLUSTER, [member("b").id], start_over=False, ask=False)
     assert {model.cluster for model in models.values()} == {CLUSTER}
 
 
@@ -55,7 +57,7 @@ def test_the_newest_data_goes_on_after_a_question(monkeypatch: pytest.MonkeyPatc
     admin, gone = admin_of(models), [member("a").id]
     monkeypatch.setattr("typer.confirm", lambda question, err: member("b").id not in question)
     with pytest.raises(CommandError, match="nothing was recovered"):
-        recover._recover(admin, CLUSTER, gone, start_over=False, ask=True)
-    done = recover._recover(admin, CLUSTER, gone, start_over=False, ask=False)
+        cluster_recover._recover(admin, CLUSTER, gone, start_over=False, ask=True)
+    done = cluster_recover._recover(admin, CLUSTER, gone, start_over=False, ask=False)
     assert done.node_id == "b-new"
     assert [model.cluster == CLUSTER for model in models.values()] == [True, False, True]

@@ -16,8 +16,9 @@ import httpx
 import pytest
 from typer.testing import CliRunner, Result
 
-from oarlock.cli import snapshots, target
+from oarlock.cli import download_target
 from oarlock.cli.app import make
+from oarlock.cli.commands import snapshot
 from oarlock.cli.output import FAILED, USAGE
 
 STATE = b"state" * 100_000
@@ -47,7 +48,7 @@ class Members:
 def members(monkeypatch: pytest.MonkeyPatch) -> Members:
     made = Members()
     transport = httpx.MockTransport(made.answer)
-    monkeypatch.setattr(snapshots, "make_client", lambda *_: httpx.Client(transport=transport))
+    monkeypatch.setattr(snapshot, "make_client", lambda *_: httpx.Client(transport=transport))
     return made
 
 
@@ -173,7 +174,7 @@ def test_pipe_is_written_into(sent: bytes, code: int, members: Members, tmp_path
 def test_pipe_that_nobody_reads_ends_with_a_sentence(
     members: Members, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(target, "READER_SECONDS", 0.0)
+    monkeypatch.setattr(download_target, "READER_SECONDS", 0.0)
     os.mkfifo(tmp_path / "pipe")
     result = save(tmp_path / "pipe")
     assert (result.exit_code, members.asked) == (FAILED, [])

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from tests.peer_members import until
 
-from oarlock.cli import token_files
-from oarlock.cli.token_files import follow, read_tokens
+from oarlock.cli.process import token_reload
+from oarlock.cli.process.token_reload import follow, read_tokens
 from oarlock.peers.tokens import Tokens
 
 
 async def test_a_token_is_replaced_without_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(token_files, "EVERY_SECONDS", 0.001)
+    monkeypatch.setattr(token_reload, "EVERY_SECONDS", 0.001)
     sent, accepted = tmp_path / "token", tmp_path / "accepted"
     sent.write_text("old\n")
     tokens = Tokens(*read_tokens(sent, [accepted]))

@@ -14,7 +14,7 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock_operator.world import Endpoint
 
 SECRET = "a-token-that-nobody-may-see"
-NODE = "from oarlock.cli.logs import *; configure(LogFormat({0!r}), LogLevel.DEBUG)"
+NODE = "from oarlock.cli.process.log_setup import *; configure(LogFormat({0!r}), LogLevel.DEBUG)"
 OPERATOR = "from oarlock_operator.logs import configure; configure('DEBUG', {0!r})"
 BAD_LUCK = """
 import logging

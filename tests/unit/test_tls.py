@@ -22,8 +22,8 @@ from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, Door
 from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.peer_port import RequireCertificate
-from oarlock.cli.authority import Authority
-from oarlock.cli.certificate_files import Certificates
+from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.process.cert_reload import Certificates
 from oarlock.issuing import Pair, issue, new_authority, vouched_for
 from oarlock.peers.hello import HEADER_NAME, Hello, HelloKind, encode_hello
 from oarlock.tls import Mode, TlsError, TlsFiles, is_for, names_of, read_credentials, read_shown, shown_by, trusting
@@ -297,7 +297,7 @@ async def test_nobody_stands_at_the_door_for_long(files: TlsFiles, monkeypatch: 
 async def test_a_new_certificate_is_shown_to_the_next_client(
     authority: Authority, files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("oarlock.cli.certificate_files.EVERY_SECONDS", 0.01)
+    monkeypatch.setattr("oarlock.cli.process.cert_reload.EVERY_SECONDS", 0.01)
     used = TlsFiles(*[Path(shutil.copy(path, tmp_path)) for path in files])
     certificates = Certificates(used)
     told: list[object] = []

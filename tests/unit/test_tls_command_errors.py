@@ -11,7 +11,7 @@ import httpx
 import pytest
 from tests.unit.test_tls import listening
 
-from oarlock.cli.authority import Authority
+from oarlock.cli.commands.dev_ca import Authority
 from oarlock.cli.http import unreachable
 from oarlock.cli.output import CommandError
 from oarlock.tls import Mode, trusting

@@ -16,8 +16,8 @@ import pytest
 from tests.openssl_files import NAMES, NEW_KEY, openssl, plain_ca, signed
 
 from oarlock import pem, tls
-from oarlock.cli import certificate_files
-from oarlock.cli.certificate_files import Certificates
+from oarlock.cli.process import cert_reload
+from oarlock.cli.process.cert_reload import Certificates
 from oarlock.issuing import issue, new_authority
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import Tokens
@@ -361,14 +361,14 @@ def test_the_bytes_that_were_checked_are_used(
 
     certificates = Certificates(files, *HOSTS)
     install(second, files)
-    monkeypatch.setattr(certificate_files, "read_pem", read_then_change)
+    monkeypatch.setattr(cert_reload, "read_pem", read_then_change)
     assert certificates.reload()
     assert handshake(certificates.now.to_members, certificates.now.to_openers).getpeercert()
     assert certificates.now.shown == read_shown(second.certificate)
 
 
 async def test_a_certificate_is_loaded_when_it_becomes_valid(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(certificate_files, "EVERY_SECONDS", 0.05)
+    monkeypatch.setattr(cert_reload, "EVERY_SECONDS", 0.05)
     certificates, loaded = Certificates(files, *HOSTS), asyncio.Event()
     certificates.changed = lambda _: loaded.set()
     now = datetime.datetime.now(datetime.UTC).replace(microsecond=0)

@@ -1,5 +1,5 @@
 from oarlock.cli import main
-from oarlock.cli.processes import stop_with_parent
+from oarlock.cli.process.parent_death import stop_with_parent
 
 stop_with_parent()
 main()

@@ -28,7 +28,7 @@ from oarlock.cli.http import (
     unreachable,
 )
 from oarlock.cli.output import UNKNOWN, CommandError, say
-from oarlock.cli.token_files import read_token
+from oarlock.cli.process.token_reload import read_token
 from oarlock.scopes import may_follow
 from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusAnswer
 

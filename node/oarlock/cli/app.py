@@ -8,27 +8,27 @@ from typing import Annotated
 
 import typer
 
-from oarlock.cli.command import Command, Root
+from oarlock.cli.command_base import Command, Root
 from oarlock.tls import CA_VARIABLE
 from oarlock.version import __version__
 
 COMMANDS = {  # and groups of them: the module, and its name there
     "serve": ("serve", "serve"),
     "dev": ("dev", "dev"),
-    "get": ("keys", "get"),
-    "put": ("keys", "put"),
-    "delete": ("keys", "delete"),
-    "list": ("keys", "list_keys"),
+    "get": ("kv", "get"),
+    "put": ("kv", "put"),
+    "delete": ("kv", "delete"),
+    "list": ("kv", "list_keys"),
     "watch": ("coordination", "watch"),
     "txn": ("coordination", "txn"),
-    "lock": ("locking", "lock"),
-    "elect": ("locking", "elect"),
+    "lock": ("lock", "lock"),
+    "elect": ("lock", "elect"),
     "lease": ("coordination", "lease"),
-    "auth": ("access", "auth"),
-    "token": ("access", "token"),
+    "auth": ("auth", "auth"),
+    "token": ("auth", "token"),
     "cluster": ("cluster", "app"),
-    "member": ("members", "app"),
-    "snapshot": ("snapshots", "app"),
+    "member": ("member", "app"),
+    "snapshot": ("snapshot", "app"),
 }
 
 
@@ -46,13 +46,13 @@ def make(wanted: str = "") -> typer.Typer:
     app.callback()(_root)
     for name in [wanted] if wanted in COMMANDS else COMMANDS:
         module, there = COMMANDS[name]
-        found = getattr(import_module(f"oarlock.cli.{module}"), there)
+        found = getattr(import_module(f"oarlock.cli.commands.{module}"), there)
         if isinstance(found, typer.Typer):
             app.add_typer(found, name=name)
         elif name in ("serve", "dev"):
             app.command(name)(found)
-        elif module == "locking":
-            from oarlock.cli.locking import WrapperCommand
+        elif module == "lock":
+            from oarlock.cli.commands.lock import WrapperCommand
 
             app.command(name, cls=WrapperCommand)(found)
         else:

@@ -1,7 +1,7 @@
 """Removes tokens and passwords from messages, which end up in CI logs and bug reports.
 
 Messages repeat what the user typed, and users put tokens in the wrong place: as a file name, as the name of a token, or
-as a surplus argument. `output.py` and `command.py` therefore pass every message through this module.
+as a surplus argument. `output.py` and `command_base.py` therefore pass every message through this module.
 """
 
 from __future__ import annotations

@@ -20,13 +20,13 @@ from urllib.parse import urlsplit
 import typer
 
 from oarlock import stdio
-from oarlock.cli.allowances import check_addresses, check_directory, share_files, start_threads
-from oarlock.cli.certificate_files import Certificates
 from oarlock.cli.inputs import argument_text, ip_argument
-from oarlock.cli.logs import LogFormat, LogLevel, configure
-from oarlock.cli.machine import machine_of, watch_commands
 from oarlock.cli.output import USAGE, CommandError, fail
-from oarlock.cli.token_files import follow, read_tokens
+from oarlock.cli.process.cert_reload import Certificates
+from oarlock.cli.process.log_setup import LogFormat, LogLevel, configure
+from oarlock.cli.process.machine_loader import machine_of, watch_commands
+from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
+from oarlock.cli.process.token_reload import follow, read_tokens
 from oarlock.scopes import check_scope
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin import NODE_ID

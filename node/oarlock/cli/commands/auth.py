@@ -15,7 +15,7 @@ import typer
 from pydantic import TypeAdapter, ValidationError
 
 from oarlock.cli.admin_client import Admin, after
-from oarlock.cli.command import Command
+from oarlock.cli.command_base import Command
 from oarlock.cli.formats import json_text, table, words
 from oarlock.cli.http import connect, error_of
 from oarlock.cli.inputs import argument_text

@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 
 from oarlock.cli.admin_client import Admin
-from oarlock.cli.backups import Backup
+from oarlock.cli.backup_file import Backup
 from oarlock.cli.http import check_port, error_of, no_answer, problem_of, unreachable
 from oarlock.cli.output import UNKNOWN, CommandError, say
 from oarlock.wire.admin import BootstrapAnswer, RestoreModel, State, StatusAnswer

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from oarlock.cli.admin_client import Admin, adding, after, check_id, member_of, moving, promoting, removing, swapping
-from oarlock.cli.command import Command
+from oarlock.cli.command_base import Command
 from oarlock.cli.formats import json_text, table
 from oarlock.cli.http import single_endpoint
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, TimeoutOption, TokenFileOption

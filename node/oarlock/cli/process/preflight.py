@@ -14,8 +14,8 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from oarlock.cli.open_files import Connections, raise_limit, share
 from oarlock.cli.output import CommandError
+from oarlock.cli.process.fd_limits import Connections, raise_limit, share
 
 WORKERS = min(32, (os.cpu_count() or 1) + 4)  # as many as asyncio would start by and by
 

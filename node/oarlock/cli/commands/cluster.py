@@ -8,14 +8,14 @@ from typing import Annotated
 import typer
 
 from oarlock.cli.admin_client import Admin
-from oarlock.cli.backups import checked
-from oarlock.cli.command import Command
+from oarlock.cli.backup_file import checked
+from oarlock.cli.command_base import Command
+from oarlock.cli.commands.cluster_recover import recover_cluster
+from oarlock.cli.commands.cluster_restore import restore
 from oarlock.cli.http import split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, say, show_change
-from oarlock.cli.recover import recover_cluster
-from oarlock.cli.restoring import restore
 from oarlock.wire.admin import BootstrapAnswer
 
 app = typer.Typer(help="Create a cluster, or recover one.", no_args_is_help=True)

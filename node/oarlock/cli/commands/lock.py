@@ -8,10 +8,10 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
-from oarlock.cli.command import Command
-from oarlock.cli.coordination import _client
+from oarlock.cli.command_base import Command
+from oarlock.cli.commands.coordination import _client
+from oarlock.cli.commands.kv import key_text
 from oarlock.cli.inputs import argument_text
-from oarlock.cli.keys import key_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, CommandError, Output
 from oarlock.cli.wrapper.launch import reserve_standard_descriptors

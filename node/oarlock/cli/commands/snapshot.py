@@ -11,8 +11,9 @@ from typing import Annotated, BinaryIO
 import httpx
 import typer
 
-from oarlock.cli.backups import checked
-from oarlock.cli.command import Command
+from oarlock.cli.backup_file import checked
+from oarlock.cli.command_base import Command
+from oarlock.cli.download_target import opened
 from oarlock.cli.formats import table
 from oarlock.cli.http import (
     PASSING,
@@ -29,7 +30,6 @@ from oarlock.cli.http import (
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import CommandError, Output, say, show
-from oarlock.cli.target import opened
 
 app = typer.Typer(help="Backups.", no_args_is_help=True)
 

@@ -13,11 +13,11 @@ from typing import Annotated
 import msgspec
 import typer
 
-from oarlock.cli.command import Command
+from oarlock.cli.command_base import Command
+from oarlock.cli.commands.kv import LIMITS, key_text
 from oarlock.cli.formats import json_field, number, text_field
 from oarlock.cli.http import checked_token, split_endpoints
 from oarlock.cli.inputs import read_body
-from oarlock.cli.keys import LIMITS, key_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, show, show_change
 from oarlock.client import Change, Client, Error

@@ -26,13 +26,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 import httpx
 import typer
 
-from oarlock.cli import examples
 from oarlock.cli.admin_client import Admin, adding, member_of, moving
+from oarlock.cli.commands import dev_hints
 from oarlock.cli.http import make_client
-from oarlock.cli.machine import load
 from oarlock.cli.output import USAGE, CommandError, fail
-from oarlock.cli.processes import Children
-from oarlock.cli.token_files import read_token
+from oarlock.cli.process.machine_loader import load
+from oarlock.cli.process.parent_death import Children
+from oarlock.cli.process.token_reload import read_token
 from oarlock.stdio import printable
 from oarlock.tls import CA_VARIABLE, Mode, TlsFiles
 from oarlock.wire.admin import BootstrapAnswer, State, StatusAnswer
@@ -157,7 +157,7 @@ def _certificates(home: Path) -> TlsFiles:
     place = home / "tls"
     files = TlsFiles(place / "members.pem", place / "members.key", place / "ca.pem")
     if not all(file.exists() for file in files):
-        from oarlock.cli.authority import Authority
+        from oarlock.cli.commands.dev_ca import Authority
 
         place.mkdir(mode=0o700, exist_ok=True)
         files = Authority(place, datetime.now(UTC)).issue("members", [HOST, "localhost"])
@@ -298,7 +298,7 @@ class _Cluster:
             ca = shlex.quote(str(first.tls.authority))
             typer.echo(f"  export CURL_CA_BUNDLE={ca} OARLOCK_CA_FILE={ca} OARLOCK_ENDPOINTS={first.client_url}")
         urls = first.client_url, last.client_url
-        for line in examples.of_store(*urls) if self._runs is None else examples.of_machine(*urls, self._runs):
+        for line in dev_hints.of_store(*urls) if self._runs is None else dev_hints.of_machine(*urls, self._runs):
             typer.echo(f"  {line}")
         typer.echo(f"  curl {first.client_url}/v1/cluster          # or {first.client_url}/docs in a browser")
         program = "oarlock" if shutil.which("oarlock") else Path(sys.executable).with_name("oarlock")

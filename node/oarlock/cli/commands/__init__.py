@@ -1,0 +1,1 @@
+"""The commands of `oarlock`, one file for each group."""
