@@ -18,7 +18,7 @@ import httpx
 import uvicorn
 
 from oarlock.peers.client import PeerClient
-from oarlock.peers.hello import HEADER_NAME, Hello, HelloKind, LocalIdentity, Verdict, encode_hello, make_hello
+from oarlock.peers.handshake import HEADER_NAME, Hello, HelloKind, LocalIdentity, Verdict, encode_hello, make_hello
 from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.tokens import Tokens

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
-from oarlock.issuing import Pair
+from oarlock.ca import Pair
 
 
 def certificate(

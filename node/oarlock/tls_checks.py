@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from oarlock.issuing import vouched_for
+from oarlock.ca import vouched_for
 from oarlock.tls import (
     TlsError,
     TlsFiles,

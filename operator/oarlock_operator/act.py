@@ -21,7 +21,7 @@ from __future__ import annotations
 import secrets
 from datetime import UTC, datetime
 
-from oarlock.issuing import Pair, issue, new_authority
+from oarlock.ca import Pair, issue, new_authority
 from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, NotesRequest, ResetRequest, TransferRequest
 
 from . import names, recovering

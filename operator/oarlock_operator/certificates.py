@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from oarlock import pem as pem_files
-from oarlock.issuing import Pair, chain_expiry
+from oarlock.ca import Pair, chain_expiry
 from oarlock.tls import Shown, TlsError, TlsPem, is_for, loaded, shown_by
 from oarlock.tls_checks import chain_rejection, missing_usages
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from oarlock.scopes import scope_of
 from oarlock.tls import is_for, shown_by
 from oarlock.wire.admin import ConfigurationModel, StatusAnswer
-from oarlock.wire.recovery import members_of
+from oarlock.wire.recovery_decision import members_of
 
 from . import names
 from .resources.common import orphaned, owned

@@ -15,7 +15,7 @@ from datetime import datetime
 import structlog
 from pydantic import ValidationError
 
-from oarlock.wire.access import AccessRequest, TokenRequest
+from oarlock.wire.auth import AccessRequest, TokenRequest
 from oarlock.wire.token import draw_client_token
 
 from . import failures, names, userstatus

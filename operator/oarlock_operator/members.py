@@ -18,11 +18,11 @@ import httpx
 from pydantic import BaseModel, ValidationError
 
 from oarlock import pem
-from oarlock.issuing import issue
+from oarlock.ca import issue
 from oarlock.tls import TlsError, client_context, load_pair
-from oarlock.wire import access, admin
+from oarlock.wire import admin, auth
 from oarlock.wire.problem import Problem
-from oarlock.wire.recovering import Call
+from oarlock.wire.recovery_steps import Call
 
 from . import names
 from .world import Endpoint
@@ -94,11 +94,11 @@ class Members:
     async def notes(self, endpoint: Endpoint, request: admin.NotesRequest) -> None:
         await self._send("PUT", "notes", endpoint, request)
 
-    async def tokens(self, endpoint: Endpoint) -> access.TokensAnswer:
-        return await self._call("GET", "tokens", endpoint, access.TokensAnswer)
+    async def tokens(self, endpoint: Endpoint) -> auth.TokensAnswer:
+        return await self._call("GET", "tokens", endpoint, auth.TokensAnswer)
 
-    async def issue(self, endpoint: Endpoint, request: access.TokenRequest) -> access.TokenAnswer:
-        return await self._call("POST", "tokens", endpoint, access.TokenAnswer, request)
+    async def issue(self, endpoint: Endpoint, request: auth.TokenRequest) -> auth.TokenAnswer:
+        return await self._call("POST", "tokens", endpoint, auth.TokenAnswer, request)
 
     async def revoke(self, endpoint: Endpoint, name: str) -> None:
         """One that is gone is no error."""
@@ -108,8 +108,8 @@ class Members:
             if error.code != "token_not_found":
                 raise
 
-    async def switch(self, endpoint: Endpoint, request: access.AccessRequest) -> access.AccessAnswer:
-        return await self._call("POST", "access", endpoint, access.AccessAnswer, request)
+    async def switch(self, endpoint: Endpoint, request: auth.AccessRequest) -> auth.AccessAnswer:
+        return await self._call("POST", "access", endpoint, auth.AccessAnswer, request)
 
     @asynccontextmanager
     async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:

@@ -1,4 +1,4 @@
-"""Makes the calls of a recovery (`oarlock.wire.recovering` has its steps) to the members in their pods.
+"""Makes the calls of a recovery (`oarlock.wire.recovery_steps` has its steps) to the members in their pods.
 
 Rules of this module: each try has a request id of its own, as rule 37 wants it; what cannot be proven ends in `NotNow`
 with whoever stands in the way; it can be broken off anywhere, and begun again by another operator.
@@ -12,8 +12,8 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from oarlock.wire.admin import FreezeRequest, FrozenAnswer, ResetRequest, StatusAnswer
-from oarlock.wire.recovering import Call, Everybody, Refusal, Said, Steps, cancel, freeze, recover, reset
-from oarlock.wire.recovery import Judgement, members_of
+from oarlock.wire.recovery_decision import Judgement, members_of
+from oarlock.wire.recovery_steps import Call, Everybody, Refusal, Said, Steps, cancel, freeze, recover, reset
 
 from . import names
 from .actions import Recover, Reset, Wait, Wake

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from oarlock.issuing import Pair, belongs, signs
+from oarlock.ca import Pair, belongs, signs
 from oarlock.tls import shown_by
 from oarlock.wire.admin import ConfigurationModel, StatusAnswer
 

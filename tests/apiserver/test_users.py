@@ -13,7 +13,7 @@ from tests.apiserver.test_watch import Passes, until
 from tests.operator.simaccess import Book
 from tests.operator.worlds import NAME, answer, configuration, world
 
-from oarlock.wire.access import AccessRequest, TokenModel, TokenRequest, TokensAnswer
+from oarlock.wire.auth import AccessRequest, TokenModel, TokenRequest, TokensAnswer
 from oarlock_operator import handlers, names
 from oarlock_operator.actions import IDLE, KeepRights
 from oarlock_operator.api.spec import Auth

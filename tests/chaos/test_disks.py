@@ -21,7 +21,7 @@ from tests.flood import Writer
 from tests.integration.test_runtime_node import settings
 from tests.integration.test_runtime_space import MB, store
 
-from oarlock.kv.trail import RETAIN_MS
+from oarlock.kv.retention import RETAIN_MS
 
 THREE = ("a", "b", "c")
 FLOODED_BYTES_A_SECOND = 10 << 20  # 64 MiB in one write would take six time-outs

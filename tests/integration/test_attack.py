@@ -23,7 +23,7 @@ from tests.integration.members import Cluster, MemberProcess, cluster, pause, re
 from oarlock.api.http.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import KvMachine
-from oarlock.machine import records
+from oarlock.machine import idempotency
 from oarlock.runtime import driver
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
@@ -264,7 +264,7 @@ async def test_reads_that_wait_are_bounded_and_answered(
 
 async def test_idempotency_keys_are_bounded(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that are known keep their results, and a write without one is taken."""
-    monkeypatch.setattr(records, "MAX_RECORDS", MOST_KEYS)
+    monkeypatch.setattr(idempotency, "MAX_RECORDS", MOST_KEYS)
     made = Cluster(tmp_path)
     try:
         async with in_this_process(made, "a"):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from tests.peer_members import FAST, TestMember, ask, meet, open_raw, running, until
 
 from oarlock.peers.client import OpeningRefused
-from oarlock.peers.hello import HelloKind
+from oarlock.peers.handshake import HelloKind
 from oarlock.raft.types import Member
 
 ROUTES = {
@@ -61,7 +61,9 @@ async def test_a_copy_is_not_told_that_its_id_was_removed() -> None:
 
 async def test_the_response_of_a_copy_that_checks_no_scope_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     """A pod of the copy may get the IP that a pod of the original had, and may run an older release."""
-    monkeypatch.setattr("oarlock.peers.hello.in_other_scope", lambda own, other: False)  # on the accepting side only
+    monkeypatch.setattr(
+        "oarlock.peers.handshake.in_other_scope", lambda own, other: False
+    )  # on the accepting side only
     a, copy = TestMember("a", scope="prod/c"), TestMember("b", scope="staging/c")
     async with running(a, copy):
         with pytest.raises(OpeningRefused, match="different scope"):

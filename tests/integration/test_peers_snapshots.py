@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.peer_members import FAST, TestMember, ask, meet, open_raw, running, until
 
-from oarlock.peers.hello import HelloKind, Verdict
+from oarlock.peers.handshake import HelloKind, Verdict
 from oarlock.peers.messages import encode_message
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.snapshot_fetch import SnapshotFetchFailed

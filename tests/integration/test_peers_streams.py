@@ -14,7 +14,7 @@ from tests.peer_members import FAST, TestMember, ask, meet, open_raw, running, u
 
 from oarlock.peers.client import OpeningRefused, PeerUnreachable
 from oarlock.peers.frames import HEADER, MAX_FRAME_BYTES, encode_frame
-from oarlock.peers.hello import HEADER_NAME, HelloKind, Verdict, decode_hello, encode_hello
+from oarlock.peers.handshake import HEADER_NAME, HelloKind, Verdict, decode_hello, encode_hello
 from oarlock.peers.messages import Forward, ForwardedCommand, StreamKind, encode_message
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.tokens import Tokens

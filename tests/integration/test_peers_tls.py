@@ -11,7 +11,7 @@ from cryptography.x509.oid import NameOID
 from tests.peer_members import TestMember, open_raw, running, until
 
 from oarlock.peers.client import PeerUnreachable
-from oarlock.peers.hello import HelloKind
+from oarlock.peers.handshake import HelloKind
 from oarlock.raft.messages import Heartbeat
 from oarlock.raft.types import Member
 

@@ -15,8 +15,8 @@ from oarlock.kv import query
 from oarlock.kv.commands import encode_put
 from oarlock.kv.machine import KvMachine
 from oarlock.machine import Batch, Command, encode_batch
-from oarlock.machine.restoring import LEAP
-from oarlock.peers.hello import Verdict
+from oarlock.machine.restore import LEAP
+from oarlock.peers.handshake import Verdict
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime import peer_admission
 from oarlock.runtime.admin import freeze as freezing

@@ -16,7 +16,7 @@ import msgspec
 import pytest
 from tests.counter_machine import CounterMachine
 
-from oarlock.peers.hello import Hello, HelloKind, Verdict
+from oarlock.peers.handshake import Hello, HelloKind, Verdict
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime import auth_gate, peer_admission

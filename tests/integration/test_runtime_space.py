@@ -14,9 +14,9 @@ from time import monotonic
 import pytest
 from tests.integration.test_runtime_node import PATIENCE, founded, never, settings, until
 
-from oarlock.kv import KvMachine, encode_put, sweep
-from oarlock.kv.head import REVISIONS
-from oarlock.kv.trail import RETAIN_MS
+from oarlock.kv import KvMachine, compaction, encode_put
+from oarlock.kv.metadata import REVISIONS
+from oarlock.kv.retention import RETAIN_MS
 from oarlock.machine.errors import OutOfSpace
 from oarlock.runtime.errors import Refused
 from oarlock.runtime.host import Host
@@ -147,14 +147,14 @@ async def test_a_sweep_without_space_gets_the_ballast(tmp_path: Path, monkeypatc
         await m.keep_house()
         ballast = m.node.directory.ballast
         assert ballast.held_bytes() == 4096
-        sweep_all = sweep.sweep
+        sweep_all = compaction.sweep
 
         def needs_room(*args: object) -> None:
             if ballast.held_bytes():
                 raise OutOfSpace("no room")
             sweep_all(*args)  # type: ignore[arg-type]
 
-        monkeypatch.setattr(sweep, "sweep", needs_room)
+        monkeypatch.setattr(compaction, "sweep", needs_room)
         await m.keep_house(RETAIN_MS / 1000 + 1)
         await m.keep_house()
         assert m.revisions() == 2
@@ -178,14 +178,14 @@ async def test_a_sweep_for_which_the_ballast_is_too_small_gets_the_older_snapsho
         snapshots = tmp_path / "m/snapshots"
         newest = m.node.driver.snapshots.newest
         assert len(list(snapshots.iterdir())) == 2
-        sweep_all = sweep.sweep
+        sweep_all = compaction.sweep
 
         def needs_room(*args: object) -> None:
             if len(list(snapshots.iterdir())) > 1:
                 raise OutOfSpace("no room")
             sweep_all(*args)  # type: ignore[arg-type]
 
-        monkeypatch.setattr(sweep, "sweep", needs_room)
+        monkeypatch.setattr(compaction, "sweep", needs_room)
         await m.keep_house(RETAIN_MS / 1000 + 1)
         for _ in range(6):
             await m.keep_house()

@@ -16,7 +16,7 @@ from tests.integration.members import Cluster, MemberProcess, cluster
 
 from oarlock.cli.commands.dev_ca import Authority
 from oarlock.client import AsyncClient
-from oarlock.peers.hello import HEADER_NAME, HelloKind, LocalIdentity, encode_hello, make_hello
+from oarlock.peers.handshake import HEADER_NAME, HelloKind, LocalIdentity, encode_hello, make_hello
 from oarlock.tls import TlsFiles
 
 NAMES = ("a", "b", "c")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tests.operator import oracles
 
-from oarlock.wire.access import AccessAnswer, AccessRequest, TokenAnswer, TokenModel, TokenRequest, TokensAnswer
+from oarlock.wire.auth import AccessAnswer, AccessRequest, TokenAnswer, TokenModel, TokenRequest, TokensAnswer
 from oarlock_operator.members import MemberError
 from oarlock_operator.resources.logins import digest
 from oarlock_operator.world import Endpoint

@@ -12,7 +12,7 @@ from tests.operator.simraft import Disk, Group
 
 from oarlock.wire import admin
 from oarlock.wire.admin import MemberModel, Role, State
-from oarlock.wire.recovering import Call
+from oarlock.wire.recovery_steps import Call
 from oarlock.wire.token import token_id
 from oarlock_operator import names
 from oarlock_operator.kube import Manifest

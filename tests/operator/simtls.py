@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cryptography import x509
 
-from oarlock.issuing import Pair, belongs
+from oarlock.ca import Pair, belongs
 from oarlock.tls import shown_by
 from oarlock.wire.admin import CertificateModel
 from oarlock_operator import names

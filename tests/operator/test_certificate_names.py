@@ -12,7 +12,7 @@ from tests.operator.sim import FakeKube, Sim
 from tests.operator.test_issued_elsewhere import FILES, world
 from tests.x509_files import certificate
 
-from oarlock.issuing import issue, new_authority
+from oarlock.ca import issue, new_authority
 from oarlock.tls import TlsPem, client_context, credentials_of
 from oarlock.tls_checks import Hosts, problems
 from oarlock_operator import act

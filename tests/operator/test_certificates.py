@@ -16,7 +16,7 @@ from tests.operator import oracles, simtls
 from tests.operator.sim import NAME, NAMESPACE, Crash, FakeKube, Oracle, Sim
 from tests.operator.storm import quiet_logs
 
-from oarlock.issuing import Pair, issue, new_authority
+from oarlock.ca import Pair, issue, new_authority
 from oarlock.tls import shown_by
 from oarlock_operator import names, observe
 from oarlock_operator.api.status import Status

@@ -13,7 +13,7 @@ from tests.operator.sim import Sim
 from tests.operator.test_access import kubeconfig
 from tests.operator.test_certificates import HOSTS, authority, give, said, shown
 
-from oarlock.issuing import issue
+from oarlock.ca import issue
 from oarlock_operator import access
 
 ENCRYPT = "pkey -in m1.key -aes128 -passout pass:secret"

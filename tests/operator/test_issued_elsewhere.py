@@ -17,7 +17,7 @@ from tests.operator.storm import quiet_logs
 from tests.operator.test_certificates import DAY, HOSTS, authority, give, said, shown
 from tests.x509_files import certificate
 
-from oarlock.issuing import Pair, new_authority
+from oarlock.ca import Pair, new_authority
 from oarlock.tls import TlsFiles, TlsPem, credentials_of, shown_by
 from oarlock_operator import names, observe
 from oarlock_operator.certificates import WriteCertificate, next_step, trouble

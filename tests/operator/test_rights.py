@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.operator.worlds import NAME, NAMESPACE, NOW, UID, answer, configuration, world
 
-from oarlock.wire.access import TokenModel
+from oarlock.wire.auth import TokenModel
 from oarlock_operator import names
 from oarlock_operator.actions import IDLE, Decision, KeepRights, TakeSnapshot, Wait
 from oarlock_operator.api.spec import Auth

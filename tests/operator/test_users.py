@@ -11,7 +11,7 @@ import structlog
 from structlog.testing import capture_logs
 from tests.operator.sim import NAME, NAMESPACE, Crash, Sim
 
-from oarlock.wire.access import TokenModel
+from oarlock.wire.auth import TokenModel
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
 from oarlock_operator.kube import KubeError, Manifest

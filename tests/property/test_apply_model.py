@@ -32,7 +32,7 @@ from tests.state_driver import TickingClock, apply, publish
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, list_page
 from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.machine.command import Status
-from oarlock.machine.records import LIFETIME_MS
+from oarlock.machine.idempotency import LIFETIME_MS
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member
 from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import recover

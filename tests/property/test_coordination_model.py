@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tests.kv_model import Model
 from tests.state_driver import Driver, TickingClock
 
-from oarlock.kv import KeyValue, KvMachine, coordination, get, list_page
+from oarlock.kv import KeyValue, KvMachine, get, list_page, session
 from oarlock.kv.commands import (
     Compare,
     Delete,
@@ -33,9 +33,9 @@ from oarlock.kv.commands import (
     Txn,
     encode,
 )
-from oarlock.kv.head import read_head
 from oarlock.kv.leases import keys_of, lease_digest, list_leases, queue_of, scan_lease_digest
 from oarlock.kv.machine import scan_digest
+from oarlock.kv.metadata import read_head
 from oarlock.machine import Environment
 
 KEYS = [b"a", b"a/1", b"a/2", b"b", b"b/1", b"b/2", b"b/3"]  # some may be places in the queues of a and b
@@ -105,7 +105,7 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
 def test_coordination_is_its_model(run: list[list[Any]], sliced: bool) -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
-        patch.object(coordination, "PART", 2),
+        patch.object(session, "PART", 2),
         closing(Driver(Path(directory) / "state.mdb", KvMachine())) as driver,
     ):
         model, states = Model(), [{}]

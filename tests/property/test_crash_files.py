@@ -26,7 +26,7 @@ from tests.simdisk import Crash, SimulatedFiles, crash_at, healthy
 from tests.wal_model import entries, frame, meta
 
 from oarlock.machine import Applied, Content
-from oarlock.machine.restoring import Restored
+from oarlock.machine.restore import Restored
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery, restore_staging
 from oarlock.storage.ballast import Ballast

@@ -20,9 +20,9 @@ from oarlock.kv import (
     get,
     list_page,
 )
-from oarlock.kv.head import KEYS, REVISIONS, read_head
-from oarlock.kv.layout import MAX_KEY_BYTES, escape, unescape
+from oarlock.kv.encoding import MAX_KEY_BYTES, escape, unescape
 from oarlock.kv.machine import scan_digest
+from oarlock.kv.metadata import KEYS, REVISIONS, read_head
 from oarlock.machine import Environment, Status
 
 KEYS_IN_USE = [b"a", b"a\0", b"ab", b"abcdefg", b"abcdefg\0", b"abcdefgh", b"abcdefgh\0", b"abcdefghi", b"b"]

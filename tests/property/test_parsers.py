@@ -33,18 +33,18 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.kv import keys, listing, preconditions, watch
 from oarlock.cli.commands.dev_ca import Authority
-from oarlock.client.answers import error_of
+from oarlock.client.responses import error_of
 from oarlock.errors import Error as OarlockError
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import decode_operation, encode_delete, encode_put
 from oarlock.machine import Status, UnknownEntry
-from oarlock.machine.access import Access, Token, digest_of
+from oarlock.machine.auth import Access, Token, digest_of
 from oarlock.machine.command import Batch, Command, decode_batch, encode_batch
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 from oarlock.peers.asgi import _stream_kind
 from oarlock.peers.client import Address, _refused
 from oarlock.peers.frames import FrameError, FrameReader, encode_frame
-from oarlock.peers.hello import BadHello, Hello, HelloKind, decode_hello, encode_hello
+from oarlock.peers.handshake import BadHello, Hello, HelloKind, decode_hello, encode_hello
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message, encode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
@@ -69,7 +69,7 @@ from oarlock.storage.segment import decode_segment_header, encode_segment_header
 from oarlock.storage.snapshots import decode_meta, encode_meta
 from oarlock.tls import shown_by
 from oarlock.typed import TypedMachine
-from oarlock.typed.calling import payload_of
+from oarlock.typed.calls import payload_of
 from oarlock.wire.admin import (
     BootstrapRequest,
     ConfigurationRequest,

@@ -10,7 +10,7 @@ import pytest
 
 from oarlock.peers.client import OpeningRefused, check_answer
 from oarlock.peers.frames import HEADER_BYTES, FrameError, FrameReader, encode_frame
-from oarlock.peers.hello import Hello, HelloKind, LocalIdentity, Verdict, judge_identity
+from oarlock.peers.handshake import Hello, HelloKind, LocalIdentity, Verdict, judge_identity
 from oarlock.peers.messages import StreamKind
 from oarlock.peers.options import PeerCounters
 from oarlock.peers.outgoing import Outbox

@@ -28,14 +28,14 @@ from oarlock.kv.commands import (
     Txn,
     encode,
 )
-from oarlock.kv.coordination import PART
-from oarlock.kv.head import KEYS
-from oarlock.kv.layout import LAST_SUB
+from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.leases import MOST_LOOKED_AT, belongs_to, keys_of, list_leases, queue_of
+from oarlock.kv.metadata import KEYS
+from oarlock.kv.session import PART
 from oarlock.machine import Environment, Trees
-from oarlock.machine.inspecting import inspect
-from oarlock.machine.restoring import restore
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
+from oarlock.machine.restore import restore
+from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration
 
 SIZES = (PART - 1, PART, PART + 1, 2 * PART, 2 * PART + 1, 4 * PART + 3)

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 import pytest
 
 from oarlock.wire.admin import ConfigurationModel, FrozenAnswer, MemberModel
-from oarlock.wire.recovery import judge
+from oarlock.wire.recovery_decision import judge
 
 NAMES = "abcd"
 

@@ -12,7 +12,7 @@ import pytest
 from tests.property.test_recovery_decision import configuration, member
 
 from oarlock.wire.admin import FreezeRequest, FrozenAnswer, RecoverAnswer, RecoverRequest, StatusAnswer, UnfreezeRequest
-from oarlock.wire.recovering import Call, Refusal, Said, Steps, cancel, freeze, recover
+from oarlock.wire.recovery_steps import Call, Refusal, Said, Steps, cancel, freeze, recover
 
 CLUSTER = "main+1"
 EVERYBODY = configuration("abc")

@@ -20,12 +20,12 @@ from oarlock.api.admin.snapshot_download import CHUNK_BYTES
 from oarlock.api.admin.tokens import Tokens
 from oarlock.api.http.limits import Limits
 from oarlock.kv import KvMachine, encode_put, list_page
-from oarlock.machine.restoring import restore
+from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.divergence import CHECKPOINT_ENTRIES
 from oarlock.runtime.snapshots.snapshotter import MOST_READERS
-from oarlock.wire.access import AccessRequest
+from oarlock.wire.auth import AccessRequest
 
 
 def keys_in(path: Path) -> dict[str, bytes]:

@@ -16,8 +16,8 @@ from oarlock.kv import KvMachine, encode_compact, encode_put, list_page
 from oarlock.kv.commands import encode
 from oarlock.kv.leases import keys_of, queue_of
 from oarlock.machine import Trees
-from oarlock.machine.inspecting import inspect
-from oarlock.machine.restoring import restore
+from oarlock.machine.restore import restore
+from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration
 
 PREFIXES = [b"", b"a", b"a/", b"b/1"]

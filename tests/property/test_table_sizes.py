@@ -12,21 +12,21 @@ from tests.state_driver import Driver
 
 from oarlock.api.http import header_cache
 from oarlock.api.kv import locks, preconditions
-from oarlock.kv import KvMachine, coordination
+from oarlock.kv import KvMachine, session
 from oarlock.kv.commands import DeleteKeys, Enter, Grant, PutKey, Revoke, Txn, encode
-from oarlock.machine import Command, Status, records
+from oarlock.machine import Command, Status, idempotency
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.startup.crash_recovery import copy_state
 from oarlock.typed import Machine, TypedMachine, command
-from oarlock.typed.calling import call_of, payload_of, value_of
+from oarlock.typed.calls import call_of, payload_of, value_of
 from oarlock.typed.session import KEPT_RESULT_BYTES
-from oarlock.typed.values import pack
+from oarlock.typed.value_codec import pack
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """A grant, a key with a TTL and a lock each take one slot, and every way to end them frees it."""
-    monkeypatch.setattr(coordination, "MOST_LEASES", 5)
+    monkeypatch.setattr(session, "MOST_LEASES", 5)
     rng, living, rejected = random.Random(seed), {}, 0
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
         driver.version(2)
@@ -57,7 +57,7 @@ class Texts(Machine):
 def test_stored_results_count_against_their_limit_until_they_expire(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(records, "MAX_KEPT_BYTES", 3 * KEPT_RESULT_BYTES)
+    monkeypatch.setattr(idempotency, "MAX_KEPT_BYTES", 3 * KEPT_RESULT_BYTES)
     machine, call = TypedMachine(Texts), call_of(Texts, Texts.text)
     largest = KEPT_RESULT_BYTES - (len(pack("x" * 1000)) - 1000)
 
@@ -73,7 +73,7 @@ def test_stored_results_count_against_their_limit_until_they_expire(
                     driver.reopen()
             assert driver.command(keyed("one more")).status == Status.KEYS_FULL
             assert value_of(call, driver.command(keyed(f"{turn}.0"))) == "x" * largest, "a retry gets the whole result"
-            driver.time_ms += records.LIFETIME_MS
+            driver.time_ms += idempotency.LIFETIME_MS
             driver.commands()
         assert driver.command(keyed("too large", largest + 1)).status == Status.REJECTED
 

@@ -15,9 +15,9 @@ from oarlock.api.admin.tokens import Tokens
 from oarlock.api.http import auth
 from oarlock.api.http.auth import OURSELVES
 from oarlock.api.http.limits import Limits
-from oarlock.machine import access
+from oarlock.machine import auth as access
 from oarlock.runtime.auth_gate import ALONE_SECONDS
-from oarlock.wire.access import AccessRequest, TokenRequest
+from oarlock.wire.auth import AccessRequest, TokenRequest
 
 NDJSON = "application/x-ndjson"
 ALL = {"read": [""], "write": [""], "lock": [""]}

@@ -19,8 +19,8 @@ from tests.state_driver import TickingClock, never
 from oarlock import Machine, Rejected, Table, Value, command
 from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.typed import TypedMachine, head
-from oarlock.typed.calling import payload_of
+from oarlock.typed import TypedMachine, metadata
+from oarlock.typed.calls import payload_of
 from oarlock.typed.rows import add_digests, digest
 
 KEYS = ["", "a", "a\0", "ab", "b", "é"]
@@ -140,7 +140,7 @@ def test_a_machine_holds_what_plain_dicts_hold(
             total = 0
             for row, value in state._rows.scan():
                 total = add_digests(total, digest(row, value))
-            assert head.read_head(trees).digest == total.to_bytes(16, "big")
+            assert metadata.read_head(trees).digest == total.to_bytes(16, "big")
         hashes.append(environment.state_hash)
         environment.close()
     assert hashes[0] == hashes[1]

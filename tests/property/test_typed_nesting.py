@@ -11,9 +11,9 @@ import pytest
 
 from oarlock.errors import MachineError, Rejected
 from oarlock.testing import LocalMember
-from oarlock.typed import Machine, Table, Value, command, keys, session
+from oarlock.typed import Machine, Table, Value, command, key_codec, session
 from oarlock.typed.schema import has_grown, schema_of
-from oarlock.typed.values import DEEPEST, Codec, pack
+from oarlock.typed.value_codec import DEEPEST, Codec, pack
 
 _numbers = itertools.count()
 
@@ -209,11 +209,11 @@ def test_nested_tuple_keys_keep_their_order_and_prefixes() -> None:
         for length in (1, 2)
         for last in texts[:3]
     )
-    encoded = [keys.encode(key) for key in every]
+    encoded = [key_codec.encode(key) for key in every]
     assert encoded == sorted(set(encoded))
-    assert [keys.decode(one) for one in encoded] == every
+    assert [key_codec.decode(one) for one in encoded] == every
     for first in {key[0] for key in every}:
-        low, high = keys.between(b"", (first,))
+        low, high = key_codec.between(b"", (first,))
         assert [key for key, one in zip(every, encoded, strict=True) if low <= one < high] == [
             key for key in every if key[0] == first
         ]
@@ -250,7 +250,7 @@ def test_a_command_that_changes_thousands_of_rows() -> None:
 
 
 def test_the_longest_key_and_the_longest_message() -> None:
-    longest = keys.MOST_BYTES - len(b"rows\0" + keys.encode(""))
+    longest = key_codec.MOST_BYTES - len(b"rows\0" + key_codec.encode(""))
     with LocalMember(Sizes) as member:
         member.do(Sizes.put, "k" * longest)
         with pytest.raises(Rejected, match="at most"):

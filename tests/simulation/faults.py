@@ -16,7 +16,7 @@ from tests.simulation.network import Connection, Network
 from tests.simulation.process import Process
 from tests.simulation.scheduler import Loop, World
 
-from oarlock.kv.head import read_head, write_head
+from oarlock.kv.metadata import read_head, write_head
 from oarlock.machine.protocol import Trees
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 

@@ -25,7 +25,7 @@ from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind, NodeId
 from oarlock.runtime.errors import Refused
 from oarlock.typed import TypedMachine
-from oarlock.typed.calling import payload_of
+from oarlock.typed.calls import payload_of
 from oarlock.typed.entries import decode_called, decode_raised
 
 START = 100  # in each account

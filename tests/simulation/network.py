@@ -19,7 +19,7 @@ from tests.simulation.scheduler import Loop, World
 
 from oarlock.peers.client import Address, OpeningRefused, PeerClient, PeerGone, PeerUnreachable
 from oarlock.peers.frames import EMPTY_FRAME, HEADER
-from oarlock.peers.hello import HEADER_NAME, BadHello, Hello, decode_hello, encode_hello
+from oarlock.peers.handshake import HEADER_NAME, BadHello, Hello, decode_hello, encode_hello
 from oarlock.peers.outgoing import DIRECT_KEY
 from oarlock.peers.stream_client import StreamBroken
 from oarlock.peers.tokens import Tokens

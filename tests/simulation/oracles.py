@@ -15,7 +15,7 @@ from tests.simulation import coverage
 from tests.simulation.ledger import Ledger
 from tests.simulation.scheduler import Violated, World
 
-from oarlock.machine import records
+from oarlock.machine import idempotency
 from oarlock.machine.environment import Environment
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
@@ -39,7 +39,7 @@ class Oracles:
     def __init__(self, world: World) -> None:
         self.world = world
         self.witness = Witness()
-        self.ledger = Ledger(records.LIFETIME_MS)
+        self.ledger = Ledger(idempotency.LIFETIME_MS)
         self.hashes: dict[int, tuple[str, str]] = {}  # applied index -> (state hash, who had it first)
         self.votes: dict[tuple[int, NodeId], set[NodeId]] = {}  # (term, candidate) -> who durably voted for it
         self.durable: dict[NodeId, dict[int, int]] = {}  # what is in a member's log on its disk: index -> term

@@ -22,8 +22,8 @@ from tests.simulation.scheduler import RATES, Loop, Violated, World
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.kv.keys import KvApp
-from oarlock.kv import trail
-from oarlock.kv.layout import DIGEST_MODULUS
+from oarlock.kv import retention
+from oarlock.kv.encoding import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession
 from oarlock.machine import ApplyContext, Machine, Result, Trees
 from oarlock.machine.environment import Environment
@@ -55,7 +55,7 @@ class ForgetfulKv(KvMachine):
         return ForgetfulSession(trees, self.is_full)
 
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
-        return super().housekeeping(trees, time_ms + trail.RETAIN_MS - RETAIN_MS)
+        return super().housekeeping(trees, time_ms + retention.RETAIN_MS - RETAIN_MS)
 
 
 class NewerKv(ForgetfulKv):

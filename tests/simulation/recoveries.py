@@ -3,7 +3,7 @@ off between any two calls (rule 37).
 
 Rules of this module: people know what they can see. They give the addresses of all members, and call an id gone only if
 it is on no disk any more and whoever is in its place answers; they begin anew only if no other cluster is left. All
-else, and that is the steps of `oarlock.wire.recovering`, is the product's.
+else, and that is the steps of `oarlock.wire.recovery_steps`, is the product's.
 """
 
 from __future__ import annotations
@@ -25,8 +25,19 @@ from oarlock.runtime.errors import Refused
 from oarlock.storage.identity import Identity, decode_identity
 from oarlock.storage.recovery import scan
 from oarlock.wire.admin import BarrierAnswer, RecoverAnswer, ResetAnswer, State, StatusAnswer
-from oarlock.wire.recovering import Call, Refusal, Said, Steps, cancel, confirmed_leader, freeze, recover, reset, survey
-from oarlock.wire.recovery import clusters_of
+from oarlock.wire.recovery_decision import clusters_of
+from oarlock.wire.recovery_steps import (
+    Call,
+    Refusal,
+    Said,
+    Steps,
+    cancel,
+    confirmed_leader,
+    freeze,
+    recover,
+    reset,
+    survey,
+)
 
 if TYPE_CHECKING:
     from oarlock.runtime.node import Node

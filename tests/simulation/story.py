@@ -25,7 +25,7 @@ from tests.simulation.process import Process
 from tests.simulation.scheduler import Loop, World
 
 from oarlock.kv import query
-from oarlock.machine import records
+from oarlock.machine import idempotency
 
 HEALING_SECONDS = 120.0  # of virtual time, in which a healed cluster must be whole
 HEALING_EVENTS = 80_000
@@ -207,7 +207,7 @@ def opened(
     gc.collect()
     gc.disable()  # a coroutine that is thrown away runs its `finally`: not in the middle of another's life
     try:
-        with patch.object(records, "LIFETIME_MS", LIFETIME_MS), patch.object(query, "PAGE_STEPS", PAGE_STEPS):
+        with patch.object(idempotency, "LIFETIME_MS", LIFETIME_MS), patch.object(query, "PAGE_STEPS", PAGE_STEPS):
             story = kind(seed, root, without)
             with coverage.LogTap(story.world):
                 try:

@@ -38,7 +38,7 @@ def test_a_copy_never_affects_its_original(first: int) -> None:
     ("check", "result", "finding"),
     [
         ("oarlock.runtime.copy_detection.look_before_opening", None, "takes part"),
-        ("oarlock.peers.hello.scopes_differ", False, "has accepted a copy"),
+        ("oarlock.peers.handshake.scopes_differ", False, "has accepted a copy"),
     ],
 )
 def test_the_oracle_fires(monkeypatch: pytest.MonkeyPatch, check: str, result: object, finding: str) -> None:

@@ -18,7 +18,7 @@ from tests.simulation.story import Story, opened
 
 from oarlock.kv import KeyValue
 from oarlock.machine.command import Result
-from oarlock.peers.places import Places
+from oarlock.peers.addresses import Places
 from oarlock.peers.transport import _Peer
 from oarlock.raft.core import Core
 from oarlock.runtime.errors import out_of_order

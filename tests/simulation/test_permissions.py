@@ -8,9 +8,9 @@ import pytest
 from tests.simulation.story import Story, opened
 
 from oarlock.kv import commands
-from oarlock.machine.access import Change, Issue, Revoke, Switch, digest_of, encode_change
+from oarlock.machine.auth import Change, Issue, Revoke, Switch, digest_of, encode_change
 from oarlock.machine.command import MEMBER, Batch, Command, changes_access, encode_batch
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.applier import PATIENCE_SECONDS
 from oarlock.runtime.node import Node

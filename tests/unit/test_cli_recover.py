@@ -14,7 +14,7 @@ from oarlock.cli.admin_client import Admin
 from oarlock.cli.commands import cluster_recover
 from oarlock.cli.output import CommandError
 from oarlock.wire.admin import FreezeRequest, RecoverRequest, UnfreezeRequest
-from oarlock.wire.recovering import Call, Refusal
+from oarlock.wire.recovery_steps import Call, Refusal
 
 BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": RecoverRequest}
 

@@ -13,12 +13,12 @@ import httpx
 import pytest
 
 from oarlock.client import Client, Error
-from oarlock.client.attempts import Reply, Request
 from oarlock.client.calls import Calls
-from oarlock.client.claims import Claim, LockClaim
-from oarlock.client.drafts import Draft
+from oarlock.client.lease_lifecycle import Claim, LockClaim
+from oarlock.client.retries import Reply, Request
+from oarlock.client.txn_buffer import Draft
 from oarlock.client.watches import Watch
-from oarlock.machine.records import uuid7_ms
+from oarlock.machine.idempotency import uuid7_ms
 
 URLS = [f"http://m{number}" for number in range(1, 6)]
 ENTRY = {"token": 7, "lease": "abc"}

@@ -12,11 +12,11 @@ from tests.member import RunningMember, running_member, until
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import Revoke, encode
-from oarlock.kv.coordination import KvSession
 from oarlock.kv.lessor import Lessor, Renew, encode_question
-from oarlock.machine import ApplyContext, Result, Status, Trees, access
+from oarlock.kv.session import KvSession
+from oarlock.machine import ApplyContext, Result, Status, Trees, auth
 from oarlock.machine.command import MEMBER, Command
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 from oarlock.raft.roles import become_follower
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.errors import Refused
@@ -117,8 +117,8 @@ async def test_a_keepalive_waits_for_a_permission_change_of_an_earlier_term(
 ) -> None:
     lease = await grant(member)
     await heavy.start()
-    enable = access.Switch(True, access.Issue("root", bytes(32), Rights(admin=True)))
-    await heavy.commit(Command(access.encode_change(enable), by=MEMBER, of_access=True))
+    enable = auth.Switch(True, auth.Issue("root", bytes(32), Rights(admin=True)))
+    await heavy.commit(Command(auth.encode_change(enable), by=MEMBER, of_access=True))
     await heavy.elect_again()
     asked = member.node.ask(encode_question(Renew(lease)), by=99)
     await heavy.assert_waits(asked)

@@ -12,10 +12,20 @@ import lmdb
 import pytest
 from tests.state_driver import Driver, TickingClock, apply, never
 
-from oarlock.kv import Compacted, KvMachine, encode_compact, encode_delete, encode_put, get, list_page, sweep, trail
+from oarlock.kv import (
+    Compacted,
+    KvMachine,
+    compaction,
+    encode_compact,
+    encode_delete,
+    encode_put,
+    get,
+    list_page,
+    retention,
+)
 from oarlock.kv.commands import Compact, decode_operation
-from oarlock.kv.head import KEYS, REVISIONS, TRAIL, read_head
 from oarlock.kv.machine import scan_digest
+from oarlock.kv.metadata import KEYS, REVISIONS, TRAIL, read_head
 from oarlock.machine import Environment, OutOfSpace, Status
 
 
@@ -150,7 +160,7 @@ def test_maintenance_on_a_full_disk_is_put_off(kv: Driver, monkeypatch: pytest.M
         raise error
 
     with monkeypatch.context() as patch:
-        patch.setattr(sweep, "sweep", full)
+        patch.setattr(compaction, "sweep", full)
         with pytest.raises(OutOfSpace):
             kv.environment.maintain(1.0, never)
     kv.maintain()
@@ -216,8 +226,8 @@ def test_five_minutes_of_revisions_are_kept(kv: Driver) -> None:
         floor = due(kv)
         if floor is not None:
             proposals += 1
-            assert floor <= revision_at[kv.time_ms - trail.RETAIN_MS]
-            assert floor >= revision_at.get(kv.time_ms - trail.RETAIN_MS - trail.SAMPLE_MS - 1000, 0)
+            assert floor <= revision_at[kv.time_ms - retention.RETAIN_MS]
+            assert floor >= revision_at.get(kv.time_ms - retention.RETAIN_MS - retention.SAMPLE_MS - 1000, 0)
             assert kv.command(encode_compact(floor)).status == Status.OK
             assert due(kv) is None
     assert 60 <= proposals <= 80
@@ -226,7 +236,7 @@ def test_five_minutes_of_revisions_are_kept(kv: Driver) -> None:
 def test_an_idle_store_is_compacted_to_its_revision(kv: Driver) -> None:
     kv.commands(*[encode_put(b"a", b"%d" % n) for n in range(5)])
     assert due(kv) is None
-    kv.time_ms += trail.RETAIN_MS - 1
+    kv.time_ms += retention.RETAIN_MS - 1
     assert due(kv) is None
     kv.time_ms += 1
     assert due(kv) == 5
@@ -239,11 +249,11 @@ def test_an_idle_store_is_compacted_to_its_revision(kv: Driver) -> None:
 def test_the_trail_is_bounded(kv: Driver) -> None:
     """Rule 33: also if nobody ever compacts."""
     for _ in range(200):
-        kv.time_ms += trail.SAMPLE_MS
+        kv.time_ms += retention.SAMPLE_MS
         kv.command(encode_put(b"a", b"v"))
     with kv.environment.reader() as trees:
         samples = trees.txn.stat(trees.named[TRAIL])["entries"]
-    assert samples == trail.RETAIN_MS // trail.SAMPLE_MS + 1
+    assert samples == retention.RETAIN_MS // retention.SAMPLE_MS + 1
 
 
 def test_housekeeping_is_the_same_on_a_member_that_replays(kv: Driver, tmp_path: Path) -> None:
@@ -277,4 +287,4 @@ def test_sweeping_costs_by_changes_not_by_keys(kv: Driver) -> None:
     assert kv.environment.maintain(1.0, counting) is False
     assert looks <= 4
     with kv.environment.reader() as trees:
-        assert sweep.sweep_due(trees) is False
+        assert compaction.sweep_due(trees) is False

@@ -10,8 +10,8 @@ from tests.state_driver import Driver, TickingClock
 
 from oarlock.kv import KvMachine, encode_delete, encode_put
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target, Txn, encode, numbers_of
-from oarlock.kv.coordination import PART, PART_BYTES, KvSession
 from oarlock.kv.leases import Leases, list_leases
+from oarlock.kv.session import PART, PART_BYTES, KvSession
 
 KEYS = 3 * PART + 1
 

@@ -6,8 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from oarlock.kv import layout
-from oarlock.kv.layout import MAX_KEY_BYTES, escape, invert_revision, inverted, pack_revision, prefix_end, unescape
+from oarlock.kv import encoding
+from oarlock.kv.encoding import MAX_KEY_BYTES, escape, invert_revision, inverted, pack_revision, prefix_end, unescape
 
 ORDERED = [
     b"\0",
@@ -56,12 +56,12 @@ def test_the_newest_version_comes_first() -> None:
     assert invert_revision(1, 5) < invert_revision(1, 4)
     assert inverted(pack_revision(7, 3)) == invert_revision(7, 3)
     assert inverted(invert_revision(7, 3)) == pack_revision(7, 3)
-    assert layout.revision_of(escape(b"k") + invert_revision(7, 3)) == 7
+    assert encoding.revision_of(escape(b"k") + invert_revision(7, 3)) == 7
 
 
 def test_after_key_lies_between_a_key_and_the_next() -> None:
     for one, other in pairwise(ORDERED):
-        assert escape(one) + invert_revision(0) < escape(one) + layout.AFTER_KEY < escape(other)
+        assert escape(one) + invert_revision(0) < escape(one) + encoding.AFTER_KEY < escape(other)
 
 
 @pytest.mark.parametrize(
@@ -73,6 +73,6 @@ def test_prefix_end(prefix: bytes, end: bytes | None) -> None:
 
 
 def test_records() -> None:
-    record = layout.pack_record(layout.TOMBSTONE, b"key", b"value")
-    assert layout.record_key(record) == (layout.TOMBSTONE, b"key")
-    assert layout.record_value(record, b"key") == b"value"
+    record = encoding.pack_record(encoding.TOMBSTONE, b"key", b"value")
+    assert encoding.record_key(record) == (encoding.TOMBSTONE, b"key")
+    assert encoding.record_value(record, b"key") == b"value"

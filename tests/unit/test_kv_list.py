@@ -9,7 +9,7 @@ import pytest
 from tests.state_driver import Driver
 
 from oarlock.kv import Compacted, KvMachine, Page, encode_compact, encode_delete, encode_put, list_page, query
-from oarlock.kv.layout import MAX_VALUE_BYTES
+from oarlock.kv.encoding import MAX_VALUE_BYTES
 
 
 @pytest.fixture

@@ -20,8 +20,8 @@ from oarlock.kv import (
     encode_put,
     result_number,
 )
-from oarlock.kv.head import read_head
 from oarlock.kv.machine import scan_digest
+from oarlock.kv.metadata import read_head
 from oarlock.machine import Result, Status
 
 

@@ -13,9 +13,9 @@ from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import Enter, Grant, PutKey, Txn, encode
 from oarlock.kv.commands import Revoke as RevokeLease
 from oarlock.machine import Batch, Command, Result, Status, encode_batch
-from oarlock.machine.access import Change, Issue, Revoke, Switch, digest_of, encode_change
+from oarlock.machine.auth import Change, Issue, Revoke, Switch, digest_of, encode_change
 from oarlock.machine.command import ANYBODY, MEMBER
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 
 SECRET = b"web.s3cret"
 LEASE = 0x1234
@@ -128,7 +128,7 @@ def test_a_replacement_begins_its_time_anew(kv: Driver) -> None:
 
 
 def test_there_is_a_bound_and_expired_ones_make_room(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.machine.access.MOST_TOKENS", 50)
+    monkeypatch.setattr("oarlock.machine.auth.MOST_TOKENS", 50)
     made = [Issue(f"t{n}", bytes(32), Rights(), 1000 if n else 0) for n in range(50)]
     results = kv.commands(*[Command(encode_change(one), by=MEMBER, of_access=True) for one in made])
     assert {result.status for result in results} == {Status.CREATED}

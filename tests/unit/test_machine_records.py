@@ -10,7 +10,7 @@ from tests.counter_machine import CounterMachine, CounterSession
 from tests.state_driver import WALL_MS, Driver, apply
 
 from oarlock.kv import KvMachine, encode_put
-from oarlock.machine import ApplyContext, Command, Environment, Result, Status, Trees, records
+from oarlock.machine import ApplyContext, Command, Environment, Result, Status, Trees, idempotency
 
 PRINT = b"f" * 16
 FIVE_MINUTES_MS = 300_000  # as the API promises
@@ -94,9 +94,9 @@ def test_expired_session_rejected(counter: Driver) -> None:
     """Rule 30: a UUIDv7 key that is older than any record is refused, not applied again."""
     key = uuid7(WALL_MS)
     first = counter.command(keyed(key))
-    counter.time_ms += records.LIFETIME_MS
-    late = WALL_MS + records.LIFETIME_MS
-    age = (records.LIFETIME_MS + 1).to_bytes(8, "big")
+    counter.time_ms += idempotency.LIFETIME_MS
+    late = WALL_MS + idempotency.LIFETIME_MS
+    age = (idempotency.LIFETIME_MS + 1).to_bytes(8, "big")
     assert counter.command(keyed(key), wall_ms=late + 1) == Result(Status.KEY_EXPIRED, 0, age)
     assert counter.environment.revision == first.revision == 1
     assert counter.environment.idempotency_records == 0
@@ -108,7 +108,7 @@ def test_an_old_uuid7_with_a_record_is_answered(counter: Driver) -> None:
     """The record decides first: wall clocks may jump, cluster time does not."""
     key = uuid7(WALL_MS)
     first = counter.command(keyed(key))
-    assert counter.command(keyed(key), wall_ms=WALL_MS + 100 * records.LIFETIME_MS) == first
+    assert counter.command(keyed(key), wall_ms=WALL_MS + 100 * idempotency.LIFETIME_MS) == first
 
 
 @pytest.mark.parametrize(
@@ -124,19 +124,19 @@ def test_an_old_uuid7_with_a_record_is_answered(counter: Driver) -> None:
     ],
 )
 def test_uuid7_time(key: str, ms: int | None) -> None:
-    assert records.uuid7_ms(key) == ms
+    assert idempotency.uuid7_ms(key) == ms
 
 
 def test_a_full_table_refuses_new_keys_and_evicts_none(counter: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules 30 and 33: the bound is reached; old keys and writes without a key go on; expiry makes room."""
-    monkeypatch.setattr(records, "MAX_RECORDS", 3)
+    monkeypatch.setattr(idempotency, "MAX_RECORDS", 3)
     for n in range(3):
         counter.command(keyed(f"k{n}"))
     assert counter.command(keyed("k3")) == Result(Status.KEYS_FULL, 0)
     assert counter.environment.idempotency_records == 3
     assert counter.command(keyed("k0")).revision == 1
     assert counter.command(b"x").status == Status.OK
-    counter.time_ms += records.LIFETIME_MS
+    counter.time_ms += idempotency.LIFETIME_MS
     counter.noop()
     assert counter.environment.idempotency_records == 0
     assert counter.environment._now.position.records_digest == bytes(16)  # the sum of none
@@ -147,11 +147,11 @@ def test_expired_records_go_in_bounded_slices(counter: Driver, monkeypatch: pyte
     """Rules 24 and 30: an entry removes a bounded number; each keyed command removes more than it adds."""
     for at in range(0, 300, 100):
         counter.commands(*[keyed(f"old-{n}") for n in range(at, at + 100)])
-    counter.time_ms += records.LIFETIME_MS
+    counter.time_ms += idempotency.LIFETIME_MS
     counter.noop()
-    assert counter.environment.idempotency_records == 300 - records.SWEEP_AFTER_ENTRY
+    assert counter.environment.idempotency_records == 300 - idempotency.SWEEP_AFTER_ENTRY
     counter.commands(*[keyed(f"new-{n}") for n in range(50)])
-    left = 300 - 2 * records.SWEEP_AFTER_ENTRY - 50 * records.SWEEP_AFTER_COMMAND
+    left = 300 - 2 * idempotency.SWEEP_AFTER_ENTRY - 50 * idempotency.SWEEP_AFTER_COMMAND
     assert counter.environment.idempotency_records == left + 50
     counter.noop()
     counter.noop()
@@ -164,7 +164,7 @@ def test_an_expired_record_counts_as_absent_before_it_is_swept(
     """So that when a member sweeps can never change an answer."""
     counter.command(keyed("k"))
     monkeypatch.setattr("oarlock.machine.apply.SWEEP_AFTER_ENTRY", 0)
-    counter.time_ms += records.LIFETIME_MS
+    counter.time_ms += idempotency.LIFETIME_MS
     counter.noop()
     assert counter.environment.idempotency_records == 1
     assert counter.command(keyed("k", fingerprint=b"g" * 16)) == Result(Status.OK, 2, b"2")
@@ -175,7 +175,7 @@ def test_an_expired_record_counts_as_absent_before_it_is_swept(
 def test_a_key_too_long_is_invalid(counter: Driver) -> None:
     """Whatever a log holds, apply answers."""
     assert counter.command(keyed("é" * 128)) == Result(Status.INVALID, 0)
-    assert counter.command(keyed("k" * records.MAX_KEY_BYTES)).status == Status.OK
+    assert counter.command(keyed("k" * idempotency.MAX_KEY_BYTES)).status == Status.OK
 
 
 def test_a_large_body_is_not_kept(tmp_path: Path) -> None:
@@ -192,7 +192,7 @@ def test_a_large_body_is_not_kept(tmp_path: Path) -> None:
 
     driver = Driver(tmp_path / "state.mdb", Chatty())
     exact, over = b"a" * 16, b"b" * 17
-    assert len(driver.command(keyed("exact", exact)).body) == records.MAX_BODY_BYTES
+    assert len(driver.command(keyed("exact", exact)).body) == idempotency.MAX_BODY_BYTES
     assert driver.command(keyed("exact", exact)).body == exact * 64
     assert driver.command(keyed("over", over)).body == over * 64
     assert driver.command(keyed("over", over)) == Result(Status.OK, 2, b"")

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from oarlock.peers.client import OpeningRefused, addresses, removed_by, stale_by
-from oarlock.peers.hello import (
+from oarlock.peers.handshake import (
     FORMAT_VERSION,
     MAX_HELLO_BYTES,
     STATUS,

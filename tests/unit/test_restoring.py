@@ -16,17 +16,17 @@ from oarlock.kv.commands import Enter, Fenced, Grant, Leave, PutKey, Remain, Txn
 from oarlock.kv.leases import keys_of, list_leases, queue_of
 from oarlock.kv.query import Compacted, list_page
 from oarlock.machine import CannotRestore, Command, Result, Status, WrongState
-from oarlock.machine.access import Change, Issue, Switch, digest_of, encode_change
+from oarlock.machine.auth import Change, Issue, Switch, digest_of, encode_change
 from oarlock.machine.command import MEMBER
-from oarlock.machine.inspecting import inspect, inspect_any
-from oarlock.machine.restoring import A_SECOND, LEAP, Restored, restore
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
+from oarlock.machine.restore import A_SECOND, LEAP, Restored, restore
+from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
 from oarlock.testing import LocalMember
 from oarlock.typed import TypedMachine
-from oarlock.typed.calling import call_of, payload_of
-from oarlock.typed.restoring import AnyMachine
-from oarlock.typed.values import pack
+from oarlock.typed.calls import call_of, payload_of
+from oarlock.typed.restore import AnyMachine
+from oarlock.typed.value_codec import pack
 
 OLD = Path(__file__).parent / "data" / "backup-bc21fff.mdb.gz"
 """Saved by a member of that commit: app/a=one, app/b=2, keyed=4, and a key that was deleted; revision 6."""

@@ -18,7 +18,7 @@ from oarlock.api.kv import responses
 from oarlock.cli.output import CommandError
 from oarlock.embedded import member as embedded
 from oarlock.errors import Error
-from oarlock.peers import asgi, hello
+from oarlock.peers import asgi, handshake
 from oarlock.peers.client import OpeningRefused
 from oarlock.raft.types import Member
 from oarlock.runtime.admin import membership
@@ -107,7 +107,7 @@ def test_the_check_finds_a_disagreement(body: str, flags: list[bool]) -> None:
 
 def test_errors_from_tables_that_ask_for_a_retry_are_retryable() -> None:
     errors = [(text, retryable) for _, _, retryable, text in responses._REFUSALS.values()]
-    errors += [(text, hello.STATUS[verdict] == 503) for verdict, text in asgi._WHY.items()]
+    errors += [(text, handshake.STATUS[verdict] == 503) for verdict, text in asgi._WHY.items()]
     flags = [retryable for text, retryable in errors if ASKS_FOR_RETRY.search(text)]
     assert len(flags) > 4
     assert all(flags)

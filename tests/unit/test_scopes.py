@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from oarlock.peers.client import OpeningRefused, removed_by, stale_by
 from oarlock.peers.duplicates import MAX_TRACKED, Duplicates
-from oarlock.peers.hello import Hello, HelloKind, LocalIdentity, Process, make_hello
+from oarlock.peers.handshake import Hello, HelloKind, LocalIdentity, Process, make_hello
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.origin import foreign_origin, without_original_urls

@@ -16,16 +16,16 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from oarlock import issuing
+from oarlock import ca
 from oarlock.api.http import acceptor as accepting
 from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, Door
 from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.peer_port import RequireCertificate
+from oarlock.ca import Pair, issue, new_authority, vouched_for
 from oarlock.cli.commands.dev_ca import Authority
 from oarlock.cli.process.cert_reload import Certificates
-from oarlock.issuing import Pair, issue, new_authority, vouched_for
-from oarlock.peers.hello import HEADER_NAME, Hello, HelloKind, encode_hello
+from oarlock.peers.handshake import HEADER_NAME, Hello, HelloKind, encode_hello
 from oarlock.tls import Mode, TlsError, TlsFiles, is_for, names_of, read_credentials, read_shown, shown_by, trusting
 
 NOW = datetime.datetime.now(datetime.UTC)
@@ -84,7 +84,7 @@ def test_a_damaged_certificate_is_none(files: TlsFiles) -> None:
                 shown_by(pem)
             with suppress(ValueError):
                 vouched_for(sound, pem)
-            issuing.belongs(Pair(pem, key))
+            ca.belongs(Pair(pem, key))
     assert vouched_for(sound, authority)
 
 
@@ -233,7 +233,7 @@ async def test_an_authority_that_another_one_has_signed_is_believed_alone(tmp_pa
     made = made.issuer_name(x509.load_pem_x509_certificate(above.certificate).subject)
     made = made.not_valid_before(NOW - datetime.timedelta(1)).not_valid_after(NOW + datetime.timedelta(9))
     made = made.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-    made = made.add_extension(issuing._usage(signs_certificates=True), critical=True)
+    made = made.add_extension(ca._usage(signs_certificates=True), critical=True)
     made = made.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     made = made.add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)
     encoding, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8

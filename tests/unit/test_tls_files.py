@@ -16,9 +16,9 @@ import pytest
 from tests.openssl_files import NAMES, NEW_KEY, openssl, plain_ca, signed
 
 from oarlock import pem, tls
+from oarlock.ca import issue, new_authority
 from oarlock.cli.process import cert_reload
 from oarlock.cli.process.cert_reload import Certificates
-from oarlock.issuing import issue, new_authority
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import Tokens
 from oarlock.tls import TlsError, TlsFiles, read_credentials, read_shown, trusting

@@ -22,7 +22,7 @@ from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import EntryKind
 from oarlock.testing import LocalMember
 from oarlock.typed import TypedMachine
-from oarlock.typed.calling import payload_of
+from oarlock.typed.calls import payload_of
 from oarlock.typed.schema import has_grown, schema_of
 
 T = TypeVar("T")
@@ -214,9 +214,7 @@ def test_what_a_command_takes_and_returns_has_its_type(shop: LocalMember[Shop]) 
 
 
 def test_equal_values_are_equal_bytes_in_every_process() -> None:
-    code = (
-        "from oarlock.typed.values import pack; print(pack([{'b', 'a', 'c', 'd'}, {3: {'x', 'y', 'z'}, 1: 2}]).hex())"
-    )
+    code = "from oarlock.typed.value_codec import pack; print(pack([{'b', 'a', 'c', 'd'}, {3: {'x', 'y', 'z'}, 1: 2}]).hex())"
     said = {
         subprocess.run(
             [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": seed}, capture_output=True, check=True

@@ -30,9 +30,9 @@ from oarlock.machine import Result, Status
 from oarlock.machine.command import Command
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine
-from oarlock.typed.declared import Call
+from oarlock.typed.definition import Call
 from oarlock.typed.entries import Called, decode_refusal, encode
-from oarlock.typed.values import pack
+from oarlock.typed.value_codec import pack
 
 COMMANDS, QUERIES = b"/v1/commands/", b"/v1/queries/"
 READ_PARAMETERS = ("consistency", "min_revision")

@@ -21,7 +21,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.parsing import parse_query
 from oarlock.api.http.response_writer import SCOPE_KEY
 from oarlock.logs import log
-from oarlock.peers.hello import HEADER_NAME, BadHello, decode_hello, split_url
+from oarlock.peers.handshake import HEADER_NAME, BadHello, decode_hello, split_url
 from oarlock.peers.outgoing import DIRECT_KEY
 from oarlock.runtime.node import Node
 from oarlock.tls import is_for, names_of

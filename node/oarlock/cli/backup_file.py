@@ -18,7 +18,7 @@ from oarlock.cli.inputs import read_up_to, stdin, stdin_is_terminal
 from oarlock.cli.output import USAGE, CommandError
 
 if TYPE_CHECKING:  # they take a third of a second
-    from oarlock.machine.inspecting import Inspected
+    from oarlock.machine.verify import Inspected
 
 HEAD_BYTES = 64
 PIECE_BYTES = 1 << 20
@@ -50,9 +50,9 @@ def checked(name: str, prefix: str = "") -> Iterator[Backup]:
 def _inspect(name: str, path: Path, prefix: str) -> Inspected:
     from oarlock.kv import KvMachine
     from oarlock.machine.errors import CannotApply, CannotRestore, OutOfSpace, WrongState
-    from oarlock.machine.inspecting import inspect_any
     from oarlock.machine.protocol import Inspector
-    from oarlock.typed.restoring import AnyMachine
+    from oarlock.machine.verify import inspect_any
+    from oarlock.typed.restore import AnyMachine
 
     def machine_of(name: str) -> Inspector:
         return KvMachine() if name == KvMachine.name else AnyMachine(name)

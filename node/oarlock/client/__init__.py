@@ -15,9 +15,9 @@ that it is tried again on another member until its outcome is known, and applied
 """
 
 from oarlock.client.aio import AsyncClient
-from oarlock.client.answers import Change, Item, error_of
 from oarlock.client.calls import uuid7
-from oarlock.client.threads import Client
+from oarlock.client.responses import Change, Item, error_of
+from oarlock.client.sync import Client
 from oarlock.errors import Compacted, Conflict, Error, Held, Lost, Rejected
 
 __all__ = [

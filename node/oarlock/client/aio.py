@@ -1,4 +1,4 @@
-"""The client for programs with asyncio: as that in `threads.py`, with `await`."""
+"""The client for programs with asyncio: as that in `sync.py`, with `await`."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ import httpx
 
 from oarlock.client.aio_leases import Lease, Lock, Term
 from oarlock.client.aio_steps import cancellable, perform
-from oarlock.client.answers import Change, Item
-from oarlock.client.attempts import Steps
-from oarlock.client.blocks import fence_of, lease_id
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
-from oarlock.client.claims import INTERRUPTED_SECONDS
-from oarlock.client.drafts import Draft
+from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS
 from oarlock.client.pools import Pools, headers_of, inherited
+from oarlock.client.responses import Change, Item
+from oarlock.client.retries import Steps
+from oarlock.client.txn_buffer import Draft
 from oarlock.client.watches import Reconnect, Watch
+from oarlock.client.with_blocks import fence_of, lease_id
 from oarlock.errors import Error
 from oarlock.tls import trusted
 

@@ -1,4 +1,4 @@
-"""Performs the steps of a call (`attempts.py`) for `AsyncClient`. Each attempt is a task."""
+"""Performs the steps of a call (`retries.py`) for `AsyncClient`. Each attempt is a task."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 import httpx
 
-from oarlock.client.attempts import Reply, Request, Steps
 from oarlock.client.pools import Pools
+from oarlock.client.retries import Reply, Request, Steps
 
 T = TypeVar("T")
 

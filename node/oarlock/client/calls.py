@@ -8,8 +8,6 @@ from typing import Any, NamedTuple, Protocol
 
 import httpx
 
-from oarlock.client.answers import Item, checked, error_of, found, item_in, item_of, result_of, text_in
-from oarlock.client.attempts import Attempts, Steps, Write, sent_at, uuid7
 from oarlock.client.encoding import (
     call_path,
     key_path,
@@ -21,6 +19,8 @@ from oarlock.client.encoding import (
     to_json,
 )
 from oarlock.client.endpoints import Endpoints, parse_urls
+from oarlock.client.responses import Item, checked, error_of, found, item_in, item_of, result_of, text_in
+from oarlock.client.retries import Attempts, Steps, Write, sent_at, uuid7
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "Fence", "Listing", "Place", "uuid7"]
 

@@ -14,7 +14,9 @@ from typing import Any
 import httpx
 import msgspec
 
-from oarlock.client.answers import (
+from oarlock.client.calls import Calls, Listing
+from oarlock.client.encoding import query_of, to_base64, to_bytes
+from oarlock.client.responses import (
     Change,
     change_in,
     checked,
@@ -26,7 +28,7 @@ from oarlock.client.answers import (
     is_wrong_address,
     unreachable,
 )
-from oarlock.client.attempts import (
+from oarlock.client.retries import (
     FIRST_PAUSE_SECONDS,
     HEARTBEAT_SECONDS,
     LAST_PAUSE_SECONDS,
@@ -36,8 +38,6 @@ from oarlock.client.attempts import (
     jittered,
     most_telling,
 )
-from oarlock.client.calls import Calls, Listing
-from oarlock.client.encoding import query_of, to_base64, to_bytes
 from oarlock.errors import Compacted, Error
 
 log = logging.getLogger("oarlock.client")

@@ -25,9 +25,9 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.peer_port import PeerApp
 from oarlock.cli.admin_client import Admin, removing
 from oarlock.cli.output import UNKNOWN, CommandError
+from oarlock.embedded.discovery import administer, join
 from oarlock.embedded.events import Event, changes
-from oarlock.embedded.joining import administer, join
-from oarlock.embedded.reading import Reading
+from oarlock.embedded.state_view import Reading
 from oarlock.errors import Error, Outcome
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
@@ -38,8 +38,8 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock.scopes import check_scope
 from oarlock.storage.errors import StorageError
 from oarlock.typed import Machine, TypedMachine
-from oarlock.typed.calling import call_of, payload_of, value_of
-from oarlock.typed.stuck import start_watching
+from oarlock.typed.calls import call_of, payload_of, value_of
+from oarlock.typed.watchdog import start_watching
 from oarlock.wire.admin import TransferAnswer
 from oarlock.wire.token import decode_token
 

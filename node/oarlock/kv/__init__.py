@@ -1,7 +1,7 @@
 """The state machine we ship: a store of versioned keys."""
 
 from oarlock.kv.commands import Compact, Delete, Put, encode_compact, encode_delete, encode_put, result_number
-from oarlock.kv.layout import MAX_KEY_BYTES, MAX_VALUE_BYTES
+from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
 from oarlock.kv.machine import KvMachine
 from oarlock.kv.query import (
     Compacted,

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from oarlock.kv.head import KEYS, REVISIONS
-from oarlock.kv.layout import (
+from oarlock.kv.compaction import swept_to
+from oarlock.kv.encoding import (
     META,
     TOMBSTONE,
     escape,
@@ -21,8 +21,8 @@ from oarlock.kv.layout import (
     revision_of,
     unpack_revision,
 )
+from oarlock.kv.metadata import KEYS, REVISIONS
 from oarlock.kv.query import KeyValue, version_from
-from oarlock.kv.sweep import swept_to
 from oarlock.machine import Trees
 
 PART_BYTES = 1 << 20

@@ -20,10 +20,10 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 
 from oarlock.kv.commands import queue_key
-from oarlock.kv.head import KV
-from oarlock.kv.layout import DIGEST_BYTES, DIGEST_MODULUS, escape, unescape
+from oarlock.kv.encoding import DIGEST_BYTES, DIGEST_MODULUS, escape, unescape
+from oarlock.kv.metadata import KV
 from oarlock.machine import Trees
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 
 LEASES = "leases"
 LEASE_ORDER = "lease_order"

@@ -4,7 +4,8 @@ Rules of this module:
 * A lease never ends early. Every doubt (a new leader, a pause of this process, a command under way) gives it time.
 * The log says which leases there are; here is only when each would end, in seconds of the leader's monotonic clock.
 * While a command for a lease is under way, nothing is answered about it: what is answered must still hold afterwards.
-* A keepalive does not wait until unrelated commands are applied (backlog.py). A lease does not expire while one waits.
+* A keepalive does not wait until unrelated commands are applied (lease_backlog.py). A lease does not expire while one
+  waits.
 
 The remainder of a lease longer than a minute is written to the log every minute, and a new leader grants that: or daily
 restarts would keep a key for ever. A keepalive takes it back, before it is answered.
@@ -18,11 +19,11 @@ from typing import Final, NamedTuple, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from oarlock.kv.backlog import Backlog
 from oarlock.kv.commands import Remain, Revoke, decode_operation, encode, pack_numbers, queue_key
+from oarlock.kv.lease_backlog import Backlog
 from oarlock.kv.leases import begun_after, belongs_to, get_lease, queue_of, read_lease_head
 from oarlock.machine import Result, Status, Trees
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 
 MOST_LEARNED: Final = 5_000  # leases in one look
 MOST_REVOKED: Final = 2_000

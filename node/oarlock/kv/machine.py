@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from oarlock.kv import query, restoring, sweep, trail
+from oarlock.kv import compaction, query, restore, retention
 from oarlock.kv.commands import encode_compact, pack_number
-from oarlock.kv.coordination import KvSession
-from oarlock.kv.head import KEYS, TREES, read_head
-from oarlock.kv.layout import (
+from oarlock.kv.encoding import (
     DIGEST_BYTES,
     DIGEST_MODULUS,
     META,
@@ -23,6 +21,8 @@ from oarlock.kv.layout import (
 )
 from oarlock.kv.leases import LEASE_TREES, lease_digest
 from oarlock.kv.lessor import Lessor
+from oarlock.kv.metadata import KEYS, TREES, read_head
+from oarlock.kv.session import KvSession
 from oarlock.machine import Head, Survey, Trees, WithoutVersions
 
 __all__ = ["KvMachine", "KvSession", "scan_digest"]
@@ -44,20 +44,20 @@ class KvMachine(WithoutVersions):
 
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
         """Compaction to the newest revision that is older than five minutes, when there is one."""
-        floor = trail.due_floor(trees, read_head(trees), time_ms)
+        floor = retention.due_floor(trees, read_head(trees), time_ms)
         return None if floor is None else encode_compact(floor)
 
     def maintenance_due(self, trees: Trees) -> bool:
-        return sweep.sweep_due(trees)
+        return compaction.sweep_due(trees)
 
     def maintain(self, trees: Trees, enough: Callable[[], bool]) -> None:
-        sweep.sweep(trees, enough)
+        compaction.sweep(trees, enough)
 
     def survey(self, trees: Trees, prefix: bytes) -> Survey:
-        return restoring.survey(trees, prefix)
+        return restore.survey(trees, prefix)
 
     def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
-        restoring.renew(trees, later, prefix)
+        restore.renew(trees, later, prefix)
 
     def keeper(self) -> Lessor:
         return Lessor()

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from oarlock.kv.head import KEYS, REVISIONS, StoreHead, read_head
-from oarlock.kv.layout import (
+from oarlock.kv.encoding import (
     AFTER_KEY,
     INVERSE,
     META,
@@ -24,6 +23,7 @@ from oarlock.kv.layout import (
     revision_of,
     unescape,
 )
+from oarlock.kv.metadata import KEYS, REVISIONS, StoreHead, read_head
 from oarlock.machine import Trees
 
 MAX_PAGE_KEYS = 1000

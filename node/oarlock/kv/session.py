@@ -1,24 +1,40 @@
-"""The store in one write transaction, and the commands of every cluster version: Put, Delete, Compact (rules 22-24).
+"""The store's commands of cluster version 2: transactions, leases, the queues of locks (docs/rules.md, 29 and 34).
 
-Two rules of this module: the revision moves by one for each command that changes something, and for no other; whatever
-a payload holds, `apply` answers, and answers the same on every member.
+Rules of this module:
+* A command changes everything at one revision, or nothing. What may refuse it is looked at before anything is written.
+* What touches many keys yields between parts of them, so that applying never holds up the loop (rule 24).
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator
-from typing import TypeAlias
+from collections.abc import Callable, Generator, Iterator, Sequence
+from typing import Final, TypeAlias
 
-import msgspec
-
-from oarlock.kv import trail
-from oarlock.kv.commands import Compact, Delete, Operation, Put, decode_operation, pack_number
-from oarlock.kv.head import KEYS, REVISIONS, StoreHead, read_head, write_head
-from oarlock.kv.layout import (
+from oarlock.kv import query
+from oarlock.kv.base_session import PlainSession, Work
+from oarlock.kv.commands import (
+    Compare,
+    DeleteKeys,
+    Enter,
+    Fenced,
+    Grant,
+    Hold,
+    Leave,
+    Operation,
+    PutKey,
+    Remain,
+    Revoke,
+    SeeKey,
+    Target,
+    Txn,
+    pack_number,
+    pack_numbers,
+    queue_key,
+)
+from oarlock.kv.comparisons import Column, column, grouped, holds_for_absent, holds_for_all
+from oarlock.kv.encoding import (
+    AFTER_KEY,
     BURIED,
-    DIGEST_BYTES,
-    DIGEST_MODULUS,
-    INVERSE,
     MAX_KEY_BYTES,
     MAX_VALUE_BYTES,
     META,
@@ -26,154 +42,305 @@ from oarlock.kv.layout import (
     TOMBSTONE,
     escape,
     lease_of,
+    pack_meta,
     pack_record,
     pack_revision,
+    pack_revisions,
+    pack_tombs,
+    prefix_end,
     revision_of,
+    unescape,
     version_digest,
 )
-from oarlock.kv.leases import Leases
-from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status, Trees
+from oarlock.kv.leases import MOST_LEASES, belongs_to, token_of
+from oarlock.machine import ApplyContext, Result, Status
 
-# An enum's members are slow to look up; these three are on the hot path.
-_OK = int(Status.OK)
-_CREATED = int(Status.CREATED)
-_PRECONDITION = int(Status.PRECONDITION)
+Step: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
+"""Of a transaction; a bool: whether the comparisons of one within it held."""
 
-_ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
-_number = int.from_bytes  # big-endian
+PART: Final = 256  # keys between two places where a slice may end
+PART_BYTES: Final = 256 << 10  # of compared values, likewise
 
-Work: TypeAlias = Generator[None, None, Result]
-"""A command that may take long: it yields where its slice may end."""
+_NUMBERS: Final[dict[int, Callable[[bytes, bytes], int]]] = {  # from a record in the tree `keys`
+    Target.VERSION: lambda found, meta: META.unpack_from(meta)[2],
+    Target.CREATE_REVISION: lambda found, meta: META.unpack_from(meta)[1],
+    Target.MOD_REVISION: lambda found, meta: revision_of(found),
+    Target.LEASE: lambda found, meta: lease_of(meta) if meta[0] else 0,
+}
+_TARGETS: Final = frozenset({*_NUMBERS, Target.VALUE})
 
 
-class PlainSession(SessionWithoutVersions):
-    """What `head` remembers is kept here, and written once."""
-
-    __slots__ = (
-        "_appending",
-        "_changed_ms",
-        "_cursor",
-        "_digest",
-        "_floor",
-        "_leases",
-        "_revision",
-        "_sampled_ms",
-        "_trees",
-    )
-
-    def __init__(self, trees: Trees) -> None:
-        self._trees = trees
-        self._cursor = trees.txn.cursor(trees.named[KEYS])
-        self._appending = trees.txn.cursor(trees.named[REVISIONS])
-        head = read_head(trees)
-        self._revision = head.revision
-        self._floor = head.floor
-        self._changed_ms = head.changed_ms
-        self._sampled_ms = head.sampled_ms
-        self._digest = _number(head.digest)  # `finish` takes the modulus
-        self._leases: Leases | None = None  # until a command needs them
-
-    @property
-    def leases(self) -> Leases:
-        if self._leases is None:
-            self._leases = Leases(self._trees)
-        return self._leases
-
-    def apply(self, payload: bytes, context: ApplyContext) -> Result | Work:
-        try:
-            operation = decode_operation(payload)
-        except (msgspec.DecodeError, RecursionError):
-            return Result(Status.INVALID, self._revision)
-        if type(operation) is Put:
-            return self._put(operation, context.time_ms)
-        if isinstance(operation, Delete):
-            return self._delete(operation, context.time_ms)
-        if isinstance(operation, Compact):
-            return self._compact(operation)
-        if context.cluster_version < 2:
-            return Result(Status.INVALID, self._revision)
-        return self.coordinate(operation, context)
+class KvSession(PlainSession):
+    __slots__ = ("_rights",)
 
     def coordinate(self, operation: Operation, context: ApplyContext) -> Result | Work:
-        """A command of cluster version 2."""
-        raise NotImplementedError
+        self._rights = context.rights
+        if isinstance(operation, Txn):
+            return self._transact(operation, context.time_ms)
+        if isinstance(operation, Revoke):
+            found = self.leases.get(operation.lease)
+            if operation.term not in (0, context.term) or found is None or operation.order not in (0, found.order):
+                return self._says(Status.LEASE_NOT_FOUND)
+            if not belongs_to(self._trees, operation.lease, context.rights):
+                return self._says(Status.FORBIDDEN)
+            return self._revoke(operation.lease, context.time_ms)
+        if isinstance(operation, Grant):
+            refused = self._refuses_lease(operation.lease, new=True)
+            if refused is not None:
+                return refused
+            self.leases.grant(operation.lease, operation.ttl_ms)
+            return self._says(Status.CREATED, pack_number(operation.lease))
+        if isinstance(operation, Remain):
+            for lease, order, remaining_ms in operation.remaining if operation.term == context.term else ():
+                self.leases.remain(lease, order, remaining_ms)
+            return self._says(Status.OK)
+        if isinstance(operation, Enter):
+            return self._enter(operation, context.time_ms)
+        if isinstance(operation, Hold):
+            return self._hold(operation, context.time_ms)
+        if isinstance(operation, Leave):
+            return self._leave(operation, context.time_ms)
+        assert isinstance(operation, Fenced)
+        holder = self.leases.first(operation.name)
+        if holder is None or holder.token != operation.token:
+            return self._says(Status.STALE_FENCE)
+        return self.apply(operation.payload, context)
 
-    def finish(self) -> None:
-        if self._leases is not None:
-            self._leases.finish()
-        digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
-        write_head(self._trees, StoreHead(self._revision, self._floor, self._changed_ms, self._sampled_ms, digest))
+    def _says(self, status: Status, body: bytes = b"") -> Result:
+        return Result(int(status), self._revision, body)
 
-    def _put(self, put: Put, time_ms: int) -> Result:
-        key, value = put.key, put.value
-        if not 0 < len(key) <= MAX_KEY_BYTES or len(value) > MAX_VALUE_BYTES:
-            return Result(Status.INVALID, self._revision)
-        escaped = escape(key)
-        current, create_revision, version, digest, lease = self._current(escaped)
-        if (put.if_none_match and current) or (put.if_match is not None and not (current and current == put.if_match)):
-            return Result(_PRECONDITION, self._revision, pack_number(current))
-        if lease:
-            self.leases.detach(lease, escaped)
-            self.leases.settle()
-        revision = self._advance(time_ms)
+    def _refuses_lease(self, lease: int, *, new: bool) -> Result | None:
+        if (self.leases.get(lease) is not None) == new:
+            return self._says(Status.LEASE_EXISTS if new else Status.LEASE_NOT_FOUND)
+        if not new and not belongs_to(self._trees, lease, self._rights):
+            return self._says(Status.FORBIDDEN)
+        if new and self.leases.count >= MOST_LEASES:
+            return self._says(Status.TOO_MANY_LEASES)
+        return None
+
+    # -- transactions -----------------------------------------------------------------------------------------------
+
+    def _transact(self, txn: Txn, time_ms: int) -> Work:
+        steps: list[Step] = []
+        yield from self._choose(txn, steps)
+        puts = [step for step in steps if isinstance(step, PutKey)]
+        for put in puts:
+            if not 0 < len(put.key) <= MAX_KEY_BYTES or len(put.value) > MAX_VALUE_BYTES:
+                return self._says(Status.INVALID)
+            if put.lease and (refused := self._refuses_lease(put.lease, new=bool(put.ttl_ms))) is not None:
+                return refused
+        change = Change(self, time_ms)
+        numbers: list[int] = []
+        for step in steps:
+            if isinstance(step, PutKey):
+                if step.ttl_ms:
+                    self.leases.grant(step.lease, step.ttl_ms, alone=True)
+                numbers.append(change.put(step.key, step.value, step.lease))
+                if step.ttl_ms:
+                    numbers.append(step.lease)
+            elif isinstance(step, DeleteKeys):
+                numbers.append((yield from change.delete(step)))
+            elif isinstance(step, SeeKey):
+                numbers.append(self._current(escape(step.key))[0])
+            else:
+                numbers.append(int(step))
+        while self.leases.settle(PART):  # a deleted prefix can have a lease for each key
+            yield
+        return self._says(Status.OK, pack_numbers(numbers))
+
+    def _choose(self, txn: Txn, steps: list[Step]) -> Generator[None, None, None]:
+        """What will be done, in order: comparisons see the store as it is before any of it."""
+        holds = True
+        for compares in grouped(txn.compares):
+            holds = yield from self._compare(compares)
+            if not holds:
+                break
+        steps.append(holds)
+        for operation in txn.then if holds else txn.otherwise:
+            if isinstance(operation, Txn):
+                yield from self._choose(operation, steps)
+            else:
+                steps.append(operation)
+
+    def _compare(self, compares: list[Compare]) -> Generator[None, None, bool]:
+        """Returns True if all comparisons hold. They name the same key or the same prefix."""
+        targets = {compare.target for compare in compares}
+        if not targets <= _TARGETS:
+            return False
+        exists = False
+        for part in self._newest(compares[0].key, prefix=compares[0].prefix):
+            exists = exists or bool(part)
+            for target in sorted(targets) if part else ():
+                for found in self._columns(part, target):
+                    if not all(holds_for_all(compare, found) for compare in compares if compare.target == target):
+                        return False
+                    yield
+            yield
+        return exists or all(map(holds_for_absent, compares))
+
+    def _columns(self, part: list[tuple[bytes, bytes]], target: int) -> Iterator[Column]:
+        """Reads one field of the keys in `part`. Values can be large, so they come in several columns."""
+        if target != Target.VALUE:
+            yield column([_NUMBERS[target](found, meta) for found, meta in part])
+            return
+        values: list[bytes] = []
+        size = 0
+        for found, _ in part:
+            if size > PART_BYTES:
+                yield column(values)
+                values, size = [], 0
+            values.append(query.value_at(self._trees, found, unescape(found[:-REVISION_BYTES])))
+            size += len(values[-1])
+        yield column(values)
+
+    def living(self, keys: DeleteKeys) -> Iterator[list[tuple[bytes, bytes, int]]]:
+        """(escaped key, digest, lease) of those that exist, in parts. Each may be deleted before the next one comes."""
+        for part in self._newest(keys.key, prefix=keys.prefix):
+            yield [
+                (found[:-REVISION_BYTES], META.unpack_from(meta)[3], lease_of(meta) if meta[0] else 0)
+                for found, meta in part
+            ]
+
+    def _newest(self, key: bytes, *, prefix: bool) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yields, in parts, the newest record in the tree `keys` of each key that exists. A part can be empty."""
+        where, cursor = escape(key), self._cursor
+        if not prefix:
+            found, meta = cursor.item() if cursor.set_range(where) else (b"", b"")
+            yield [(found, meta)] if found[:-REVISION_BYTES] == where and not meta[0] & TOMBSTONE else []
+            return
+        end_key = prefix_end(key)
+        end = None if end_key is None else escape(end_key)
+        while True:
+            part: list[tuple[bytes, bytes]] = []
+            valid = cursor.set_range(where)
+            for _ in range(PART):
+                if not valid:
+                    break
+                found, meta = cursor.item()
+                if end is not None and found >= end:
+                    valid = False
+                    break
+                escaped = found[:-REVISION_BYTES]
+                if not meta[0] & TOMBSTONE:
+                    part.append((found, meta))
+                where = escaped + AFTER_KEY
+                valid = cursor.next()
+                if valid and cursor.key().startswith(escaped):
+                    valid = cursor.set_range(where)
+            yield part
+            if not valid:
+                return
+
+    # -- leases -----------------------------------------------------------------------------------------------------
+
+    def _revoke(self, lease: int, time_ms: int) -> Work:
+        change, count = Change(self, time_ms), 0
+        while part := self.leases.take_keys(lease, PART):
+            change.bury(part)
+            count += len(part)
+            yield
+        self.leases.end(lease)
+        return self._says(Status.OK, pack_number(count))
+
+    # -- locks ------------------------------------------------------------------------------------------------------
+
+    def _enter(self, enter: Enter, time_ms: int) -> Result:
+        key = queue_key(enter.name, enter.lease)
+        if len(key) > MAX_KEY_BYTES or len(enter.value) > MAX_VALUE_BYTES:
+            return self._says(Status.INVALID)
+        if (refused := self._refuses_lease(enter.lease, new=bool(enter.ttl_ms))) is not None:
+            return refused
+        holder = self.leases.first(enter.name)
+        if holder is not None and holder.lease != enter.lease and not enter.waits:
+            return self._says(Status.HELD, pack_numbers(holder))
+        if enter.ttl_ms:
+            self.leases.grant(enter.lease, enter.ttl_ms if holder is None else enter.place_ms, alone=True)
+        Change(self, time_ms).put(key, enter.value, enter.lease)
+        self.leases.settle()
+        token = token_of(self._trees, enter.lease, key)
+        first = self.leases.first(enter.name)
+        holds = first is not None and first.lease == enter.lease
+        return self._says(Status.CREATED if holds else Status.OK, pack_numbers((token, enter.lease)))
+
+    def _hold(self, hold: Hold, time_ms: int) -> Result:
+        if len(hold.value or b"") > MAX_VALUE_BYTES:
+            return self._says(Status.INVALID)
+        holder = self.leases.first(hold.name)
+        if holder is None or holder.token != hold.token:
+            return self._says(Status.STALE_FENCE)
+        lease = self.leases.get(holder.lease)
+        if hold.ttl_ms and lease is not None:
+            self.leases.grant(holder.lease, hold.ttl_ms, alone=lease.alone)
+        if hold.value is not None:
+            Change(self, time_ms).put(queue_key(hold.name, holder.lease), hold.value, holder.lease)
+        return self._says(Status.OK, pack_number(holder.lease))
+
+    def _leave(self, leave: Leave, time_ms: int) -> Work:
+        place = self.leases.place(leave.name, leave.token)
+        if place is None:
+            return self._says(Status.STALE_FENCE)
+        key = queue_key(leave.name, place.lease)
+        if leave.revision and self._current(escape(key))[0] != leave.revision:
+            return self._says(Status.STALE_FENCE)
+        if leave.waits and self.leases.first(leave.name) == place:
+            return self._says(Status.HELD)
+        yield from Change(self, time_ms).delete(DeleteKeys(key))
+        self.leases.settle()
+        return self._says(Status.OK)
+
+
+class Change:
+    """What one command writes: all of it at one revision, which is taken with the first of it."""
+
+    def __init__(self, session: KvSession, time_ms: int) -> None:
+        self._session, self._time_ms = session, time_ms
+        self._revision = self._sub = 0
+
+    def put(self, key: bytes, value: bytes, lease: int) -> int:
+        """The key's new version."""
+        session, escaped = self._session, escape(key)
+        current, create_revision, version, digest, before = session._current(escaped)
+        if before and before != lease:
+            session.leases.detach(before, escaped)
+        revision, sub = self._place()
         version += 1
         if not current:
             create_revision = revision
-        new = version_digest(revision, create_revision, version, key, value)
-        meta = META.pack(0, create_revision, version, new)
-        self._write(escaped, pack_revision(revision), meta, pack_record(0, key, value), new, digest)
-        return Result(_OK if current else _CREATED, revision, pack_number(version))
-
-    def _delete(self, delete: Delete, time_ms: int) -> Result:
-        key = delete.key
-        if not 0 < len(key) <= MAX_KEY_BYTES:
-            return Result(Status.INVALID, self._revision)
-        escaped = escape(key)
-        current, _, _, digest, lease = self._current(escaped)
-        if delete.if_match is not None and not (current and current == delete.if_match):
-            return Result(_PRECONDITION, self._revision, pack_number(current))
-        if not current:
-            return Result(Status.NOT_FOUND, self._revision)
+        new = version_digest(revision, create_revision, version, key, value, sub, lease)
+        meta = pack_meta(create_revision, version, new, lease)
+        session._write(escaped, pack_revision(revision, sub), meta, pack_record(0, key, value), new, digest)
         if lease:
-            self.leases.detach(lease, escaped)
-            self.leases.settle()
-        revision = self._advance(time_ms)
-        self._write(escaped, pack_revision(revision), BURIED, pack_record(TOMBSTONE, key, b""), b"", digest)
-        return Result(_OK, revision)
+            session.leases.attach(lease, escaped, key, new, revision)
+        return version
 
-    def _compact(self, compact: Compact) -> Result:
-        if compact.revision > self._revision:
-            return Result(Status.FUTURE, self._revision)
-        if compact.revision <= self._floor:
-            return Result(Status.COMPACTED, self._revision)
-        self._floor = compact.revision
-        return Result(_OK, self._revision)
+    def delete(self, keys: DeleteKeys) -> Generator[None, None, int]:
+        """How many there were."""
+        count = 0
+        for part in self._session.living(keys):
+            buried = []
+            for escaped, digest, lease in part:
+                if lease:
+                    self._session.leases.detach(lease, escaped)
+                buried.append((escaped, digest))
+            self.bury(buried)
+            count += len(part)
+            yield
+        return count
 
-    def _current(self, escaped: bytes) -> tuple[int, int, int, bytes, int]:
-        """mod_revision, create_revision, version, digest, lease of the key as it is; zeros if it does not exist."""
-        if self._cursor.set_range(escaped):
-            found, meta = self._cursor.item()
-            if found[:-REVISION_BYTES] == escaped:
-                flags, create_revision, version, digest = META.unpack_from(meta)
-                if not flags & TOMBSTONE:
-                    lease = lease_of(meta) if flags else 0
-                    return revision_of(found), create_revision, version, digest, lease
-        return _ABSENT
+    def bury(self, keys: Sequence[tuple[bytes, bytes]]) -> None:
+        """(escaped key, digest of its version), in the order of the keys."""
+        if not keys:
+            return
+        session = self._session
+        places, inverted = pack_revisions(*self._place(len(keys)), len(keys))
+        tombs = [(escaped + place, BURIED) for (escaped, _), place in zip(keys, inverted, strict=True)]
+        records = pack_tombs([unescape(escaped) for escaped, _ in keys])
+        session._cursor.putmulti(tombs)
+        session._appending.putmulti(list(zip(places, records, strict=True)), append=True)
+        session._digest -= sum([int.from_bytes(digest, "big") for _, digest in keys])
 
-    def _advance(self, time_ms: int) -> int:
-        """Takes the next revision."""
-        if time_ms - self._sampled_ms >= trail.SAMPLE_MS:
-            trail.add_sample(self._trees, time_ms, self._revision)
-            self._sampled_ms = time_ms
-        self._changed_ms = time_ms
-        self._revision += 1
-        return self._revision
-
-    def _write(self, escaped: bytes, place: bytes, meta: bytes, record: bytes, new: bytes, old: bytes) -> None:
-        """A version with the digest `new` replaces one with the digest `old`, at the packed revision `place`.
-
-        `_current` has left the cursor on the key's page, so LMDB does not search the tree again. Its binding parses
-        keywords slowly: the flags are dupdata, overwrite and append."""
-        self._cursor.put(escaped + place.translate(INVERSE), meta)
-        self._appending.put(place, record, True, True, True)
-        self._digest += _number(new) - _number(old)
+    def _place(self, count: int = 1) -> tuple[int, int]:
+        if not self._revision:
+            self._revision = self._session._advance(self._time_ms)
+        sub, self._sub = self._sub, self._sub + count
+        return self._revision, sub

@@ -15,11 +15,11 @@ import lmdb
 import msgspec
 
 from oarlock.machine import state
-from oarlock.machine.access import Access, AccessSession
+from oarlock.machine.auth import Access, AccessSession
 from oarlock.machine.command import Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, wanting_room
+from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, Records
 from oarlock.machine.protocol import ApplyContext, Head, Machine, Tree, Trees
-from oarlock.machine.records import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, Records
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOT_YET = (Status.UNKNOWN_COMMAND, Status.NO_VERSION)

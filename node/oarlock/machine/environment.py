@@ -26,9 +26,9 @@ import lmdb
 
 from oarlock import system
 from oarlock.machine import state
-from oarlock.machine.access import Access, read_access
 from oarlock.machine.address_space import map_bytes
 from oarlock.machine.apply import ApplyJob, Committed, OwnTrees
+from oarlock.machine.auth import Access, read_access
 from oarlock.machine.errors import Closed, NewerState, OutOfSpace, WrongState, wanting_room
 from oarlock.machine.protocol import Machine, Tree, Trees
 from oarlock.machine.state import EXPIRY, RECORDS, STATE, Applied
@@ -253,7 +253,7 @@ class Environment:
 
     @contextmanager
     def changing(self) -> Iterator[tuple[OwnTrees, Trees]]:
-        """One transaction over everything, beside the log: for a file that no member works with (restoring.py). To be
+        """One transaction over everything, beside the log: for a file that no member works with (restore.py). To be
         opened anew afterwards, as the properties still say what was there before. Raises OutOfSpace."""
         with wanting_room, self._env.begin(write=True) as txn:
             yield self._own, Trees(txn, self._named)

@@ -28,7 +28,7 @@ from oarlock.machine.errors import CannotApply
 if TYPE_CHECKING:
     import lmdb
 
-    from oarlock.machine.rights import Rights
+    from oarlock.machine.permissions import Rights
 
 Tree: TypeAlias = "lmdb._Database"
 """A named tree of the environment, as LMDB's calls take it (`db=`)."""

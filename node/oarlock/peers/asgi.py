@@ -19,7 +19,7 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from oarlock.peers.hello import (
+from oarlock.peers.handshake import (
     HEADER_NAME,
     STATUS,
     BadHello,

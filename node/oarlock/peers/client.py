@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import httpx
 import msgspec
 
-from oarlock.peers.hello import (
+from oarlock.peers.handshake import (
     HEADER_NAME,
     BadHello,
     Hello,

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from oarlock.peers.hello import Hello, Process
+from oarlock.peers.handshake import Hello, Process
 from oarlock.raft.types import NodeId
 
 MAX_TRACKED = 64  # Rule 33: the oldest record is dropped for a new one.

@@ -25,7 +25,7 @@ from oarlock.peers.client import (
     stale_by,
 )
 from oarlock.peers.frames import FrameError, FrameReader
-from oarlock.peers.hello import Hello, HelloKind, Process
+from oarlock.peers.handshake import Hello, HelloKind, Process
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.peers.stream_client import StreamBroken

@@ -17,7 +17,7 @@ from pathlib import Path
 import httpx
 
 from oarlock.peers.client import Address, OpeningRefused, PeerClient, PeerUnreachable, check_answer
-from oarlock.peers.hello import Hello
+from oarlock.peers.handshake import Hello
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.raft.types import SnapshotMeta
 

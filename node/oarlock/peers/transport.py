@@ -22,15 +22,24 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
+from oarlock.peers.addresses import Places
 from oarlock.peers.asgi import PeerApp
 from oarlock.peers.client import Address, OpeningRefused, PeerClient, PeerUnreachable, check_answer
 from oarlock.peers.duplicates import Duplicates
-from oarlock.peers.hello import Hello, HelloKind, LocalIdentity, Process, Verdict, in_other_scope, is_twin, make_hello
+from oarlock.peers.handshake import (
+    Hello,
+    HelloKind,
+    LocalIdentity,
+    Process,
+    Verdict,
+    in_other_scope,
+    is_twin,
+    make_hello,
+)
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, Forward, PeerMessage, StreamKind, encode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.peers.outgoing import Outbox
-from oarlock.peers.places import Places
 from oarlock.peers.snapshot_fetch import fetch_file
 from oarlock.peers.tokens import Tokens
 from oarlock.raft.types import Member, NodeId, SnapshotMeta

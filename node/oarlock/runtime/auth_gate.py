@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from oarlock.machine.access import Access
+from oarlock.machine.auth import Access
 from oarlock.runtime.errors import Refused
 from oarlock.runtime.node_state import Shared
 

@@ -18,7 +18,7 @@ from oarlock.logs import log
 from oarlock.machine import errors as machine_errors
 from oarlock.machine.command import MEMBER, Command, Result
 from oarlock.machine.protocol import Machine
-from oarlock.peers.hello import Hello, LocalIdentity
+from oarlock.peers.handshake import Hello, LocalIdentity
 from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.transport import Transport

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from oarlock.logs import log
-from oarlock.machine.access import Access
+from oarlock.machine.auth import Access
 from oarlock.machine.environment import Environment
 from oarlock.machine.protocol import Machine
 from oarlock.peers.tokens import Tokens

@@ -7,7 +7,7 @@ belongs to one only when its log has a frame, so that one of a cluster without s
 from __future__ import annotations
 
 from oarlock.logs import log
-from oarlock.peers.hello import Hello, HelloKind, Verdict
+from oarlock.peers.handshake import Hello, HelloKind, Verdict
 from oarlock.raft.types import NodeId
 from oarlock.runtime import auth_gate
 from oarlock.runtime.errors import Refused

@@ -1,8 +1,8 @@
 """State machines of one's own: a class with typed tables, commands and queries."""
 
+from oarlock.typed.adapter import TypedMachine
 from oarlock.typed.context import Context
-from oarlock.typed.declared import Machine, command, query
-from oarlock.typed.fields import Table, Value
-from oarlock.typed.machine import TypedMachine
+from oarlock.typed.definition import Machine, command, query
+from oarlock.typed.tables import Table, Value
 
 __all__ = ["Context", "Machine", "Table", "TypedMachine", "Value", "command", "query"]

@@ -16,7 +16,7 @@ from typing import Any
 import lmdb
 
 from oarlock.machine.protocol import Tree, Trees
-from oarlock.typed.values import Codec
+from oarlock.typed.value_codec import Codec
 
 DIGEST_BYTES = 16
 _MODULUS = 1 << (8 * DIGEST_BYTES)
@@ -38,7 +38,7 @@ class Cell:
 
 
 class Rows:
-    """Of every table and value, by whole key (`fields.py`). `writable`: inside a command."""
+    """Of every table and value, by whole key (`tables.py`). `writable`: inside a command."""
 
     def __init__(self, trees: Trees, tree: Tree, writable: bool) -> None:
         self.writable = writable

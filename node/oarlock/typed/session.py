@@ -18,16 +18,16 @@ from oarlock.errors import Rejected
 from oarlock.logs import log
 from oarlock.machine.command import Result, Status
 from oarlock.machine.protocol import ApplyContext, Trees
-from oarlock.typed import head
+from oarlock.typed import metadata
 from oarlock.typed.context import Context
-from oarlock.typed.declared import Call, Machine
+from oarlock.typed.definition import Call, Machine
 from oarlock.typed.entries import Called, Refusal, decode_called, decode_raised, encode
-from oarlock.typed.frames import with_equal_frames
-from oarlock.typed.head import TypedHead
-from oarlock.typed.migrating import migrated
+from oarlock.typed.metadata import TypedHead
+from oarlock.typed.migration import migrated
+from oarlock.typed.recursion_limit import with_equal_frames
 from oarlock.typed.rows import DIGEST_BYTES, Changes, Rows, add_digests
 from oarlock.typed.schema import parameters
-from oarlock.typed.values import pack
+from oarlock.typed.value_codec import pack
 
 KEPT_RESULT_BYTES = 64 << 10
 MESSAGE_CHARACTERS = 2000
@@ -53,13 +53,13 @@ class TypedSession:
 
     def __init__(self, machine: Owner, trees: Trees) -> None:
         self._machine, self._trees = machine, trees
-        before = head.read_head(trees)
+        before = metadata.read_head(trees)
         self._revision, self._commands = before.revision, before.commands
         self._version, self._failed = before.version, before.failed
         self._digest = int.from_bytes(before.digest, "big")
         self._lengths: dict[bytes, int] = {}
-        self._schema = head.read_schema(trees)
-        self._rows = Rows(trees, trees.named[head.ROWS], writable=True)
+        self._schema = metadata.read_schema(trees)
+        self._rows = Rows(trees, trees.named[metadata.ROWS], writable=True)
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result:
         try:
@@ -145,7 +145,7 @@ class TypedSession:
 
     def _length(self, table: bytes) -> int:
         length = self._lengths.get(table)
-        return length if length is not None else head.read_length(self._trees, table)
+        return length if length is not None else metadata.read_length(self._trees, table)
 
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
         """A version comes into force, or its migration fails and changes nothing. Raises CannotApply, before anything
@@ -176,11 +176,11 @@ class TypedSession:
             if changes:
                 self._write(changes)
         self._version, self._schema = raised.version, dict(raised.schema)
-        head.write_schema(self._trees, raised.schema)
+        metadata.write_schema(self._trees, raised.schema)
         log.info("class_version_raised", machine=self._machine.name, version=raised.version)
 
     def finish(self) -> None:
         for table, length in self._lengths.items():
-            head.write_length(self._trees, table, length)
+            metadata.write_length(self._trees, table, length)
         digest = self._digest.to_bytes(DIGEST_BYTES, "big")
-        head.write_head(self._trees, TypedHead(self._revision, self._commands, self._version, self._failed, digest))
+        metadata.write_head(self._trees, TypedHead(self._revision, self._commands, self._version, self._failed, digest))

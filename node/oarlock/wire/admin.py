@@ -182,7 +182,7 @@ class ConfigurationModel(_Answer):
 
 
 class FrozenAnswer(_Answer):
-    """What a frozen member holds. `oarlock.wire.recovery` judges it."""
+    """What a frozen member holds. `oarlock.wire.recovery_decision` judges it."""
 
     node_id: str
     cluster_id: str

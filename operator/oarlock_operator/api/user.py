@@ -9,7 +9,7 @@ from pydantic import Field
 from .base import Model
 from .status import MAP_BY_TYPE, Condition, ObservedGeneration
 
-MOST_PREFIXES, LONGEST_PREFIX = 32, 1536  # as members take them (`oarlock.wire.access`)
+MOST_PREFIXES, LONGEST_PREFIX = 32, 1536  # as members take them (`oarlock.wire.auth`)
 
 Prefixes = tuple[Annotated[str, Field(max_length=LONGEST_PREFIX)], ...]
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 
-from oarlock.issuing import Pair
+from oarlock.ca import Pair
 
 from .. import names
 from ..world import Cluster, Manifest

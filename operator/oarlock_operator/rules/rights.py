@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.wire.access import TokenModel
+from oarlock.wire.auth import TokenModel
 
 from .. import names
 from ..actions import IDLE, KeepRights, Wait

@@ -21,12 +21,11 @@ from oarlock.api.http.auth import OURSELVES, note
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
-from oarlock.peers.hello import BadHello, split_url
+from oarlock.peers.handshake import BadHello, split_url
 from oarlock.raft.types import Member
 from oarlock.runtime.admin.restore import Backup
 from oarlock.runtime.node import Node
 from oarlock.tls import names_of
-from oarlock.wire.access import AccessAnswer, AccessRequest
 from oarlock.wire.admin import (
     BarrierAnswer,
     BootstrapAnswer,
@@ -47,6 +46,7 @@ from oarlock.wire.admin import (
     TransferRequest,
     UnfreezeRequest,
 )
+from oarlock.wire.auth import AccessAnswer, AccessRequest
 
 Timeout = Annotated[float | None, Query(gt=0, le=600, description="Seconds to wait; 504 `unknown` beyond")]
 

@@ -14,7 +14,7 @@ from fastapi.responses import Response, StreamingResponse
 from oarlock.api.http.asgi import CACHE_CONTROL, Receive, Scope, Send
 from oarlock.api.http.auth import Caller, note
 from oarlock.api.http.limits import Limits
-from oarlock.machine.inspecting import head_of
+from oarlock.machine.verify import head_of
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.node import Node
 

@@ -20,11 +20,11 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.kv import responses
 from oarlock.machine import Result, Status
-from oarlock.machine.access import Change, Issue, Revoke, Switch, Token, digest_of, encode_change
+from oarlock.machine.auth import Change, Issue, Revoke, Switch, Token, digest_of, encode_change
 from oarlock.machine.command import Command
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 from oarlock.runtime.node import Node
-from oarlock.wire.access import (
+from oarlock.wire.auth import (
     AccessAnswer,
     AccessRequest,
     RightsModel,

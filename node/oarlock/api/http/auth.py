@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, NoReturn
 from oarlock.api.http.errors import ApiError
 from oarlock.logs import log
 from oarlock.machine.command import ANYBODY, MEMBER, Status
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN, settled
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node

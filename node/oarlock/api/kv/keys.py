@@ -52,7 +52,7 @@ from oarlock.kv.commands import (
     pack_number,
 )
 from oarlock.machine import Result, Status
-from oarlock.machine.access import Access
+from oarlock.machine.auth import Access
 from oarlock.machine.command import Command
 from oarlock.runtime.node import Node
 

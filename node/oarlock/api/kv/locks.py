@@ -35,7 +35,7 @@ from oarlock.api.kv.preconditions import parse_lease, parse_seconds, said_second
 from oarlock.api.kv.watch_hub import Watching
 from oarlock.kv import get
 from oarlock.kv.commands import Enter, Fenced, Hold, Leave, encode, numbers_of, queue_key
-from oarlock.kv.layout import MAX_KEY_BYTES
+from oarlock.kv.encoding import MAX_KEY_BYTES
 from oarlock.kv.leases import Place, place_before, queue_of
 from oarlock.kv.lessor import Renew, TimeLeft
 from oarlock.logs import log

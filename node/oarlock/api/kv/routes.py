@@ -37,7 +37,7 @@ from oarlock.kv.commands import DeleteKeys, Grant, PutKey, Revoke, encode, numbe
 from oarlock.kv.leases import belongs_to, keys_of, list_leases
 from oarlock.kv.lessor import Renew, TimeLeft, encode_question
 from oarlock.machine import Result, Status
-from oarlock.machine.records import uuid7_ms
+from oarlock.machine.idempotency import uuid7_ms
 from oarlock.runtime.errors import Refused
 
 LEASES: Final = b"/v1/leases/"

@@ -14,8 +14,8 @@ import msgspec
 from oarlock.api.http.errors import ApiError, body_of
 from oarlock.api.kv.responses import envelope, text_or_base64
 from oarlock.kv import history
+from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.history import Change
-from oarlock.kv.layout import LAST_SUB
 from oarlock.machine import Trees
 
 PIECE_BYTES: Final = 32 << 10

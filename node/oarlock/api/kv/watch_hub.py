@@ -30,8 +30,8 @@ from oarlock.api.kv import watch_encoding
 from oarlock.api.kv.responses import check_revision
 from oarlock.api.kv.watch_encoding import Form, Part, Pieces
 from oarlock.kv import history
+from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.history import Change
-from oarlock.kv.layout import LAST_SUB
 from oarlock.machine import Trees
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.errors import Refused, no_leader, stopping

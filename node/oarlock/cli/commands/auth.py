@@ -30,7 +30,7 @@ from oarlock.cli.options import (
     TokenFileOption,
 )
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
-from oarlock.wire.access import AccessAnswer, TokenName, TokensAnswer
+from oarlock.wire.auth import AccessAnswer, TokenName, TokensAnswer
 from oarlock.wire.token import draw_client_token
 
 auth = typer.Typer(help="Access rights: off until you enable them.", no_args_is_help=True)

@@ -1,7 +1,7 @@
 """`oarlock cluster recover`: a cluster that has lost its quorum goes on from one member's data (docs/rules.md, 37).
 
-Rules of this module: nothing is decided here (oarlock.wire.recovery does); the one step that cannot be taken back comes
-after a question; the command can be broken off anywhere, and repeated.
+Rules of this module: nothing is decided here (oarlock.wire.recovery_decision does); the one step that cannot be taken
+back comes after a question; the command can be broken off anywhere, and repeated.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, say, show_change
 from oarlock.wire.admin import MemberModel, RecoverAnswer, State, StatusAnswer
-from oarlock.wire.recovering import (
+from oarlock.wire.recovery_decision import Judgement, clusters_of, in_force, members_of
+from oarlock.wire.recovery_steps import (
     Call,
     Everybody,
     Refusal,
@@ -34,7 +35,6 @@ from oarlock.wire.recovering import (
     reset,
     survey,
 )
-from oarlock.wire.recovery import Judgement, clusters_of, in_force, members_of
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from oarlock.issuing import issue, new_authority
+from oarlock.ca import issue, new_authority
 from oarlock.tls import TlsFiles
 
 DAYS = 365

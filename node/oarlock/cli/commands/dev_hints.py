@@ -12,7 +12,7 @@ import msgspec
 
 if TYPE_CHECKING:
     from oarlock.typed import Machine
-    from oarlock.typed.declared import Call
+    from oarlock.typed.definition import Call
 
 SAMPLES = {"string": "ann", "integer": 1, "number": 1.0, "boolean": True, "array": [], "object": {}}
 

@@ -18,7 +18,7 @@ from oarlock.cli.wrapper.launch import reserve_standard_descriptors
 from oarlock.cli.wrapper.signals import Interrupted, Signals, die_by
 from oarlock.cli.wrapper.supervision import Supervisor, report
 from oarlock.client import Client, Error, Held, Lost
-from oarlock.client.threads import Lock
+from oarlock.client.sync import Lock
 
 WaitOption = Annotated[
     float | None,

@@ -33,7 +33,7 @@ def machine_of(given: str | None, skip: frozenset[int] = frozenset()) -> Machine
 def watch_commands(machine: Machine, data_dir: Path) -> None:
     """For those of a user's machine that do not end."""
     from oarlock.typed import TypedMachine
-    from oarlock.typed.stuck import start_watching
+    from oarlock.typed.watchdog import start_watching
 
     if isinstance(machine, TypedMachine):
         start_watching(machine, data_dir, threading.Event())  # until the process ends

@@ -15,7 +15,7 @@ from oarlock.logs import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotRestore, OutOfSpace, WrongState
 from oarlock.machine.protocol import Machine
-from oarlock.machine.restoring import restore
+from oarlock.machine.restore import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.admin.reset import Life, begin_again, cease
@@ -41,7 +41,7 @@ class Recovered(NamedTuple):
 
 async def recover_cluster(node: Shared, life: Life, request_id: str, cluster_id: str, min_voters: int) -> Recovered:
     """Refused unless this very request froze the member, and its data can be read whole. The same request gets the same
-    answer. Whether this is the right member, and the only one, `oarlock.wire.recovery` says."""
+    answer. Whether this is the right member, and the only one, `oarlock.wire.recovery_decision` says."""
     async with node.life:
         identity = node.directory.identity
         if (done := identity.succession) is not None and done.request_id == request_id:

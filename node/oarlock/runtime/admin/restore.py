@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from oarlock.logs import log
 from oarlock.machine.errors import CannotApply, CannotRestore, OutOfSpace, WrongState
-from oarlock.machine.restoring import Restored
+from oarlock.machine.restore import Restored
 from oarlock.raft.types import Configuration, Member
 from oarlock.runtime import auth_gate
 from oarlock.runtime.admin.reset import Life

@@ -13,7 +13,7 @@ snapshot. There is no other way into the new cluster than a start: so one after 
 from __future__ import annotations
 
 from oarlock.machine.protocol import Machine
-from oarlock.machine.restoring import Restored, restore
+from oarlock.machine.restore import Restored, restore
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat

@@ -15,16 +15,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from oarlock.kv.head import KEYS, KV, REVISIONS, read_head
-from oarlock.kv.layout import (
-    LAST_SUB,
-    REVISION_BYTES,
-    TOMBSTONE,
-    escape,
-    inverted,
-    pack_revision,
-    record_key,
-)
+from oarlock.kv.encoding import LAST_SUB, REVISION_BYTES, TOMBSTONE, escape, inverted, pack_revision, record_key
+from oarlock.kv.metadata import KEYS, KV, REVISIONS, read_head
 from oarlock.machine import Trees
 
 _SWEPT = b"swept"

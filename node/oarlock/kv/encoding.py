@@ -2,8 +2,8 @@
 
     keys       escape(key) ~revision   ->  flags  create_revision  version  digest  [lease]   one for each version
     revisions  revision                ->  flags  length of key  key  value             the same, in order of time
-    trail      cluster time (ms)       ->  revision                                     see trail.py
-    kv         "head", "swept"         ->  see machine.py and sweep.py
+    trail      cluster time (ms)       ->  revision                                     see retention.py
+    kv         "head", "swept"         ->  see machine.py and compaction.py
     lease...   see leases.py
 
 A revision is twelve bytes: the store's revision (8) and a number within it (4), for the changes that share a revision.

@@ -7,7 +7,7 @@ The trail is replicated state, and bounded: RETAIN_MS / SAMPLE_MS + 2 samples.
 
 from __future__ import annotations
 
-from oarlock.kv.head import TRAIL, StoreHead
+from oarlock.kv.metadata import TRAIL, StoreHead
 from oarlock.machine import Trees
 
 RETAIN_MS = 300_000

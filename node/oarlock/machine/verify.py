@@ -22,10 +22,10 @@ import msgspec
 from lmdb.verify import VerifyError, verify
 
 from oarlock.machine import state
-from oarlock.machine.access import Access, read_access
+from oarlock.machine.auth import Access, read_access
 from oarlock.machine.errors import Damaged, NewerState, WrongState, wanting_room
+from oarlock.machine.idempotency import scan_records
 from oarlock.machine.protocol import Head, Inspector, Survey, Tree, Trees
-from oarlock.machine.records import scan_records
 from oarlock.machine.state import EXPIRY, RECORDS, STATE
 from oarlock.raft.types import PlacedConfiguration
 

@@ -16,10 +16,10 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
-from oarlock.client.attempts import Steps
-from oarlock.client.blocks import Block, LockBlock
 from oarlock.client.calls import Calls
-from oarlock.client.claims import INTERRUPTED_SECONDS, Claim, LockClaim
+from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, Claim, LockClaim
+from oarlock.client.retries import Steps
+from oarlock.client.with_blocks import Block, LockBlock
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from oarlock.logs import log
-from oarlock.typed.machine import TypedMachine
+from oarlock.typed.adapter import TypedMachine
 
 STUCK_SECONDS = 10.0
 LOOK_SECONDS = 1.0

@@ -1,6 +1,6 @@
 """How one request is tried on the members until one of them responds, or the timeout expires.
 
-This module does no I/O: it yields steps, which `threads.py` and `aio.py` perform.
+This module does no I/O: it yields steps, which `sync.py` and `aio.py` perform.
 
 * The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. So
   a frozen member cannot use up the timeout, and a slow member can still respond.
@@ -17,7 +17,8 @@ from typing import NamedTuple, TypeAlias, TypeVar
 
 import httpx
 
-from oarlock.client.answers import (
+from oarlock.client.endpoints import Endpoints
+from oarlock.client.responses import (
     error_of,
     is_from_member,
     is_members_error,
@@ -25,7 +26,6 @@ from oarlock.client.answers import (
     is_wrong_address,
     unreachable,
 )
-from oarlock.client.endpoints import Endpoints
 from oarlock.errors import Error
 
 T = TypeVar("T")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from oarlock.client.answers import Item
 from oarlock.client.encoding import to_base64, to_bytes
+from oarlock.client.responses import Item
 
 
 class Draft:

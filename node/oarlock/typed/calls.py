@@ -7,7 +7,7 @@ from typing import Any
 
 from oarlock.errors import Error, MachineError, Rejected
 from oarlock.machine.command import Result, Status
-from oarlock.typed.declared import Call, Machine
+from oarlock.typed.definition import Call, Machine
 from oarlock.typed.entries import Called, decode_refusal, encode
 
 

@@ -35,7 +35,7 @@ from oarlock.wire.admin import (
     StatusAnswer,
     UnfreezeRequest,
 )
-from oarlock.wire.recovery import Judgement, judge, members_of
+from oarlock.wire.recovery_decision import Judgement, judge, members_of
 
 BARRIER_SECONDS = 5
 

@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.machine.command import ANYBODY, MEMBER, Command, Result, Status
-from oarlock.machine.rights import Rights
+from oarlock.machine.permissions import Rights
 
 if TYPE_CHECKING:
     import lmdb

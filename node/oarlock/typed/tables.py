@@ -12,10 +12,10 @@ from typing import Any, Generic, TypeVar, overload
 
 import lmdb
 
-from oarlock.typed import keys
+from oarlock.typed import key_codec
 from oarlock.typed.rows import ABSENT, Rows
 from oarlock.typed.schema import schema_of
-from oarlock.typed.values import Codec
+from oarlock.typed.value_codec import Codec
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -55,7 +55,7 @@ class Table(MutableMapping[K, V]):
     def _find(self, key: K) -> Any:
         try:
             return self._rows.get(self._field.key(key), self._field.codec)
-        except keys.KeyTooLong:
+        except key_codec.KeyTooLong:
             return ABSENT
 
     def __setitem__(self, key: K, value: V) -> None:
@@ -71,7 +71,7 @@ class Table(MutableMapping[K, V]):
     def __contains__(self, key: object) -> bool:
         try:
             return self._rows.has(self._field.key(key))
-        except keys.KeyTooLong:
+        except key_codec.KeyTooLong:
             return False
 
     def __len__(self) -> int:
@@ -110,10 +110,10 @@ class Table(MutableMapping[K, V]):
     def last(self) -> tuple[K, V] | None:
         """The row with the highest key; None if there is none."""
         field = self._field
-        whole = self._rows.previous(keys.after(field.prefix), field.prefix)
+        whole = self._rows.previous(key_codec.after(field.prefix), field.prefix)
         if whole is None:
             return None
-        return keys.decode(whole[len(field.prefix) :]), self._rows.get(whole, field.codec)
+        return key_codec.decode(whole[len(field.prefix) :]), self._rows.get(whole, field.codec)
 
     def clear(self) -> None:
         for key in self:
@@ -121,7 +121,9 @@ class Table(MutableMapping[K, V]):
 
     def _range(self, prefix: Any, start: K | None, stop: K | None, limit: int | None) -> Iterator[tuple[K, bytes]]:
         field, rows = self._field, self._rows
-        low, high = (field.prefix, keys.after(field.prefix)) if prefix is None else keys.between(field.prefix, prefix)
+        low, high = (
+            (field.prefix, key_codec.after(field.prefix)) if prefix is None else key_codec.between(field.prefix, prefix)
+        )
         if start is not None:
             low = max(low, field.key(start))
         if stop is not None:
@@ -131,7 +133,7 @@ class Table(MutableMapping[K, V]):
             whole = rows.next(low, high)
             if whole is None:
                 return
-            yield keys.decode(whole[len(field.prefix) :]), whole
+            yield key_codec.decode(whole[len(field.prefix) :]), whole
             low = whole + b"\0"
             count += 1
 
@@ -171,15 +173,17 @@ class TableField:
         self.prefix = name.encode() + b"\0"
         self.codec: Codec[Any] = Codec(value_type)
         self.schema = json.dumps({"keys": json.loads(schema_of(key_type)), "values": json.loads(schema_of(value_type))})
-        self._fits = keys.checker(key_type)
+        self._fits = key_codec.checker(key_type)
         self._key_type = key_type
 
     def key(self, key: object) -> bytes:
         if not self._fits(key):
             raise TypeError(f"{self.name} has keys of type {show(self._key_type)}, not {type(key).__name__}")
-        whole = self.prefix + keys.encode(key)
-        if len(whole) > keys.MOST_BYTES:
-            raise keys.KeyTooLong(f"a key of {self.name} has at most {keys.MOST_BYTES - len(self.prefix)} bytes")
+        whole = self.prefix + key_codec.encode(key)
+        if len(whole) > key_codec.MOST_BYTES:
+            raise key_codec.KeyTooLong(
+                f"a key of {self.name} has at most {key_codec.MOST_BYTES - len(self.prefix)} bytes"
+            )
         return whole
 
     def __get__(self, machine: Any, owner: type) -> Any:

@@ -10,7 +10,7 @@ from hashlib import sha256
 
 from oarlock.machine.errors import CannotRestore, Damaged
 from oarlock.machine.protocol import Head, Survey, Trees, hashed
-from oarlock.typed.head import ROWS, TREES, read_head, summary, write_head
+from oarlock.typed.metadata import ROWS, TREES, read_head, summary, write_head
 from oarlock.typed.rows import DIGEST_BYTES, add_digests, digest
 
 

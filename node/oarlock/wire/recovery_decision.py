@@ -2,7 +2,7 @@
 
 Who recovers a cluster freezes everybody first, then everybody again: only if every answer of the second round says
 `before` does no other recovery hold a latch. Then `judge` decides on these answers, and everybody is told whose data
-shall go on before it does (recovering.py has these steps).
+shall go on before it does (recovery_steps.py has these steps).
 
 Rules of this module: every member of every configuration that may be in force is frozen, or gone for good. So the
 others can neither decide anything nor be the survivors of another recovery; what any survivor holds of acknowledged

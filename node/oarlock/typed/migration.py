@@ -6,8 +6,8 @@ import inspect
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from oarlock.typed.declared import Machine
-from oarlock.typed.frames import with_equal_frames
+from oarlock.typed.definition import Machine
+from oarlock.typed.recursion_limit import with_equal_frames
 from oarlock.typed.rows import Changes, Rows
 
 

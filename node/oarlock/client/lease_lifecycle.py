@@ -16,17 +16,10 @@ from typing import Any
 
 import httpx
 
-from oarlock.client.answers import checked, error_of, is_members_error, is_temporary
-from oarlock.client.attempts import (
-    HEARTBEAT_SECONDS,
-    LAST_PAUSE_SECONDS,
-    PATIENCE_SECONDS,
-    Pause,
-    Steps,
-    Write,
-)
 from oarlock.client.calls import JSON, Calls, Place
 from oarlock.client.encoding import invalid, to_json
+from oarlock.client.responses import checked, error_of, is_members_error, is_temporary
+from oarlock.client.retries import HEARTBEAT_SECONDS, LAST_PAUSE_SECONDS, PATIENCE_SECONDS, Pause, Steps, Write
 from oarlock.errors import Error, Held, Lost
 
 log = logging.getLogger("oarlock.client")

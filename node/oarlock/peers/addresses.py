@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from oarlock.peers.client import Address, addresses
-from oarlock.peers.hello import BadHello
+from oarlock.peers.handshake import BadHello
 
 
 @dataclass(slots=True)

@@ -16,10 +16,10 @@ from typing import Any, ClassVar, TypeVar, overload
 import msgspec
 
 from oarlock.typed.context import Context
-from oarlock.typed.fields import Table, TableField, Value, ValueField, show
 from oarlock.typed.rows import Rows
 from oarlock.typed.schema import schema_of
-from oarlock.typed.values import is_immutable, pack
+from oarlock.typed.tables import Table, TableField, Value, ValueField, show
+from oarlock.typed.value_codec import is_immutable, pack
 
 F = TypeVar("F", bound=Callable[..., Any])
 

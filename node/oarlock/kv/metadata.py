@@ -6,7 +6,7 @@ import struct
 
 from msgspec import Struct
 
-from oarlock.kv.layout import DIGEST_BYTES
+from oarlock.kv.encoding import DIGEST_BYTES
 from oarlock.machine import Trees
 
 KEYS = "keys"

@@ -12,14 +12,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from oarlock.machine.access import void_tokens
 from oarlock.machine.apply import OwnTrees
+from oarlock.machine.auth import void_tokens
 from oarlock.machine.environment import Content, Environment
 from oarlock.machine.errors import CannotRestore
-from oarlock.machine.inspecting import inspect
+from oarlock.machine.idempotency import LIFETIME_MS
 from oarlock.machine.protocol import Machine, Trees
-from oarlock.machine.records import LIFETIME_MS
 from oarlock.machine.state import Position, read_position, write_placed, write_position
+from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
 LEAP: Final = 1 << 40  # more changes than a lost tail can hold

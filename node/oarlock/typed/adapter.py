@@ -10,11 +10,12 @@ from dataclasses import dataclass
 from oarlock.logs import log
 from oarlock.machine.errors import CannotApply
 from oarlock.machine.protocol import Head, Survey, Trees
-from oarlock.typed import head, restoring
+from oarlock.typed import metadata as head
+from oarlock.typed import restore
 from oarlock.typed.context import Context
-from oarlock.typed.declared import Machine
+from oarlock.typed.definition import Machine
 from oarlock.typed.entries import Raised, encode
-from oarlock.typed.migrating import migrated
+from oarlock.typed.migration import migrated
 from oarlock.typed.rows import Rows
 from oarlock.typed.schema import has_grown, is_same
 from oarlock.typed.session import KEPT_RESULT_BYTES, SLOW_SECONDS, TypedSession
@@ -119,10 +120,10 @@ class TypedMachine:
         """There is nothing that no client can see."""
 
     def survey(self, trees: Trees, prefix: bytes) -> Survey:
-        return restoring.survey(trees, prefix)
+        return restore.survey(trees, prefix)
 
     def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
-        restoring.renew(trees, later)
+        restore.renew(trees, later)
 
     def view(self, trees: Trees, time_ms: int) -> Machine:
         """The state for reading, as long as the transaction of `trees` is open."""

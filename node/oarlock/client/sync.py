@@ -11,15 +11,15 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 import httpx
 
-from oarlock.client.answers import Change, Item
-from oarlock.client.attempts import Steps
-from oarlock.client.blocks import fence_of, lease_id
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
-from oarlock.client.drafts import Draft
 from oarlock.client.pools import Pools, headers_of, inherited
-from oarlock.client.thread_leases import Lease, Lock, Term, finish_releases
-from oarlock.client.thread_steps import Performer
+from oarlock.client.responses import Change, Item
+from oarlock.client.retries import Steps
+from oarlock.client.sync_leases import Lease, Lock, Term, finish_releases
+from oarlock.client.sync_steps import Performer
+from oarlock.client.txn_buffer import Draft
 from oarlock.client.watches import Reconnect, Watch
+from oarlock.client.with_blocks import fence_of, lease_id
 from oarlock.errors import Error
 from oarlock.tls import trusted
 

@@ -10,8 +10,7 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from oarlock.kv.head import KEYS, REVISIONS, read_head, write_head
-from oarlock.kv.layout import (
+from oarlock.kv.encoding import (
     DIGEST_BYTES,
     DIGEST_MODULUS,
     META,
@@ -40,6 +39,7 @@ from oarlock.kv.leases import (
     read_lease_head,
     scan_lease_digest,
 )
+from oarlock.kv.metadata import KEYS, REVISIONS, read_head, write_head
 from oarlock.machine import Damaged, Survey, Trees, hashed
 
 

@@ -1,4 +1,4 @@
-"""Performs the steps of a call (`attempts.py`) for `Client`.
+"""Performs the steps of a call (`retries.py`) for `Client`.
 
 An attempt can stay open beside the next one only if it has a thread. While responses are fast, the first attempt runs
 in the calling thread instead, and is closed if the member stays silent.
@@ -15,8 +15,8 @@ from typing import TypeVar
 
 import httpx
 
-from oarlock.client.attempts import Reply, Request, Steps
 from oarlock.client.pools import Pools
+from oarlock.client.retries import Reply, Request, Steps
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 
 from oarlock.client.calls import Fence, Place
-from oarlock.client.claims import Claim, log
+from oarlock.client.lease_lifecycle import Claim, log
 from oarlock.errors import Lost
 
 _entered: ContextVar[tuple[tuple[Block, Claim], ...]] = ContextVar("oarlock_blocks", default=())

@@ -1,0 +1,179 @@
+"""The store in one write transaction, and the commands of every cluster version: Put, Delete, Compact (rules 22-24).
+
+Two rules of this module: the revision moves by one for each command that changes something, and for no other; whatever
+a payload holds, `apply` answers, and answers the same on every member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import TypeAlias
+
+import msgspec
+
+from oarlock.kv import retention
+from oarlock.kv.commands import Compact, Delete, Operation, Put, decode_operation, pack_number
+from oarlock.kv.encoding import (
+    BURIED,
+    DIGEST_BYTES,
+    DIGEST_MODULUS,
+    INVERSE,
+    MAX_KEY_BYTES,
+    MAX_VALUE_BYTES,
+    META,
+    REVISION_BYTES,
+    TOMBSTONE,
+    escape,
+    lease_of,
+    pack_record,
+    pack_revision,
+    revision_of,
+    version_digest,
+)
+from oarlock.kv.leases import Leases
+from oarlock.kv.metadata import KEYS, REVISIONS, StoreHead, read_head, write_head
+from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status, Trees
+
+# An enum's members are slow to look up; these three are on the hot path.
+_OK = int(Status.OK)
+_CREATED = int(Status.CREATED)
+_PRECONDITION = int(Status.PRECONDITION)
+
+_ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
+_number = int.from_bytes  # big-endian
+
+Work: TypeAlias = Generator[None, None, Result]
+"""A command that may take long: it yields where its slice may end."""
+
+
+class PlainSession(SessionWithoutVersions):
+    """What `head` remembers is kept here, and written once."""
+
+    __slots__ = (
+        "_appending",
+        "_changed_ms",
+        "_cursor",
+        "_digest",
+        "_floor",
+        "_leases",
+        "_revision",
+        "_sampled_ms",
+        "_trees",
+    )
+
+    def __init__(self, trees: Trees) -> None:
+        self._trees = trees
+        self._cursor = trees.txn.cursor(trees.named[KEYS])
+        self._appending = trees.txn.cursor(trees.named[REVISIONS])
+        head = read_head(trees)
+        self._revision = head.revision
+        self._floor = head.floor
+        self._changed_ms = head.changed_ms
+        self._sampled_ms = head.sampled_ms
+        self._digest = _number(head.digest)  # `finish` takes the modulus
+        self._leases: Leases | None = None  # until a command needs them
+
+    @property
+    def leases(self) -> Leases:
+        if self._leases is None:
+            self._leases = Leases(self._trees)
+        return self._leases
+
+    def apply(self, payload: bytes, context: ApplyContext) -> Result | Work:
+        try:
+            operation = decode_operation(payload)
+        except (msgspec.DecodeError, RecursionError):
+            return Result(Status.INVALID, self._revision)
+        if type(operation) is Put:
+            return self._put(operation, context.time_ms)
+        if isinstance(operation, Delete):
+            return self._delete(operation, context.time_ms)
+        if isinstance(operation, Compact):
+            return self._compact(operation)
+        if context.cluster_version < 2:
+            return Result(Status.INVALID, self._revision)
+        return self.coordinate(operation, context)
+
+    def coordinate(self, operation: Operation, context: ApplyContext) -> Result | Work:
+        """A command of cluster version 2."""
+        raise NotImplementedError
+
+    def finish(self) -> None:
+        if self._leases is not None:
+            self._leases.finish()
+        digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
+        write_head(self._trees, StoreHead(self._revision, self._floor, self._changed_ms, self._sampled_ms, digest))
+
+    def _put(self, put: Put, time_ms: int) -> Result:
+        key, value = put.key, put.value
+        if not 0 < len(key) <= MAX_KEY_BYTES or len(value) > MAX_VALUE_BYTES:
+            return Result(Status.INVALID, self._revision)
+        escaped = escape(key)
+        current, create_revision, version, digest, lease = self._current(escaped)
+        if (put.if_none_match and current) or (put.if_match is not None and not (current and current == put.if_match)):
+            return Result(_PRECONDITION, self._revision, pack_number(current))
+        if lease:
+            self.leases.detach(lease, escaped)
+            self.leases.settle()
+        revision = self._advance(time_ms)
+        version += 1
+        if not current:
+            create_revision = revision
+        new = version_digest(revision, create_revision, version, key, value)
+        meta = META.pack(0, create_revision, version, new)
+        self._write(escaped, pack_revision(revision), meta, pack_record(0, key, value), new, digest)
+        return Result(_OK if current else _CREATED, revision, pack_number(version))
+
+    def _delete(self, delete: Delete, time_ms: int) -> Result:
+        key = delete.key
+        if not 0 < len(key) <= MAX_KEY_BYTES:
+            return Result(Status.INVALID, self._revision)
+        escaped = escape(key)
+        current, _, _, digest, lease = self._current(escaped)
+        if delete.if_match is not None and not (current and current == delete.if_match):
+            return Result(_PRECONDITION, self._revision, pack_number(current))
+        if not current:
+            return Result(Status.NOT_FOUND, self._revision)
+        if lease:
+            self.leases.detach(lease, escaped)
+            self.leases.settle()
+        revision = self._advance(time_ms)
+        self._write(escaped, pack_revision(revision), BURIED, pack_record(TOMBSTONE, key, b""), b"", digest)
+        return Result(_OK, revision)
+
+    def _compact(self, compact: Compact) -> Result:
+        if compact.revision > self._revision:
+            return Result(Status.FUTURE, self._revision)
+        if compact.revision <= self._floor:
+            return Result(Status.COMPACTED, self._revision)
+        self._floor = compact.revision
+        return Result(_OK, self._revision)
+
+    def _current(self, escaped: bytes) -> tuple[int, int, int, bytes, int]:
+        """mod_revision, create_revision, version, digest, lease of the key as it is; zeros if it does not exist."""
+        if self._cursor.set_range(escaped):
+            found, meta = self._cursor.item()
+            if found[:-REVISION_BYTES] == escaped:
+                flags, create_revision, version, digest = META.unpack_from(meta)
+                if not flags & TOMBSTONE:
+                    lease = lease_of(meta) if flags else 0
+                    return revision_of(found), create_revision, version, digest, lease
+        return _ABSENT
+
+    def _advance(self, time_ms: int) -> int:
+        """Takes the next revision."""
+        if time_ms - self._sampled_ms >= retention.SAMPLE_MS:
+            retention.add_sample(self._trees, time_ms, self._revision)
+            self._sampled_ms = time_ms
+        self._changed_ms = time_ms
+        self._revision += 1
+        return self._revision
+
+    def _write(self, escaped: bytes, place: bytes, meta: bytes, record: bytes, new: bytes, old: bytes) -> None:
+        """A version with the digest `new` replaces one with the digest `old`, at the packed revision `place`.
+
+        `_current` has left the cursor on the key's page, so LMDB does not search the tree again. Its binding parses
+        keywords slowly: the flags are dupdata, overwrite and append."""
+        self._cursor.put(escaped + place.translate(INVERSE), meta)
+        self._appending.put(place, record, True, True, True)
+        self._digest += _number(new) - _number(old)
