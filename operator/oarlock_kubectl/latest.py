@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from oarlock.cli.output import CommandError
 from oarlock_operator.backups.catalog import Entry
-from oarlock_operator.backups.order import Taken
+from oarlock_operator.backups.job_protocol import Taken
 
 MAX_NAMED = 10
 

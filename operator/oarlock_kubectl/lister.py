@@ -16,10 +16,10 @@ from pydantic import ValidationError
 from oarlock.cli.output import USAGE, CommandError, say
 from oarlock_kubectl.kubectl import Kubectl, Manifest, lacking, refusal
 from oarlock_kubectl.read import OPERATOR
-from oarlock_operator.api.places import Destination
-from oarlock_operator.backups import catalog, mounts
+from oarlock_operator.api.destination import Destination
+from oarlock_operator.backups import catalog, job_mounts
 from oarlock_operator.backups.catalog import Entry
-from oarlock_operator.backups.order import ORDER_VARIABLE, Order, Outcome
+from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, Order, Outcome
 
 PAUSE_SECONDS, LOG_SECONDS = 1.0, 120.0
 CONTAINER = "backup"
@@ -111,7 +111,7 @@ def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
         first = e.errors()[0]
         raise CommandError(f"the store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
     order = Order(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
-    volumes, mounted, environment = mounts.of_store(destination, read_only=True)
+    volumes, mounted, environment = job_mounts.of_store(destination, read_only=True)
     container = {
         "name": CONTAINER,
         "image": image,

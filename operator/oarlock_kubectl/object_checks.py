@@ -10,7 +10,7 @@ from datetime import datetime
 from oarlock_kubectl.finding import Finding, on
 from oarlock_kubectl.seen import Manifest, Seen, is_ready, why_absent
 from oarlock_operator import names
-from oarlock_operator.selectors import selects
+from oarlock_operator.label_selectors import selects
 
 SKEW_SECONDS = 30.0  # a Node renews its Lease every 10 s
 _IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")

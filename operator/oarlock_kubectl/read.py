@@ -18,7 +18,7 @@ from oarlock_kubectl.dependent_checks import without_cluster
 from oarlock_kubectl.kubectl import CLUSTERS, Found, Kubectl, Manifest, lacking
 from oarlock_kubectl.seen import EXEC, Around, Seen, is_ready, why_absent
 from oarlock_operator import names
-from oarlock_operator.stage import of_template
+from oarlock_operator.state.tls_stage import of_template
 
 Told = TypeVar("Told")
 

@@ -12,7 +12,7 @@ from oarlock_kubectl.backup import taking
 from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, lacking
 from oarlock_kubectl.latest import latest, origin
 from oarlock_kubectl.lister import Lister
-from oarlock_operator.backups.order import Taken
+from oarlock_operator.backups.job_protocol import Taken
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
 """Errors of the lister that say nothing about the store. The operator may still be able to restore from it."""

@@ -7,7 +7,7 @@ from typing import Any
 
 from oarlock_kubectl.kubectl import Manifest
 from oarlock_operator import names
-from oarlock_operator.backups.order import Taken
+from oarlock_operator.backups.job_protocol import Taken
 from oarlock_operator.backups.recorded_spec import FIELDS, recall
 
 NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNamespaces",)}

@@ -29,7 +29,7 @@ log = structlog.get_logger(__name__)
 
 
 async def _run(settings: Settings) -> None:
-    from .operate import operate
+    from .manager.main import operate
 
     try:
         await operate(settings)

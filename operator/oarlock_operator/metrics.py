@@ -11,7 +11,7 @@ from prometheus_client.registry import Collector
 
 from oarlock import stdio
 
-from .actions import Decision, Wait
+from .planner.actions import Decision, Wait
 
 ACTIONS = tuple(kind.__name__ for kind in get_args(Decision) if kind is not Wait)
 

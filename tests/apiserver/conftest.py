@@ -17,7 +17,7 @@ from tests.operator.oracles import Eyes
 from tests.operator.sim import Sim
 
 from oarlock_operator import crd, names
-from oarlock_operator.kube import Kube, KubeClient
+from oarlock_operator.k8s.client import Kube, KubeClient
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 NUMBERS = itertools.count()

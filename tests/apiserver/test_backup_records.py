@@ -12,11 +12,11 @@ from tests.apiserver.test_backups import S3, SPEC, TAKEN, available, backup, end
 from tests.apiserver.test_contract import cluster, manifest, refused
 
 from oarlock_operator import names
-from oarlock_operator.backups.job import RESOURCES
-from oarlock_operator.backups.order import Outcome, Taken
-from oarlock_operator.backups.passes import BackupPasses
-from oarlock_operator.backups.view import Record
-from oarlock_operator.kube import Manifest
+from oarlock_operator.backups.job_manifest import RESOURCES
+from oarlock_operator.backups.job_protocol import Outcome, Taken
+from oarlock_operator.backups.observed import Record
+from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.metrics import Metrics
 
 DIRECTORY = "demo/20260101T000000Z-1a2b3c4d"

@@ -11,11 +11,12 @@ from tests.apiserver.conftest import Port
 from tests.apiserver.test_contract import cluster, manifest, refused
 from tests.apiserver.test_watch import Passes, until
 
-from oarlock_operator import handlers, names
-from oarlock_operator.backups.order import Outcome, Progress, Taken
-from oarlock_operator.backups.passes import BackupPasses
-from oarlock_operator.kube import Manifest
-from oarlock_operator.loops import Loops
+from oarlock_operator import names
+from oarlock_operator.backups.job_protocol import Outcome, Progress, Taken
+from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.manager import watches
+from oarlock_operator.manager.loops import Loops
 from oarlock_operator.metrics import Metrics
 
 S3 = {"bucket": "backups", "endpoint": "http://127.0.0.1:1", "credentialsSecretName": "s3"}
@@ -175,7 +176,7 @@ async def test_a_backup_wakes_the_loop_of_its_namespace(real: Port) -> None:
         Loops(lambda of, _, __: found.setdefault(of, Passes()), monotonic=lambda: 0.0, rng=random.Random())
         for _ in range(2)
     )
-    watching = asyncio.create_task(handlers.run(clusters, clusters.stop, real.namespace, backups=backups))
+    watching = asyncio.create_task(watches.run(clusters, clusters.stop, real.namespace, backups=backups))
     try:
         await real.kube.create(backup(real))
         await until(lambda: real.namespace in found and found[real.namespace].woken == 1)

@@ -12,8 +12,9 @@ from tests.apiserver.server import ApiServer
 from tests.apiserver.test_contract import cluster, live, manifest, pod, reference, refused
 from tests.integration.members import free_ports
 
-from oarlock_operator import events, names, observe
-from oarlock_operator.kube import _PATHS, KubeClient, KubeError
+from oarlock_operator import names
+from oarlock_operator.controller import events, observe
+from oarlock_operator.k8s.client import _PATHS, KubeClient, KubeError
 
 
 @pytest.mark.parametrize(("api", "kind"), _PATHS)

@@ -11,7 +11,7 @@ import pytest
 from tests.apiserver.conftest import Port
 
 from oarlock_operator import names
-from oarlock_operator.kube import KubeError, Manifest
+from oarlock_operator.k8s.client import KubeError, Manifest
 
 CLAIM_SPEC = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 ANOTHER = "0a0a0a0a-0000-0000-0000-000000000000"  # uid of no object

@@ -12,11 +12,12 @@ from tests.apiserver.test_pods import asking
 from tests.apiserver.test_rendered import assert_accepted
 from tests.charts.rendering import CLUSTER, OPERATOR, manifests
 
-from oarlock_operator import observe, rollout
-from oarlock_operator.admission import new_defaults
-from oarlock_operator.kube import KubeError, Manifest
+from oarlock_operator.controller import observe
+from oarlock_operator.controller.namespace_limits import new_defaults
+from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.planner import rollout
 from oarlock_operator.resources.statefulset import sample_pod
-from oarlock_operator.world import World
+from oarlock_operator.state.observed import World
 
 MERGE = {"content-type": "application/merge-patch+json"}
 DEFAULT = {"cpu": "100m", "memory": "128Mi"}

@@ -20,7 +20,8 @@ from tests.e2e.cluster import until
 from tests.e2e.shell import Shell
 from tests.tools.render import NAMESPACE, UNINSTALL
 
-from oarlock_operator import names, observe
+from oarlock_operator import names
+from oarlock_operator.controller import observe
 from oarlock_operator.resources import services
 from oarlock_operator.resources.common import covers
 

@@ -13,12 +13,13 @@ from tests.apiserver.server import ApiServer
 from tests.apiserver.test_contract import cluster, refused
 from tests.released import RELEASED, extract
 
-from oarlock_operator import crd, names, observe
-from oarlock_operator.kube import Manifest
-from oarlock_operator.refusals import refusal
+from oarlock_operator import crd, names
+from oarlock_operator.controller import observe
+from oarlock_operator.controller.dry_run import refusal
+from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.resources import statefulset
 from oarlock_operator.resources.common import covers
-from oarlock_operator.world import Pod, World
+from oarlock_operator.state.observed import Pod, World
 
 DEFINITION = f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{names.PLURAL}.{names.GROUP}"
 FILE = "charts/oarlock-operator/files/raftclusters.yaml"

@@ -24,14 +24,16 @@ from tests.apiserver.server import ApiServer
 from tests.charts.rendering import CLUSTER, OPERATOR, template
 from tests.e2e.cluster import until
 
-from oarlock_operator import act, crd, ensure, names, observe
-from oarlock_operator.admission import new_defaults
-from oarlock_operator.backups import job, view
-from oarlock_operator.backups.order import Order
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.kube import Kube, Manifest
-from oarlock_operator.resources import budget, logins
-from oarlock_operator.world import Cluster, World
+from oarlock_operator import crd, names
+from oarlock_operator.backups import job_manifest, observed
+from oarlock_operator.backups.job_protocol import Order
+from oarlock_operator.controller import act, observe
+from oarlock_operator.controller.namespace_limits import new_defaults
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.k8s.client import Kube, Manifest
+from oarlock_operator.planner import children
+from oarlock_operator.resources import client_secrets, pdb
+from oarlock_operator.state.observed import Cluster, World
 
 SEEDS = range(int(os.environ.get("OARLOCK_RENDER_SEEDS", "16")))
 APPLY = {"content-type": "application/apply-patch+yaml"}
@@ -111,7 +113,7 @@ async def create_children(kube: Kube, cluster: Cluster) -> World:
         assert world is not None
         world = replace(world, default_image="oarlock/node:1", operator_namespace="2027", now=1.8e9)
         world = replace(world, new_defaults=await new_defaults(kube, world))
-        if not (steps := ensure.ensure(world, diagnose(world))):
+        if not (steps := children.ensure(world, diagnose(world))):
             return world
         for step in steps:
             await act.make(step, world, kube)
@@ -119,13 +121,15 @@ async def create_children(kube: Kube, cluster: Cluster) -> World:
 
 
 def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
-    backup = view.backup(raw)
+    backup = observed.backup(raw)
     for action in ("take", "delete", "find"):
         order = Order(action=action, cluster=cluster.name, destination=backup.spec.destination)
-        yield job.job(view.View(clusters={backup.spec.cluster.name: cluster}), backup, order, "oarlock/operator:1")
+        yield job_manifest.job(
+            observed.View(clusters={backup.spec.cluster.name: cluster}), backup, order, "oarlock/operator:1"
+        )
     if cluster.spec.bootstrap is not None and (restore := cluster.spec.bootstrap.restore) is not None:
         order = Order(action="restore", cluster=cluster.name, destination=restore)
-        yield job.restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)
+        yield job_manifest.restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -144,7 +148,7 @@ async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, r
     backup = await create(
         kube, names.BACKUP_KIND, where, valid.name(rng, 52), valid.value(rng, spec_schema(names.BACKUP_PLURAL))
     )
-    others = [claim, pod_of(world.statefulset), budget.budget(cluster, 2), logins.secret(world, None, "token")]
+    others = [claim, pod_of(world.statefulset), pdb.budget(cluster, 2), client_secrets.secret(world, None, "token")]
     for manifest in (*others, *jobs(cluster, backup)):
         assert_accepted(server, manifest)
     for made in (raw, backup, *world.children.values()):  # Short names recur in other cases.

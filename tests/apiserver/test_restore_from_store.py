@@ -26,10 +26,11 @@ from tests.operator.test_latest_backup import SPEC, entry, put
 from oarlock_kubectl.kubectl import Kubectl
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.backups import catalog, listing
-from oarlock_operator.backups.order import Order, Outcome
+from oarlock_operator.backups import catalog
+from oarlock_operator.backups.job_protocol import Order, Outcome
 from oarlock_operator.backups.recorded_spec import record
-from oarlock_operator.backups.stores import StoreError, store
+from oarlock_operator.backups.worker import listing
+from oarlock_operator.backups.worker.stores import StoreError, store
 
 pytestmark = pytest.mark.slow
 

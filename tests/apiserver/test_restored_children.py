@@ -9,9 +9,11 @@ from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.e2e.namespaces import without_identity
 
-from oarlock_operator import act, ensure, names, observe
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.kube import Kube, Manifest
+from oarlock_operator import names
+from oarlock_operator.controller import act, observe
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.k8s.client import Kube, Manifest
+from oarlock_operator.planner import children
 
 KINDS = {"StatefulSet": "apps/v1", "Service": "v1", "NetworkPolicy": "networking.k8s.io/v1"}
 
@@ -29,7 +31,7 @@ async def converge(kube: Kube, namespace: str, **spec: object) -> None:
         world = await observe.objects(kube, namespace, "db", made["metadata"]["uid"])
         assert world is not None
         world = replace(world, default_image="oarlock/node:test")
-        if not (steps := ensure.ensure(world, diagnose(world))):
+        if not (steps := children.ensure(world, diagnose(world))):
             return
         for step in steps:
             await act.make(step, world, kube)

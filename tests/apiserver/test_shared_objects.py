@@ -8,13 +8,14 @@ import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 
-from oarlock_operator import act, names, observe
-from oarlock_operator.actions import WriteTokens
-from oarlock_operator.kube import KubeError
-from oarlock_operator.members import Members
-from oarlock_operator.resources import claims
-from oarlock_operator.resources.secret import secret, tokens_in
-from oarlock_operator.world import World
+from oarlock_operator import names
+from oarlock_operator.admin_client import Members
+from oarlock_operator.controller import act, observe
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.planner.actions import WriteTokens
+from oarlock_operator.resources import pvc
+from oarlock_operator.resources.admin_secret import secret, tokens_in
+from oarlock_operator.state.observed import World
 
 
 def coded(**tokens: str) -> dict[str, str]:
@@ -75,12 +76,12 @@ async def test_the_owner_is_taken_away_though_the_volume_cannot_grow(real: Port,
     status = {"phase": "Bound", "capacity": {"storage": "1Gi"}}
     await kube.apply({**claim, "metadata": named, "status": status}, manager="pv", subresource="status")
     (volume,) = (await look(real)).volumes
-    wanted = claims.marked(cluster, volume)
+    wanted = pvc.marked(cluster, volume)
     assert wanted is not None
     await kube.apply(wanted)
     (volume,) = (await look(real)).volumes
     assert not volume.owners
-    too_large = claims.grown(cluster, volume)
+    too_large = pvc.grown(cluster, volume)
     assert too_large is not None
     with pytest.raises(KubeError, match="resize"):
         await kube.apply(too_large)

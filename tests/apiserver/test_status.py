@@ -14,7 +14,8 @@ from tests.apiserver.test_restart import install, until
 from tests.apiserver.test_users import raftuser
 from tests.operator.test_ending import ends, operator
 
-from oarlock_operator import failures, names
+from oarlock_operator import names
+from oarlock_operator.controller import reconcile_errors
 
 
 def row(server: ApiServer, real: Port, plural: str, name: str) -> dict[str, object]:
@@ -26,10 +27,10 @@ def row(server: ApiServer, real: Port, plural: str, name: str) -> dict[str, obje
 
 async def test_a_failure_leaves_the_rest_of_the_status_and_is_overwritten(real: Port, server: ApiServer) -> None:
     made, now = await real.kube.create(cluster(real)), datetime.now(UTC)
-    good = [{**one, "status": "True", "reason": "Fine"} for one in failures.conditions(made, ValueError(), now)]
+    good = [{**one, "status": "True", "reason": "Fine"} for one in reconcile_errors.conditions(made, ValueError(), now)]
     status = manifest(real, names.API_VERSION, names.KIND, "demo", status={"leader": "demo-0", "conditions": good})
     await real.kube.apply(status, manager=names.STATUS_MANAGER, subresource="status")
-    await failures.report(real.kube, real.namespace, "demo", made["metadata"]["uid"], ValueError("a bug"), now)
+    await reconcile_errors.report(real.kube, real.namespace, "demo", made["metadata"]["uid"], ValueError("a bug"), now)
     found = row(server, real, names.PLURAL, "demo")
     assert (found["Leader"], found["Status"], found["Progress"]) == ("demo-0", "ReconcileError", "ReconcileError")
     stored = await real.kube.apply(status, manager=names.STATUS_MANAGER, subresource="status")

@@ -14,14 +14,15 @@ from tests.operator.simaccess import Book
 from tests.operator.worlds import NAME, answer, configuration, world
 
 from oarlock.wire.auth import AccessRequest, TokenModel, TokenRequest, TokensAnswer
-from oarlock_operator import handlers, names
-from oarlock_operator.actions import IDLE, KeepRights
+from oarlock_operator import names
 from oarlock_operator.api.spec import Auth
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.kube import Manifest
-from oarlock_operator.logins import Logins
-from oarlock_operator.loops import Loops
-from oarlock_operator.rules.rights import rights
+from oarlock_operator.controller.auth import Logins
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.manager import watches
+from oarlock_operator.manager.loops import Loops
+from oarlock_operator.planner.actions import IDLE, KeepRights
+from oarlock_operator.planner.rules.auth import rights
 
 
 class Members:
@@ -97,7 +98,7 @@ async def test_what_the_schema_refuses(real: Port) -> None:
 async def test_a_user_wakes_the_loop_of_its_cluster(real: Port) -> None:
     found: dict[str, Passes] = {}
     loops = Loops(lambda _, name, __: found.setdefault(name, Passes()), monotonic=lambda: 0.0, rng=random.Random())
-    watching = asyncio.create_task(handlers.run(loops, loops.stop, real.namespace))
+    watching = asyncio.create_task(watches.run(loops, loops.stop, real.namespace))
     try:
         await real.kube.apply(cluster(real))
         await until(lambda: NAME in found and found[NAME].woken == 1)

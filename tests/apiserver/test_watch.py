@@ -10,8 +10,9 @@ from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.apiserver.test_contract import cluster, manifest
 
-from oarlock_operator import handlers, names
-from oarlock_operator.loops import Loops
+from oarlock_operator import names
+from oarlock_operator.manager import watches
+from oarlock_operator.manager.loops import Loops
 
 
 class Passes:
@@ -39,7 +40,7 @@ async def test_what_changes_while_the_server_is_away_wakes_a_loop(real: Port, se
     """All but a deletion, which a pass finds out by itself."""
     found: dict[str, Passes] = {}
     loops = Loops(lambda _, name, __: found.setdefault(name, Passes()), monotonic=lambda: 0.0, rng=random.Random())
-    watching = asyncio.create_task(handlers.run(loops, loops.stop, real.namespace))
+    watching = asyncio.create_task(watches.run(loops, loops.stop, real.namespace))
     try:
         await real.kube.apply(cluster(real, 3))
         await until(lambda: "demo" in found and found["demo"].woken == 1)

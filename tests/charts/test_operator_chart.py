@@ -12,7 +12,8 @@ import yaml
 from tests.charts.rendering import MONITORING, OPERATOR, REFUSED, ROOT, manifests, notes, restricted, run
 from tests.operator.worlds import world
 
-from oarlock_operator import kube, names
+from oarlock_operator import names
+from oarlock_operator.k8s import client
 from oarlock_operator.resources import services
 
 POD = "Pod/op-oarlock-operator-test"
@@ -122,7 +123,7 @@ def test_the_role_is_no_wider_than_the_code() -> None:
         for resource in rule["resources"]
     }
     used = set()
-    for prefix, plural in kube._PATHS.values():
+    for prefix, plural in client._PATHS.values():
         group = match[1] if (match := re.fullmatch(r"/apis/([^/]+)/.*", prefix)) else ""
         used.add((group, plural))
     statuses = {("oarlock.dev", f"{plural}/status") for group, plural in used if group == "oarlock.dev"}

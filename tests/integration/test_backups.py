@@ -14,14 +14,14 @@ from tests.integration.members import Cluster, MemberProcess, free_ports
 from tests.integration.town import PORTS, free_network
 from tests.s3 import server
 
+from oarlock_operator.admin_client import MemberError, Members
 from oarlock_operator.api.backup import Destination
-from oarlock_operator.backups.order import MANIFEST, Beginning, Order, Taken
-from oarlock_operator.backups.restoring import restore
-from oarlock_operator.backups.stored import delete
-from oarlock_operator.backups.stores import Store, StoreError, store
-from oarlock_operator.backups.taking import Failed, take
-from oarlock_operator.members import MemberError, Members
-from oarlock_operator.world import Endpoint
+from oarlock_operator.backups.job_protocol import MANIFEST, Beginning, Order, Taken
+from oarlock_operator.backups.worker.run_backup import Failed, take
+from oarlock_operator.backups.worker.run_restore import restore
+from oarlock_operator.backups.worker.stored_backups import delete
+from oarlock_operator.backups.worker.stores import Store, StoreError, store
+from oarlock_operator.state.observed import Endpoint
 
 DIRECTORY = "demo/20260101T000000Z-01234567"
 CLAIM = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups", "path": "raft"}})

@@ -18,12 +18,12 @@ from tests.operator.test_taking import Members
 from tests.s3 import server
 from tests.s3.proxy import Rule, proxying
 
-from oarlock_operator.api.places import Destination, S3Place
-from oarlock_operator.backups import listing, stored
-from oarlock_operator.backups.order import MANIFEST, Order, Owner, Taken
-from oarlock_operator.backups.stores import PAGE_KEYS, PART_BYTES, Exists, Store, StoreError, client, store
-from oarlock_operator.backups.taking import take
-from oarlock_operator.world import Endpoint
+from oarlock_operator.api.destination import Destination, S3Place
+from oarlock_operator.backups.job_protocol import MANIFEST, Order, Owner, Taken
+from oarlock_operator.backups.worker import listing, stored_backups
+from oarlock_operator.backups.worker.run_backup import take
+from oarlock_operator.backups.worker.stores import PAGE_KEYS, PART_BYTES, Exists, Store, StoreError, client, store
+from oarlock_operator.state.observed import Endpoint
 
 pytestmark = pytest.mark.slow
 
@@ -77,9 +77,9 @@ async def test_a_bucket_with_object_lock_takes_a_backup(s3: server.Server) -> No
             await taken(opened(s3, "locked", endpoint=url, checksums=False))
         kept = opened(s3, "locked", endpoint=url)
         one = await taken(kept)
-        assert await stored.manifest(kept) == one
+        assert await stored_backups.manifest(kept) == one
         assert "<DeleteMarker>" not in s3.request("GET", "/locked?versions=")
-        await stored.delete(ORDER, kept)
+        await stored_backups.delete(ORDER, kept)
         assert await kept.names() == []
     assert one.file in s3.request("GET", "/locked?versions="), "the locked version remains"
 
@@ -88,7 +88,7 @@ async def test_a_bucket_with_object_lock_takes_a_backup(s3: server.Server) -> No
 async def test_a_store_without_checksums_takes_a_backup(s3: server.Server, bucket: str, method: str) -> None:
     unsupported = (400, "InvalidRequest", "Unsupported header 'x-amz-checksum-sha256' received for this API call.")
     async with proxying(s3.url, lambda one: unsupported if one.method == method and has_checksum(one) else None) as url:
-        assert await taken(opened(s3, bucket, endpoint=url)) == await stored.manifest(opened(s3, bucket))
+        assert await taken(opened(s3, bucket, endpoint=url)) == await stored_backups.manifest(opened(s3, bucket))
 
 
 @pytest.mark.parametrize("status", [400, 501])
@@ -99,25 +99,25 @@ async def test_a_store_without_conditional_writes_takes_a_backup(s3: server.Serv
         one = await taken(kept)
         with pytest.raises(Exists):
             await kept.create(MANIFEST, b"other")
-        assert await stored.manifest(kept) == one
+        assert await stored_backups.manifest(kept) == one
 
 
 async def test_the_documented_permissions_are_enough(s3: server.Server, bucket: str) -> None:
-    leftover = stored.snapshot_name(ORDER)
+    leftover = stored_backups.snapshot_name(ORDER)
     await opened(s3, bucket).create(leftover, b"from an attempt that was killed")
     writer = opened(s3, bucket, s3.user("writer", bucket, *READ, "s3:PutObject"))
     one = await taken(writer)
     with pytest.raises(StoreError, match=r"DELETE failed with AccessDenied \(HTTP 403\)"):
-        await stored.delete(ORDER, writer)
+        await stored_backups.delete(ORDER, writer)
     assert await writer.names() == sorted([leftover, one.file, MANIFEST])
 
     reader = opened(s3, bucket, s3.user("reader", bucket, *READ), directory="")
     assert [(entry.directory, entry.taken) for entry in await listing.entries(reader)] == [(DIRECTORY, one)]
-    found = await stored.find(ORDER.model_copy(update={"directory": ""}), reader)
+    found = await stored_backups.find(ORDER.model_copy(update={"directory": ""}), reader)
     assert (found.location, found.taken) == (f"s3://{bucket}/raft/{DIRECTORY}", one)
 
     deleter = opened(s3, bucket, s3.user("deleter", bucket, *READ, "s3:DeleteObject"))
-    await stored.delete(ORDER, deleter)
+    await stored_backups.delete(ORDER, deleter)
     assert await deleter.names() == []
 
 
@@ -128,7 +128,7 @@ async def test_errors_show_the_code_and_message(s3: server.Server, bucket: str) 
         (opened(s3, bucket, wrong), r"SignatureDoesNotMatch \(HTTP 403\): The request signature"),
         (opened(s3, bucket, {**s3.environment, "AWS_ACCESS_KEY_ID": "nobody"}), r"InvalidAccessKeyId \(HTTP 403\)"),
     ):
-        for attempt in (taken, listing.entries, lambda one: stored.find(ORDER, one)):
+        for attempt in (taken, listing.entries, lambda one: stored_backups.find(ORDER, one)):
             with pytest.raises(StoreError, match=expected):
                 await attempt(kept)
 
@@ -233,10 +233,10 @@ async def test_an_archived_backup_does_not_block_a_backup_of_another_name(s3: se
     copied = same.model_copy(update={"owner": OWNER.model_copy(update={"namespace": "copy"}), "any_namespace": True})
     async with proxying(s3.url, archived(DIRECTORY)) as url:
         kept = opened(s3, bucket, directory="", endpoint=url)
-        assert (await stored.find(other, kept)).not_found
+        assert (await stored_backups.find(other, kept)).not_found
         for order in (same, copied):
             with pytest.raises(StoreError, match="InvalidObjectState"):
-                await stored.find(order, kept)
+                await stored_backups.find(order, kept)
 
 
 async def test_an_archived_backup_is_deleted_by_its_owner_only(s3: server.Server, bucket: str) -> None:
@@ -244,10 +244,10 @@ async def test_an_archived_backup_is_deleted_by_its_owner_only(s3: server.Server
     copied = ORDER.model_copy(update={"owner": OWNER.model_copy(update={"namespace": "copy"})})
     async with proxying(s3.url, archived(DIRECTORY)) as url:
         kept = opened(s3, bucket, endpoint=url)
-        with pytest.raises(stored.Failed, match="a different RaftBackup's snapshot"):
-            await stored.delete(copied, kept)
+        with pytest.raises(stored_backups.Failed, match="a different RaftBackup's snapshot"):
+            await stored_backups.delete(copied, kept)
         assert len(await kept.names()) == 2
-        await stored.delete(ORDER, kept)
+        await stored_backups.delete(ORDER, kept)
         assert await kept.names() == []
 
 
@@ -258,7 +258,7 @@ async def test_an_archived_backup_of_a_release_blocks_no_lookup(s3: server.Serve
         await opened(s3, bucket, directory=newer).create(name, b"archived")
     order = ORDER.model_copy(update={"action": "find", "directory": "", "any_namespace": True})
     async with proxying(s3.url, archived(newer)) as url:
-        assert (await stored.find(order, opened(s3, bucket, directory="", endpoint=url))).directory == DIRECTORY
+        assert (await stored_backups.find(order, opened(s3, bucket, directory="", endpoint=url))).directory == DIRECTORY
 
 
 async def test_a_listing_that_an_old_store_cuts_short_is_an_error(s3: server.Server, bucket: str) -> None:

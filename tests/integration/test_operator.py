@@ -24,8 +24,8 @@ from oarlock.wire.admin import (
     TransferRequest,
 )
 from oarlock_operator import names
-from oarlock_operator.members import MemberError, Members
-from oarlock_operator.world import Endpoint
+from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.state.observed import Endpoint
 
 
 async def refusals(sim: Sim, members: Members) -> dict[str, tuple[str, int]]:

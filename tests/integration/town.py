@@ -26,12 +26,12 @@ from tests.operator.sim import NAME, NAMESPACE, Sim
 
 from oarlock.wire.admin import StatusAnswer
 from oarlock_operator import names
-from oarlock_operator.kube import Manifest
-from oarlock_operator.members import Members
-from oarlock_operator.reconcile import Reconciler
+from oarlock_operator.admin_client import Members
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY
-from oarlock_operator.stage import of_template
-from oarlock_operator.world import Endpoint
+from oarlock_operator.state.observed import Endpoint
+from oarlock_operator.state.tls_stage import of_template
 
 PORTS = [names.CLIENT_PORT, names.PEER_PORT, names.OPS_PORT]
 PATIENCE_SECONDS = 120.0

@@ -11,9 +11,9 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from oarlock_operator import names
-from oarlock_operator.backups.order import NOT_OWNER, ORDER_VARIABLE, Order, Outcome, Progress, Restored, Taken
-from oarlock_operator.backups.passes import BackupPasses
-from oarlock_operator.kube import KubeError, Manifest
+from oarlock_operator.backups.job_protocol import NOT_OWNER, ORDER_VARIABLE, Order, Outcome, Progress, Restored, Taken
+from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.k8s.client import KubeError, Manifest
 from oarlock_operator.metrics import Metrics
 
 NAMESPACE = "default"

@@ -23,8 +23,8 @@ from tests.operator.sim import NAME, Crash, Key, Sim
 
 from oarlock.wire import admin
 from oarlock_operator import names
-from oarlock_operator.kube import KubeError, Manifest
-from oarlock_operator.members import MemberError
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.k8s.client import KubeError, Manifest
 
 READS = ("get", "list", "status", "barrier")
 KEPT = 5  # older versions of each object

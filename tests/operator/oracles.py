@@ -17,9 +17,9 @@ from tests.operator.simraft import Disk, Group, Oracle
 from oarlock.wire import admin
 from oarlock.wire.admin import State
 from oarlock_operator import names
-from oarlock_operator.resources.secret import TOKEN, tokens_in
+from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 from oarlock_operator.resources.services import POD_NAME
-from oarlock_operator.world import quorum
+from oarlock_operator.state.observed import quorum
 
 if TYPE_CHECKING:
     from tests.operator.sim import Sim

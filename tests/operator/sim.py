@@ -24,14 +24,14 @@ from tests.operator.simtls import Files
 from oarlock.wire import admin
 from oarlock.wire.admin import State
 from oarlock_operator import names
-from oarlock_operator.copies import scope_of_pod
-from oarlock_operator.kube import KubeError, Manifest
-from oarlock_operator.lease import Lease
-from oarlock_operator.members import Members
+from oarlock_operator.admin_client import Members
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.controller.rollout_limiter import Turns
+from oarlock_operator.diagnosis.copies import scope_of_pod
+from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.k8s.leader_election import Lease
+from oarlock_operator.label_selectors import selects
 from oarlock_operator.metrics import Metrics
-from oarlock_operator.reconcile import Reconciler
-from oarlock_operator.selectors import selects
-from oarlock_operator.turns import Turns
 
 __all__ = ["NAME", "NAMESPACE", "Crash", "Disk", "FakeKube", "FakeMembers", "Group", "Oracle", "Sim"]
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from tests.operator import oracles
 
 from oarlock.wire.auth import AccessAnswer, AccessRequest, TokenAnswer, TokenModel, TokenRequest, TokensAnswer
-from oarlock_operator.members import MemberError
-from oarlock_operator.resources.logins import digest
-from oarlock_operator.world import Endpoint
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.resources.client_secrets import digest
+from oarlock_operator.state.observed import Endpoint
 
 if TYPE_CHECKING:
     from tests.operator.simmembers import FakeMembers

@@ -17,8 +17,8 @@ from tests.operator import simtls
 from tests.operator.simraft import Oracle
 
 from oarlock_operator import names
-from oarlock_operator.resources.secret import tokens_in
-from oarlock_operator.stage import of_template
+from oarlock_operator.resources.admin_secret import tokens_in
+from oarlock_operator.state.tls_stage import of_template
 
 if TYPE_CHECKING:
     from tests.operator.sim import Sim

@@ -13,8 +13,8 @@ from tests.operator.oracles import NAME
 from tests.operator.simcontrollers import copied, ready, refusal
 
 from oarlock_operator import names
-from oarlock_operator.kube import KubeError, Manifest
-from oarlock_operator.resources.secret import TOKEN, tokens_in
+from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 
 if TYPE_CHECKING:
     from tests.operator.sim import Sim

@@ -15,10 +15,10 @@ from oarlock.wire.admin import MemberModel, Role, State
 from oarlock.wire.recovery_steps import Call
 from oarlock.wire.token import token_id
 from oarlock_operator import names
-from oarlock_operator.kube import Manifest
-from oarlock_operator.members import MemberError
-from oarlock_operator.stage import of_template
-from oarlock_operator.world import Endpoint, quorum
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.state.observed import Endpoint, quorum
+from oarlock_operator.state.tls_stage import of_template
 
 if TYPE_CHECKING:
     from tests.operator.sim import Sim

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from oarlock.wire import admin
 from oarlock.wire.admin import MemberModel
-from oarlock_operator.world import quorum
+from oarlock_operator.state.observed import quorum
 
 
 class Oracle(AssertionError):

@@ -11,9 +11,9 @@ from tests.operator.simraft import Disk, Group
 from oarlock.wire import admin
 from oarlock.wire.admin import MemberModel
 from oarlock_operator import names
-from oarlock_operator.kube import Manifest
-from oarlock_operator.members import MemberError
-from oarlock_operator.stage import of_template
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.state.tls_stage import of_template
 
 if TYPE_CHECKING:
     from tests.operator.sim import Sim

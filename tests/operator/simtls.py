@@ -11,9 +11,9 @@ from oarlock.ca import Pair, belongs
 from oarlock.tls import shown_by
 from oarlock.wire.admin import CertificateModel
 from oarlock_operator import names
-from oarlock_operator.members import MemberError
-from oarlock_operator.stage import TlsStage, of_template
-from oarlock_operator.world import Endpoint
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.state.observed import Endpoint
+from oarlock_operator.state.tls_stage import TlsStage, of_template
 
 if TYPE_CHECKING:
     from tests.operator.sim import Sim

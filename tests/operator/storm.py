@@ -21,9 +21,9 @@ from tests.operator.chaos import CALM, Chaos, Weather
 from tests.operator.sim import NAME, Crash, Oracle
 
 from oarlock_operator import names
-from oarlock_operator.kube import KubeError
-from oarlock_operator.reconcile import Reconciler
-from oarlock_operator.world import quorum
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.state.observed import quorum
 
 WEATHERS = (
     CALM,

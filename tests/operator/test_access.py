@@ -17,9 +17,11 @@ from aiohttp import web
 from tests.operator.certificates import authority
 from tests.operator.loopback import Clusters, api_server, kubeconfig, running
 
-from oarlock_operator import access, handlers, names
-from oarlock_operator.kube import KubeClient, KubeError
-from oarlock_operator.loops import Loops
+from oarlock_operator import names
+from oarlock_operator.k8s import kubeconfig as access
+from oarlock_operator.k8s.client import KubeClient, KubeError
+from oarlock_operator.manager import watches
+from oarlock_operator.manager.loops import Loops
 from oarlock_operator.settings import CannotStart
 
 PLUGIN = """#!/bin/sh
@@ -58,7 +60,7 @@ async def operator() -> AsyncIterator[tuple[KubeClient, set[str]]]:
 
     loops = Loops(make, monotonic=lambda: 0.0, rng=random.Random())
     kube = await KubeClient.connect()
-    watching = asyncio.create_task(handlers.run(loops, loops.stop, ""))
+    watching = asyncio.create_task(watches.run(loops, loops.stop, ""))
     try:
         yield kube, seen
         assert not watching.done()

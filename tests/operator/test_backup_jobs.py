@@ -18,17 +18,18 @@ from tests.operator.test_taking import Members
 from tests.operator.test_volumes import told
 
 from oarlock_operator import names
-from oarlock_operator.api.places import Destination
+from oarlock_operator.api.destination import Destination
 from oarlock_operator.backups import __main__ as program
-from oarlock_operator.backups import final, planning, statuses
-from oarlock_operator.backups.news import BackupNews
-from oarlock_operator.backups.order import NAMESPACE_VARIABLE, Order, Outcome, Owner
+from oarlock_operator.backups import final_backup, plan
+from oarlock_operator.backups import status as statuses
+from oarlock_operator.backups.job_protocol import NAMESPACE_VARIABLE, Order, Outcome, Owner
 from oarlock_operator.backups.schedules import FAILED_KEPT
-from oarlock_operator.backups.stored import Failed, find
-from oarlock_operator.backups.stores import store
-from oarlock_operator.backups.taking import take
-from oarlock_operator.kube import KubeError, Manifest
-from oarlock_operator.world import Endpoint
+from oarlock_operator.backups.worker.run_backup import take
+from oarlock_operator.backups.worker.stored_backups import Failed, find
+from oarlock_operator.backups.worker.stores import store
+from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.manager.backup_watch import BackupNews
+from oarlock_operator.state.observed import Endpoint
 
 QUOTA = "failed quota: small: must specify limits.cpu for: backup"
 LATCH = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
@@ -338,7 +339,7 @@ async def test_an_unexpected_exception_shows_in_the_status_and_stops_no_other_ob
     land.put(names.BACKUP_KIND, "one", BACKUP)
     schedule = land.put(names.SCHEDULE_KIND, "bad", HOURLY)
     with monkeypatch.context() as patch:
-        patch.setattr(planning, "of_backup", failing(planning.of_backup))
+        patch.setattr(plan, "of_backup", failing(plan.of_backup))
         patch.setattr(statuses, "of_schedule", failing(statuses.of_schedule))
         await finish(land)
     assert land.condition("one")["status"] == "True"
@@ -418,7 +419,7 @@ async def test_an_unexpected_exception_shows_on_a_cluster_that_waits_for_its_las
     await live(land, 3)
     land.remove(CLUSTER)
     with monkeypatch.context() as patch:
-        patch.setattr(final, "step", lambda *_: 1 / 0)
+        patch.setattr(final_backup, "step", lambda *_: 1 / 0)
         await live(land, 3)
     assert said(land)["reason"] == "JobStalled"
     assert "ZeroDivisionError" in said(land)["message"]

@@ -11,9 +11,9 @@ from tests.operator.test_backups import BACKUP, live
 from tests.operator.test_final_backup import CLUSTER, FOUNDED, last, settled
 
 from oarlock_operator import names
-from oarlock_operator.backups.looking import ROOT_CA
-from oarlock_operator.backups.planning import CONCURRENT_JOBS
-from oarlock_operator.kube import Manifest
+from oarlock_operator.backups.observe import ROOT_CA
+from oarlock_operator.backups.plan import CONCURRENT_JOBS
+from oarlock_operator.k8s.client import Manifest
 
 OURS = (names.RECORD_ANNOTATION, names.JOB_ANNOTATION, names.CREATED_FOR_ANNOTATION)
 HOURLY: dict[str, Any] = {**BACKUP, "schedule": "0 * * * *", "retention": {"keepLast": 2}}

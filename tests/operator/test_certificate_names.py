@@ -15,10 +15,10 @@ from tests.x509_files import certificate
 from oarlock.ca import issue, new_authority
 from oarlock.tls import TlsPem, client_context, credentials_of
 from oarlock.tls_checks import Hosts, problems
-from oarlock_operator import act
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.certificates import NAMED_PODS, MakeAuthority, WriteCertificate, hosts
-from oarlock_operator.world import Manifest, pair_of
+from oarlock_operator.controller import act
+from oarlock_operator.planner.certificates import NAMED_PODS, MakeAuthority, WriteCertificate, hosts
+from oarlock_operator.state.observed import Manifest, pair_of
 
 
 def handshake(pem: TlsPem, host: str) -> None:

@@ -18,12 +18,13 @@ from tests.operator.storm import quiet_logs
 
 from oarlock.ca import Pair, issue, new_authority
 from oarlock.tls import shown_by
-from oarlock_operator import names, observe
+from oarlock_operator import names
 from oarlock_operator.api.status import Status
-from oarlock_operator.certificates import OLD_UNTIL, WriteCertificate, next_step
-from oarlock_operator.kube import KubeError
-from oarlock_operator.stage import TlsStage, of_template
-from oarlock_operator.world import pair_of
+from oarlock_operator.controller import observe
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.planner.certificates import OLD_UNTIL, WriteCertificate, next_step
+from oarlock_operator.state.observed import pair_of
+from oarlock_operator.state.tls_stage import TlsStage, of_template
 
 DAY = 24 * 3600.0
 HOSTS = [f"*.{NAME}-peers.default.svc", f"{NAME}.default.svc"]

@@ -15,7 +15,7 @@ from tests.operator.test_volumes import told
 
 from oarlock.scopes import scope_of
 from oarlock_operator import names
-from oarlock_operator.resources.secret import tokens_in
+from oarlock_operator.resources.admin_secret import tokens_in
 
 DELETE = {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}
 

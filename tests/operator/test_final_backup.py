@@ -12,9 +12,9 @@ from tests.operator.test_backups import PLACE, live
 from tests.operator.test_volumes import healthy, ids, told
 
 from oarlock_operator import names
-from oarlock_operator.backups.news import BackupNews
-from oarlock_operator.backups.passes import BackupPasses
-from oarlock_operator.kube import Manifest
+from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.manager.backup_watch import BackupNews
 from oarlock_operator.metrics import Metrics
 
 CLUSTER, CLAIM = (names.KIND, "demo"), ("PersistentVolumeClaim", "data-demo-0")

@@ -7,10 +7,11 @@ from tests.operator.sim import NAME, FakeKube, FakeMembers, Sim
 from tests.operator.simkube import token_of
 
 from oarlock.wire.admin import BootstrapRequest
-from oarlock_operator import act, names, observe
-from oarlock_operator.ensure import Apply
-from oarlock_operator.kube import KubeError
-from oarlock_operator.world import Endpoint
+from oarlock_operator import names
+from oarlock_operator.controller import act, observe
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.planner.children import Apply
+from oarlock_operator.state.observed import Endpoint
 
 
 async def test_the_budget_is_raised_before_members_join() -> None:

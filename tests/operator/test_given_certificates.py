@@ -14,7 +14,7 @@ from tests.operator.test_access import kubeconfig
 from tests.operator.test_certificates import HOSTS, authority, give, said, shown
 
 from oarlock.ca import issue
-from oarlock_operator import access
+from oarlock_operator.k8s import kubeconfig as access
 
 ENCRYPT = "pkey -in m1.key -aes128 -passout pass:secret"
 

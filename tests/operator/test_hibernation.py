@@ -10,11 +10,12 @@ from tests.operator.sim import NAME, Crash, Sim
 from tests.operator.test_volumes import healthy, ids, told
 from tests.operator.worlds import configuration, node_id, volume, world
 
-from oarlock_operator import names, observe
-from oarlock_operator.diagnose import Verdict, diagnose
-from oarlock_operator.operation import latched
-from oarlock_operator.plan import plan
-from oarlock_operator.status import served
+from oarlock_operator import names
+from oarlock_operator.controller import observe
+from oarlock_operator.diagnosis.diagnose import Verdict, diagnose
+from oarlock_operator.planner.operation import latched
+from oarlock_operator.planner.plan import plan
+from oarlock_operator.status.cluster_status import served
 
 OLD, NEW = "oarlock/node:0.2.0", "oarlock/node:0.3.0"
 

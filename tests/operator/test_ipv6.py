@@ -16,7 +16,7 @@ from tests.operator.test_access import listed, operator, surroundings, until  # 
 
 from oarlock_operator import names
 from oarlock_operator.backups.__main__ import Speaker
-from oarlock_operator.backups.looking import ask_over_http
+from oarlock_operator.backups.observe import ask_over_http
 
 pytestmark = pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this kernel has no IPv6")
 

@@ -19,9 +19,10 @@ from tests.x509_files import certificate
 
 from oarlock.ca import Pair, new_authority
 from oarlock.tls import TlsFiles, TlsPem, credentials_of, shown_by
-from oarlock_operator import names, observe
-from oarlock_operator.certificates import WriteCertificate, next_step, trouble
-from oarlock_operator.world import World
+from oarlock_operator import names
+from oarlock_operator.controller import observe
+from oarlock_operator.planner.certificates import WriteCertificate, next_step, trouble
+from oarlock_operator.state.observed import World
 
 pytestmark = pytest.mark.usefixtures("quiet")
 SERVER_ONLY = x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH])

@@ -13,7 +13,7 @@ from aiohttp import web
 from tests.operator.loopback import Answer, Clusters, api_server, kubeconfig
 
 from oarlock_operator import names
-from oarlock_operator.kube import KubeClient, KubeError
+from oarlock_operator.k8s.client import KubeClient, KubeError
 
 POD = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "demo-0", "namespace": "default", "uid": "1"}}
 TWO_BUDGETS = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."

@@ -21,11 +21,12 @@ from oarlock_kubectl.restore_spec import manifest
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import __main__ as program
-from oarlock_operator.backups import catalog, listing
+from oarlock_operator.backups import catalog
 from oarlock_operator.backups.catalog import Entry
-from oarlock_operator.backups.order import MANIFEST, ORDER_VARIABLE, Address, Order, Outcome, Taken
+from oarlock_operator.backups.job_protocol import MANIFEST, ORDER_VARIABLE, Address, Order, Outcome, Taken
 from oarlock_operator.backups.recorded_spec import record
-from oarlock_operator.backups.stores import store
+from oarlock_operator.backups.worker import listing
+from oarlock_operator.backups.worker.stores import store
 
 SPEC = {
     "replicas": 5,

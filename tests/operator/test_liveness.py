@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from tests.operator.test_loops import House
 
-from oarlock_operator.liveness import REJECTED_SECONDS, SILENT_SECONDS, Watches, supervise
+from oarlock_operator.manager.liveness import REJECTED_SECONDS, SILENT_SECONDS, Watches, supervise
 from oarlock_operator.settings import MustRestart
 
 

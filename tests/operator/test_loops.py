@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from tests.operator.sim import NAME, NAMESPACE, FakeKube, Sim
 
-from oarlock_operator.kube import KubeError
-from oarlock_operator.lease import DURATION_SECONDS, RENEW_SECONDS, Lease
-from oarlock_operator.loops import STALE_SECONDS, Loops
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.k8s.leader_election import DURATION_SECONDS, RENEW_SECONDS, Lease
+from oarlock_operator.manager.loops import STALE_SECONDS, Loops
 
 
 class Passes:

@@ -11,7 +11,7 @@ from tests.operator.storm import quiet_logs
 
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
-from oarlock_operator.kube import KubeError
+from oarlock_operator.k8s.client import KubeError
 
 CLAIM = "PersistentVolumeClaim"
 

@@ -11,10 +11,10 @@ from tests.operator.worlds import NAME, NAMESPACE, UID, volume, world
 
 from oarlock_operator import crd, names
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.ensure import Apply, MakeSecret, covers, ensure
-from oarlock_operator.resources import claims, secret, services, statefulset
-from oarlock_operator.world import Cluster, Manifest
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner.children import Apply, MakeSecret, covers, ensure
+from oarlock_operator.resources import admin_secret, pvc, services, statefulset
+from oarlock_operator.state.observed import Cluster, Manifest
 
 CLUSTER = world().cluster
 
@@ -32,9 +32,9 @@ def test_names_are_what_they_were() -> None:
     assert sts()["metadata"]["name"] == NAME
     assert services.client_service(CLUSTER)["metadata"]["name"] == NAME
     assert services.peers_service(CLUSTER)["metadata"]["name"] == f"{NAME}-peers"
-    assert secret.secret(CLUSTER, {"token": "t"})["metadata"]["name"] == f"{NAME}-admin"
-    assert list(secret.secret(CLUSTER, {"token": "t"})["data"]) == ["token"]
-    for manifest in (sts(), services.client_service(CLUSTER), secret.secret(CLUSTER, {"token": "t"})):
+    assert admin_secret.secret(CLUSTER, {"token": "t"})["metadata"]["name"] == f"{NAME}-admin"
+    assert list(admin_secret.secret(CLUSTER, {"token": "t"})["data"]) == ["token"]
+    for manifest in (sts(), services.client_service(CLUSTER), admin_secret.secret(CLUSTER, {"token": "t"})):
         assert manifest["metadata"]["labels"]["oarlock.dev/cluster"] == NAME
         assert manifest["metadata"]["ownerReferences"][0]["uid"] == UID
         assert "finalizers" not in manifest["metadata"]
@@ -160,8 +160,8 @@ def test_only_what_differs_is_applied() -> None:
     made = [step.manifest for step in steps if isinstance(step, Apply)]
     kinds = ["Service", "Service", "NetworkPolicy", "StatefulSet", "PodDisruptionBudget"]
     assert [manifest["kind"] for manifest in made] == kinds
-    token = secret.secret(found.cluster, {"token": "t"})
-    tokens = [token, secret.copy_of(found.cluster, token)]
+    token = admin_secret.secret(found.cluster, {"token": "t"})
+    tokens = [token, admin_secret.copy_of(found.cluster, token)]
     children = {f"{m['kind']}/{m['metadata']['name']}": m for m in [*made, *tokens]}
     (live_sts,) = [m for m in made if m["kind"] == "StatefulSet"]
     settled = replace(found, children=children, statefulset=live_sts)
@@ -188,31 +188,31 @@ def claim(size: str = "1Gi", *, owned: bool = False, phase: str = "Bound", **cha
 
 def test_a_volume_grows_and_never_shrinks() -> None:
     bigger = with_spec(storage={"size": "2Gi"})
-    applied = claims.grown(bigger, claim("1Gi"))
+    applied = pvc.grown(bigger, claim("1Gi"))
     assert applied is not None
     assert applied["spec"]["resources"]["requests"]["storage"] == "2Gi"
     assert applied["metadata"]["uid"] == "volume-0"
-    assert claims.grown(bigger, claim("2048Mi")) is None
-    assert claims.grown(bigger, claim("3Gi")) is None
-    assert claims.grown(bigger, claim("1Gi", phase="Pending")) is None
-    assert claims.shrinks(bigger, claim("3Gi"))
+    assert pvc.grown(bigger, claim("2048Mi")) is None
+    assert pvc.grown(bigger, claim("3Gi")) is None
+    assert pvc.grown(bigger, claim("1Gi", phase="Pending")) is None
+    assert pvc.shrinks(bigger, claim("3Gi"))
 
 
 def test_a_volume_is_owned_only_if_it_shall_go_with_the_cluster() -> None:
     delete = with_spec(storage={"size": "1Gi", "retention": {"whenDeleted": "Delete"}})
     keep = with_spec(storage={"size": "1Gi"})
-    applied = claims.marked(delete, claim())
+    applied = pvc.marked(delete, claim())
     assert applied is not None
     (owner,) = applied["metadata"]["ownerReferences"]
     assert owner["controller"] is False
-    assert claims.marked(delete, claim(owned=True)) is None
-    freed = claims.marked(keep, claim(owned=True))
+    assert pvc.marked(delete, claim(owned=True)) is None
+    freed = pvc.marked(keep, claim(owned=True))
     assert freed is not None
     assert "ownerReferences" not in freed["metadata"]
 
 
 def test_anothers_volume_is_not_touched() -> None:
-    assert claims.grown(with_spec(storage={"size": "9Gi"}), claim(cluster_uid="another")) is None
+    assert pvc.grown(with_spec(storage={"size": "9Gi"}), claim(cluster_uid="another")) is None
 
 
 # ---- names

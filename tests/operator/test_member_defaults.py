@@ -13,9 +13,11 @@ from tests.operator.sim import NAME, Sim
 from tests.operator.test_pods import pods
 from tests.operator.test_rolling import disruptions, progressing
 
-from oarlock_operator import names, reconcile, rollout
+from oarlock_operator import names
+from oarlock_operator.controller import reconcile
+from oarlock_operator.planner import rollout
 from oarlock_operator.resources.statefulset import Template
-from oarlock_operator.world import Manifest
+from oarlock_operator.state.observed import Manifest
 
 DEFAULT = {"requests": {"cpu": "100m", "memory": "128Mi"}}
 RENDER = """
@@ -23,7 +25,7 @@ import json
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import Status
 from oarlock_operator.resources import statefulset
-from oarlock_operator.world import Cluster
+from oarlock_operator.state.observed import Cluster
 made = statefulset.template(Cluster("demo", "default", "uid", 1, "1", Spec(), Status()), "a:1")
 print(json.dumps([made.hash, made.body]))
 """

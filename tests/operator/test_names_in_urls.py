@@ -10,9 +10,9 @@ from aiohttp import web
 from tests.operator.loopback import api_server, kubeconfig
 
 from oarlock_operator import names
-from oarlock_operator.kube import KubeClient
-from oarlock_operator.members import MemberError, Members
-from oarlock_operator.world import Endpoint
+from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.k8s.client import KubeClient
+from oarlock_operator.state.observed import Endpoint
 
 
 @pytest.mark.parametrize("name", ["three#x", "three?x", "a/../three", "thre%65", "..", ".", "three\r", "a b"])

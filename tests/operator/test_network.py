@@ -8,7 +8,7 @@ import pytest
 from tests.operator.worlds import NAME, NAMESPACE, world
 
 from oarlock_operator import names
-from oarlock_operator.resources.network import NAMESPACE_LABEL, policy
+from oarlock_operator.resources.network_policy import NAMESPACE_LABEL, policy
 from oarlock_operator.resources.statefulset import template
 
 MEMBER = names.labels(NAME)

@@ -20,8 +20,10 @@ from tests.operator.worlds import (
 )
 
 from oarlock.wire.admin import State
-from oarlock_operator import events, names
-from oarlock_operator.actions import (
+from oarlock_operator import names
+from oarlock_operator.controller import events
+from oarlock_operator.diagnosis.diagnose import Verdict, diagnose
+from oarlock_operator.planner.actions import (
     Bootstrap,
     Configure,
     Decision,
@@ -32,11 +34,10 @@ from oarlock_operator.actions import (
     Wait,
     WriteLatch,
 )
-from oarlock_operator.diagnose import Verdict, diagnose
-from oarlock_operator.ensure import Apply, DeleteChild, ensure
-from oarlock_operator.operation import latched
-from oarlock_operator.plan import IDLE, plan
-from oarlock_operator.world import World, quorum
+from oarlock_operator.planner.children import Apply, DeleteChild, ensure
+from oarlock_operator.planner.operation import latched
+from oarlock_operator.planner.plan import IDLE, plan
+from oarlock_operator.state.observed import World, quorum
 
 
 def decide(world_: World) -> Decision:

@@ -8,8 +8,8 @@ from tests.operator.test_pods import cluster
 
 from oarlock_operator import names
 from oarlock_operator.resources import services
-from oarlock_operator.stage import TlsStage
-from oarlock_operator.world import Manifest
+from oarlock_operator.state.observed import Manifest
+from oarlock_operator.state.tls_stage import TlsStage
 
 
 def protocols(service: Manifest) -> set[str]:

@@ -10,10 +10,11 @@ from tests.operator.sim import NAME, Sim
 from tests.operator.test_rolling import disruptions, progressing, running, status
 from tests.operator.worlds import world
 
-from oarlock_operator import names, refusals
+from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
+from oarlock_operator.controller import dry_run
 from oarlock_operator.resources import services, statefulset
-from oarlock_operator.world import Cluster
+from oarlock_operator.state.observed import Cluster
 
 
 def cluster(**spec: Any) -> Cluster:
@@ -114,7 +115,7 @@ async def test_a_full_quota_is_no_refusal_if_new_pods_fit_in_the_place_of_the_ol
     seen = reconciler._read.world
     want = statefulset.template(seen.cluster.with_spec(resources=spec.resources, pod=spec.pod), "image")
     told = f"exceeded quota: all, requested: requests.cpu={cpu},pods=1, used: requests.cpu=3,pods=3, limited: "
-    assert refusals._fits(f"{told}requests.cpu={limit},pods=3", seen, want) is not refused
+    assert dry_run._fits(f"{told}requests.cpu={limit},pods=3", seen, want) is not refused
 
 
 # ---- spec.service

@@ -18,12 +18,12 @@ from tests.operator.worlds import answer
 
 import oarlock_operator
 from oarlock.wire.admin import NotesRequest, TransferRequest
-from oarlock_operator.members import MemberError, Members
+from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.manager.health_server import serve
+from oarlock_operator.manager.readiness import Readiness
 from oarlock_operator.metrics import Metrics
-from oarlock_operator.readiness import Readiness
-from oarlock_operator.serving import serve
 from oarlock_operator.settings import Settings
-from oarlock_operator.world import Endpoint
+from oarlock_operator.state.observed import Endpoint
 
 INSTALL = Path(__file__).resolve().parents[2] / "manifests/install.yaml"
 
@@ -200,4 +200,4 @@ def test_one_file_imports_kopf() -> None:
     importers = [
         f.name for f in root.rglob("*.py") if re.search(r"^\s*(import|from) kopf", f.read_text(), re.MULTILINE)
     ]
-    assert importers == ["handlers.py"]
+    assert importers == ["manager/watches.py"]

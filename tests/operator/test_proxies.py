@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from oarlock_operator.proxies import proxy_for
+from oarlock_operator.k8s.proxy import proxy_for
 
 PROXY = "http://proxy.example:3128"
 

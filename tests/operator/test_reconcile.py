@@ -12,8 +12,8 @@ from tests.operator.sim import NAME, Crash, FakeKube, Oracle, Sim
 from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, ResetRequest, StatusAnswer
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
-from oarlock_operator.kube import KubeError
-from oarlock_operator.world import Endpoint
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.state.observed import Endpoint
 
 
 def status(sim: Sim) -> Status:

@@ -18,7 +18,7 @@ from tests.operator.sim import NAME, Crash, Oracle, Sim
 from tests.operator.test_volumes import told
 
 from oarlock_operator import names
-from oarlock_operator.reconcile import Reconciler
+from oarlock_operator.controller.reconcile import Reconciler
 
 
 def uid(sim: Sim) -> str:

@@ -11,11 +11,13 @@ from structlog.testing import capture_logs
 from tests.operator.sim import NAME, NAMESPACE, FakeKube
 from tests.operator.test_users import ADMIN, Land
 
-from oarlock_operator import logins, names, userstatus
-from oarlock_operator.kube import Manifest
-from oarlock_operator.reconcile import Reconciler
-from oarlock_operator.resources.logins import detached
-from oarlock_operator.waiting_users import WaitingUsers
+from oarlock_operator import names
+from oarlock_operator.controller import auth
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.controller.unserved_users import WaitingUsers
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.resources.client_secrets import detached
+from oarlock_operator.status import user_status
 
 USER, SECRET = (names.USER_KIND, "web"), ("Secret", "web")
 
@@ -142,7 +144,7 @@ async def test_a_user_does_not_take_a_restored_secret_of_the_cluster() -> None:
     assert (sim.ready(ADMIN[1])[1], sim.secret(ADMIN[1])) == ("SecretTaken", before)
 
 
-@pytest.mark.parametrize(("module", "function"), [(logins, "TokenRequest"), (userstatus, "ready")])
+@pytest.mark.parametrize(("module", "function"), [(auth, "TokenRequest"), (user_status, "ready")])
 async def test_an_unexpected_exception_appears_in_the_status_of_its_user(
     monkeypatch: pytest.MonkeyPatch, module: object, function: str
 ) -> None:

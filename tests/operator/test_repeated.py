@@ -14,7 +14,7 @@ from tests.operator.test_taking import DATA, PLACE, Members, taken
 from tests.operator.test_volumes import told
 
 from oarlock_operator import names
-from oarlock_operator.backups import stores
+from oarlock_operator.backups.worker import stores
 
 
 def backup_names(land: Land) -> list[str]:

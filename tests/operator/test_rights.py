@@ -11,13 +11,13 @@ from tests.operator.worlds import NAME, NAMESPACE, NOW, UID, answer, configurati
 
 from oarlock.wire.auth import TokenModel
 from oarlock_operator import names
-from oarlock_operator.actions import IDLE, Decision, KeepRights, TakeSnapshot, Wait
 from oarlock_operator.api.spec import Auth
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.plan import plan
-from oarlock_operator.resources.logins import digest, is_right, secret, taken, token_in
-from oarlock_operator.users import Access, Issue, Manifest, Revoke, Switch, User, WriteSecret, user
-from oarlock_operator.world import World
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner.actions import IDLE, Decision, KeepRights, TakeSnapshot, Wait
+from oarlock_operator.planner.plan import plan
+from oarlock_operator.resources.client_secrets import digest, is_right, secret, taken, token_in
+from oarlock_operator.state.observed import World
+from oarlock_operator.state.users import Access, Issue, Manifest, Revoke, Switch, User, WriteSecret, user
 
 ADMIN, WEB = "oarlock-operator." + 43 * "a", "raftuser.default.web." + 43 * "w"
 CLUSTER = world().cluster

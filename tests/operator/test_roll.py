@@ -11,17 +11,19 @@ from hypothesis import strategies as st
 from tests.operator.worlds import NOW, REVISION, answer, configuration, node_id, volume, world
 
 from oarlock.wire.admin import State
-from oarlock_operator import conditions, names, rollout
-from oarlock_operator.actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
+from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, RolloutStatus
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.ensure import Apply, ensure
-from oarlock_operator.operation import latched
-from oarlock_operator.plan import plan
+from oarlock_operator.controller.rollout_limiter import Turns
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner import rollout
+from oarlock_operator.planner.actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
+from oarlock_operator.planner.children import Apply, ensure
+from oarlock_operator.planner.operation import latched
+from oarlock_operator.planner.plan import plan
+from oarlock_operator.planner.rules.rolling_update import NAMED_SECONDS, SILENT_SECONDS
 from oarlock_operator.resources import statefulset
-from oarlock_operator.rules.roll import NAMED_SECONDS, SILENT_SECONDS
-from oarlock_operator.turns import Turns
-from oarlock_operator.world import Crash, World, quorum
+from oarlock_operator.state.observed import Crash, World, quorum
+from oarlock_operator.status import conditions
 
 OLD = "demo-older-revision"
 PULL = {"ready": False, "why": "its container waits: ImagePullBackOff", "waiting": "ImagePullBackOff"}

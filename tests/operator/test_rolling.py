@@ -7,8 +7,8 @@ from tests.operator.sim import NAME, Crash, Sim
 
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
-from oarlock_operator.kube import KubeError
-from oarlock_operator.reconcile import Reconciler
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.resources import statefulset
 
 

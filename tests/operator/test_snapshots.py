@@ -12,13 +12,15 @@ from tests.operator.sim import NAME, Crash, Sim
 from tests.operator.worlds import answer, configuration, node_id, world
 
 from oarlock.wire.admin import SnapshotModel
-from oarlock_operator import names, snapshots, status
-from oarlock_operator.actions import IDLE, TakeSnapshot, Wait
+from oarlock_operator import names
 from oarlock_operator.api.spec import Snapshots
 from oarlock_operator.api.status import LastSnapshot, MemberStatus, OperationStatus, Status
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.plan import plan
-from oarlock_operator.world import SnapshotTry, World
+from oarlock_operator.diagnosis import snapshots
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner.actions import IDLE, TakeSnapshot, Wait
+from oarlock_operator.planner.plan import plan
+from oarlock_operator.state.observed import SnapshotTry, World
+from oarlock_operator.status import cluster_status as status
 
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC).timestamp()
 

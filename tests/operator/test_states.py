@@ -10,10 +10,11 @@ from tests.operator.test_planner import decide, reason
 from tests.operator.worlds import answer, configuration, node_id, volume, world
 
 from oarlock.wire.admin import PeerModel, State
-from oarlock_operator import conditions, names
-from oarlock_operator.actions import IDLE, Configure, DeleteVolume, Transfer, WriteRollout
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.world import World
+from oarlock_operator import names
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner.actions import IDLE, Configure, DeleteVolume, Transfer, WriteRollout
+from oarlock_operator.state.observed import World
+from oarlock_operator.status import conditions
 
 
 def peers(*diverged: int, of: int) -> dict[str, PeerModel]:

@@ -10,18 +10,20 @@ import pytest
 from tests.operator.worlds import answer, configuration, member, node_id, volume, world
 
 from oarlock.wire.admin import PeerModel, State
-from oarlock_operator import names, observe, status
+from oarlock_operator import names
 from oarlock_operator.api.status import CatchUp, MemberStatus, Status
-from oarlock_operator.diagnose import diagnose
-from oarlock_operator.plan import plan
-from oarlock_operator.world import World
+from oarlock_operator.controller import observe
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner.plan import plan
+from oarlock_operator.state.observed import World
+from oarlock_operator.status import cluster_status
 
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 
 def told(found: World, error: str = "", now: datetime = NOW) -> Status:
     diagnosis = diagnose(found)
-    return status.status(found, diagnosis, plan(found, diagnosis), error, now)
+    return cluster_status.status(found, diagnosis, plan(found, diagnosis), error, now)
 
 
 def condition(found: Status, kind: str) -> tuple[str, str, str]:
@@ -65,7 +67,7 @@ def test_whether_clients_are_served_is_told_only_where_somebody_expects_it() -> 
     """An alert hangs on it: what is being founded, paused or deleted must not wake anybody."""
 
     def served(found: World, **changes: Any) -> bool | None:
-        return status.served(told(found), replace(found.cluster, **changes))
+        return cluster_status.served(told(found), replace(found.cluster, **changes))
 
     dark = world(answers=dict.fromkeys(range(3)))
     assert served(world()) is True
@@ -131,7 +133,7 @@ def test_nothing_in_status_moves_with_a_write() -> None:
 def test_the_latch_is_not_in_what_is_applied() -> None:
     """It has a field manager of its own: no status write can take it away."""
     found = world()
-    assert "bootstrap" not in status.manifest(found, told(found))["status"]  # type: ignore[operator]  # a dict, as JSON
+    assert "bootstrap" not in cluster_status.manifest(found, told(found))["status"]  # type: ignore[operator]  # a dict, as JSON
 
 
 def seen(*members: tuple[int, str], leader: str = "demo-0", cluster_id: str = "c") -> Status:
@@ -148,7 +150,7 @@ def seen(*members: tuple[int, str], leader: str = "demo-0", cluster_id: str = "c
 def test_each_membership_change_and_each_change_of_leader_is_an_event() -> None:
     before = seen((0, "Voter"), (1, "Learner"), (2, "Voter"), (3, "Voter"))
     after = seen((0, "Voter"), (1, "Voter"), (2, "Learner"), (4, "Learner"), leader="demo-1")
-    happened = [(h.reason, h.kind) for h in status.happenings(before, after)]
+    happened = [(h.reason, h.kind) for h in cluster_status.happenings(before, after)]
     assert happened == [
         ("MemberAdded", "added"),
         ("MemberPromoted", "promoted"),
@@ -160,8 +162,8 @@ def test_each_membership_change_and_each_change_of_leader_is_an_event() -> None:
 
 def test_no_news_is_no_event() -> None:
     same = seen((0, "Voter"))
-    assert status.happenings(same, same) == []
-    assert status.happenings(same, seen(leader="")) == []
+    assert cluster_status.happenings(same, same) == []
+    assert cluster_status.happenings(same, seen(leader="")) == []
 
 
 def test_the_lowest_version_of_a_voter_is_told() -> None:

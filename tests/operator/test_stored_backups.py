@@ -13,11 +13,11 @@ import pytest
 from tests import released
 from tests.operator.test_taking import PLACE, Members
 
-from oarlock_operator.backups import stored
-from oarlock_operator.backups.order import MANIFEST, NOT_OWNER, Order, Outcome, Owner, Taken
-from oarlock_operator.backups.stores import store
-from oarlock_operator.backups.taking import Failed, take
-from oarlock_operator.world import Endpoint
+from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, Order, Outcome, Owner, Taken
+from oarlock_operator.backups.worker import stored_backups
+from oarlock_operator.backups.worker.run_backup import Failed, take
+from oarlock_operator.backups.worker.stores import store
+from oarlock_operator.state.observed import Endpoint
 
 PROD = Owner(namespace="prod", cluster="demo", backup="nightly")
 STAGING = Owner(namespace="staging", cluster="demo", backup="nightly")
@@ -35,7 +35,7 @@ async def run(root: Path, wanted: Order) -> Any:
     if wanted.action == "take":
         endpoints = [Endpoint(ip, "token") for ip in "abc"]
         return await take(wanted, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]
-    return await (stored.find if wanted.action == "find" else stored.delete)(wanted, kept)
+    return await (stored_backups.find if wanted.action == "find" else stored_backups.delete)(wanted, kept)
 
 
 def files(root: Path) -> dict[Path, bytes]:
@@ -88,7 +88,7 @@ async def test_find_by_directory_reads_any_owners_backup(tmp_path: Path) -> None
 
 
 async def test_find_returns_the_newest_backup_of_an_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stored, "CONCURRENT_READS", 2)
+    monkeypatch.setattr(stored_backups, "CONCURRENT_READS", 2)
     other = PROD.model_copy(update={"backup": "manual"})
     for number, owner in enumerate([PROD, PROD, other, STAGING, PROD]):
         await run(tmp_path, order("take", owner, f"demo/{number}"))
@@ -103,7 +103,9 @@ async def test_find_returns_the_newest_backup_of_an_owner(tmp_path: Path, monkey
 @pytest.mark.slow
 async def test_the_last_release_reads_a_manifest_with_an_owner(tmp_path: Path) -> None:
     taken = await run(tmp_path, order("take", PROD))
-    code = "import sys, oarlock_operator.backups.order as o; print(o.Taken.model_validate_json(sys.argv[1]).file)"
+    code = (
+        "import sys, oarlock_operator.backups.job_protocol as o; print(o.Taken.model_validate_json(sys.argv[1]).file)"
+    )
     command = [*released.python(released.NEWEST, tmp_path / "old"), "-c", code]
     read = await asyncio.to_thread(subprocess.check_output, [*command, (tmp_path / "demo/1" / MANIFEST).read_text()])
     assert read.decode().strip() == taken.file

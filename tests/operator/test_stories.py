@@ -15,8 +15,8 @@ from tests.operator.sim import NAME, Crash, Sim
 from tests.operator.test_volumes import told
 
 from oarlock_operator import names
-from oarlock_operator.reconcile import Reconciler
-from oarlock_operator.world import quorum
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.state.observed import quorum
 
 ORDINALS = st.integers(0, 4)
 DEED = st.one_of(

@@ -15,14 +15,14 @@ import pytest
 
 from oarlock.wire.admin import PeerModel, Role, State, StatusAnswer
 from oarlock_operator import names
+from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups import __main__ as program
-from oarlock_operator.backups.order import MANIFEST, ORDER_VARIABLE, Address, Beginning, Order, Outcome, Taken
-from oarlock_operator.backups.restoring import restore
-from oarlock_operator.backups.stores import Folder, Store, store
-from oarlock_operator.backups.taking import Failed, take
-from oarlock_operator.members import MemberError
-from oarlock_operator.world import Endpoint
+from oarlock_operator.backups.job_protocol import MANIFEST, ORDER_VARIABLE, Address, Beginning, Order, Outcome, Taken
+from oarlock_operator.backups.worker.run_backup import Failed, take
+from oarlock_operator.backups.worker.run_restore import restore
+from oarlock_operator.backups.worker.stores import Folder, Store, store
+from oarlock_operator.state.observed import Endpoint
 
 DATA = b"state" * 1000
 PLACE = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups"}})

@@ -12,7 +12,7 @@ from tests.operator.simkube import token_of
 
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
-from oarlock_operator.resources.secret import tokens_in
+from oarlock_operator.resources.admin_secret import tokens_in
 
 ADMIN, COPY = ("Secret", names.admin_secret(NAME)), ("Secret", names.admin_copy(NAME))
 

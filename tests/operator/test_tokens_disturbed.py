@@ -13,8 +13,8 @@ from tests.operator.storm import quiet_logs
 
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
-from oarlock_operator.kube import KubeError
-from oarlock_operator.resources.secret import tokens_in
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.resources.admin_secret import tokens_in
 
 ADMIN, COPY = ("Secret", names.admin_secret(NAME)), ("Secret", names.admin_copy(NAME))
 

@@ -13,11 +13,14 @@ from tests.operator.sim import NAME, NAMESPACE, Sim
 from tests.operator.test_recovery import ask
 from tests.operator.test_volumes import told
 
-from oarlock_operator import act, actions, conditions, ensure, names, observe, plan, reconcile, stuck, wording
+from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, OperationType
-from oarlock_operator.kube import KubeError
+from oarlock_operator.controller import act, observe, reconcile
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.planner import action_descriptions, actions, children, plan
 from oarlock_operator.quantities import readable
-from oarlock_operator.reconcile import Reconciler
+from oarlock_operator.status import conditions, stall_detection
 
 CLAIM = "PersistentVolumeClaim"
 ACTIONS = (*typing.get_args(actions.Action), actions.TakeSnapshot, actions.KeepRights)
@@ -63,7 +66,7 @@ def bug(*_: object, **__: object) -> None:
         (observe, "cluster"),
         (observe, "members"),
         (reconcile, "diagnose"),
-        (ensure, "ensure"),
+        (children, "ensure"),
         (plan, "plan"),
         (conditions, "degraded"),
     ],
@@ -141,7 +144,7 @@ async def test_a_scale_out_without_progress_is_stuck_until_it_continues() -> Non
     sim.down.add("demo-2")
     sim.scale(3)
     await sim.run(8, operator)
-    sim.now += stuck.PATIENCE_SECONDS - 20
+    sim.now += stall_detection.PATIENCE_SECONDS - 20
     await sim.run(1, operator)
     assert progress(sim) == ("True", "WaitingForPods")
     sim.now += 20
@@ -181,7 +184,7 @@ async def test_a_recovery_that_waits_for_a_silent_member_is_stuck() -> None:
     await sim.run(3, operator)
     ask(sim)
     await sim.run(3, operator)
-    sim.now += stuck.PATIENCE_SECONDS
+    sim.now += stall_detection.PATIENCE_SECONDS
     await sim.run(1, operator)
     assert progress(sim) == ("False", "Stuck")
     assert "RecoveryBlocked: " in told(sim, "Progressing").message
@@ -189,7 +192,7 @@ async def test_a_recovery_that_waits_for_a_silent_member_is_stuck() -> None:
 
 async def test_a_quiet_cluster_is_never_stuck() -> None:
     sim, operator = await running()
-    sim.now += 10 * stuck.COPYING_SECONDS
+    sim.now += 10 * stall_detection.COPYING_SECONDS
     sim.scale(3)
     await sim.run(1, operator)
     assert progress(sim)[0] == "True"
@@ -221,7 +224,7 @@ async def test_pods_that_the_statefulset_cannot_create_are_reported() -> None:
     warning = {"type": "Warning", "reason": "FailedCreate", "involvedObject": {"kind": "StatefulSet", "name": NAME}}
     message = f"create Pod demo-0 in StatefulSet demo failed error: {why}"
     sim.put({"kind": "Event", "metadata": {"name": "e", "namespace": NAMESPACE}, "message": message, **warning})
-    operator = await sim.run(4 + int(stuck.REFUSED_SECONDS))
+    operator = await sim.run(4 + int(stall_detection.REFUSED_SECONDS))
     assert progress(sim) == ("False", "PodsRefused")
     assert why in told(sim, "Progressing").message
     sim.edit(pod=None)
@@ -289,10 +292,12 @@ async def test_no_message_contains_the_name_of_an_action() -> None:
 
 
 def test_every_action_and_operation_has_plain_words() -> None:
-    fallback = wording.activity(actions.IDLE)
-    assert [one for one in ACTIONS if wording.activity(object.__new__(one)) == fallback] == []
+    fallback = action_descriptions.activity(actions.IDLE)
+    assert [one for one in ACTIONS if action_descriptions.activity(object.__new__(one)) == fallback] == []
     for type_ in typing.get_args(OperationType):
-        assert wording.operation(OperationStatus(type=type_, target="3", step="", started_time="")) != fallback
+        assert (
+            action_descriptions.operation(OperationStatus(type=type_, target="3", step="", started_time="")) != fallback
+        )
 
 
 @pytest.mark.parametrize(

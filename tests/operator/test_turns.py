@@ -9,10 +9,10 @@ import pytest
 from tests.operator.sim import NAME, Sim
 
 from oarlock_operator import names
-from oarlock_operator.loops import Loops
-from oarlock_operator.operate import take_up
-from oarlock_operator.reconcile import Reconciler
-from oarlock_operator.turns import Turns
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.controller.rollout_limiter import Turns
+from oarlock_operator.manager.loops import Loops
+from oarlock_operator.manager.main import take_up
 
 MOST, CLUSTERS = 2, 6
 

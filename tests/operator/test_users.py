@@ -14,11 +14,11 @@ from tests.operator.sim import NAME, NAMESPACE, Crash, Sim
 from oarlock.wire.auth import TokenModel
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
-from oarlock_operator.kube import KubeError, Manifest
-from oarlock_operator.logins import LOOKS, RETRY_SECONDS
-from oarlock_operator.operate import users_served
-from oarlock_operator.reconcile import Reconciler
-from oarlock_operator.usernews import UserNews
+from oarlock_operator.controller.auth import LOOKS, RETRY_SECONDS
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.manager.main import users_served
+from oarlock_operator.manager.user_watch import UserNews
 
 ADMIN = ("Secret", names.client_admin(NAME))
 
@@ -454,7 +454,7 @@ async def test_an_older_definition_is_told_once_and_keeps_nobody_from_working(
     async def sleep(seconds: float) -> None:
         slept.append(seconds)
 
-    monkeypatch.setattr("oarlock_operator.operate.asyncio.sleep", sleep)
+    monkeypatch.setattr("oarlock_operator.manager.main.asyncio.sleep", sleep)
     structlog.reset_defaults()  # another test may have wanted silence
     with capture_logs() as logged:
         assert await users_served(Server()) is served  # type: ignore[arg-type]  # it has the call

@@ -11,13 +11,14 @@ from tests.operator.test_planner import decide, reason, voters
 from tests.operator.worlds import UID, answer, configuration, member, node_id, pod, volume, world
 
 from oarlock.wire.admin import State
-from oarlock_operator import conditions, names
-from oarlock_operator.actions import Configure, DeleteVolume, RemovePod, Reset, Transfer, Wait
+from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
-from oarlock_operator.diagnose import Verdict, diagnose
-from oarlock_operator.evidence import condemned, only_host
-from oarlock_operator.plan import plan
-from oarlock_operator.world import Around, Node, Volume, World
+from oarlock_operator.diagnosis.diagnose import Verdict, diagnose
+from oarlock_operator.diagnosis.disk_loss import condemned, only_host
+from oarlock_operator.planner.actions import Configure, DeleteVolume, RemovePod, Reset, Transfer, Wait
+from oarlock_operator.planner.plan import plan
+from oarlock_operator.state.observed import Around, Node, Volume, World
+from oarlock_operator.status import conditions
 
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 NODES = tuple(Node(f"node-{o}") for o in range(3))

@@ -11,7 +11,7 @@ from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import BootstrapStatus, Status
 from oarlock_operator.resources import statefulset
-from oarlock_operator.world import Barrier, Cluster, Pod, Seen, Volume, World
+from oarlock_operator.state.observed import Barrier, Cluster, Pod, Seen, Volume, World
 
 NAME, NAMESPACE, UID, CLUSTER_ID = "demo", "default", "uid-of-the-cluster", "demo-uid+nonce"
 REVISION, NOW = "demo-revision", 1_000_000.0

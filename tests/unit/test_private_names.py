@@ -24,7 +24,7 @@ from uvicorn.server import ServerState
 
 from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.server import _Server
-from oarlock_operator import access
+from oarlock_operator.k8s import kubeconfig
 
 ROOT = Path(__file__).parents[2]
 
@@ -111,7 +111,7 @@ async def test_kubeconfig_loader_takes_credentials_from_its_private_user(tmp_pat
         "users": [{"name": "user", "user": {"exec": plugin}}],
     }
     (tmp_path / "kubeconfig").write_text(json.dumps(config))
-    configuration = access.aio_client.Configuration()
-    await access._load_kubeconfig(str(tmp_path / "kubeconfig"), configuration)
+    configuration = kubeconfig.aio_client.Configuration()
+    await kubeconfig._load_kubeconfig(str(tmp_path / "kubeconfig"), configuration)
     assert configuration.api_key["BearerToken"] == "Bearer from-plugin"
     assert (tmp_path / "runs").read_text() == "x"

@@ -11,7 +11,7 @@ import pytest
 from tests.operator.worlds import world
 
 from oarlock.runtime.settings import NodeSettings
-from oarlock_operator.world import Endpoint
+from oarlock_operator.state.observed import Endpoint
 
 SECRET = "a-token-that-nobody-may-see"
 NODE = "from oarlock.cli.process.log_setup import *; configure(LogFormat({0!r}), LogLevel.DEBUG)"

@@ -22,7 +22,7 @@ from oarlock.cli.process.cert_reload import Certificates
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import Tokens
 from oarlock.tls import TlsError, TlsFiles, read_credentials, read_shown, trusting
-from oarlock_operator import members
+from oarlock_operator import admin_client
 
 DAY = datetime.timedelta(days=1)
 HOSTS = ("127.0.0.1", "m1.example")
@@ -104,7 +104,7 @@ def test_every_context_accepts_a_plain_openssl_ca(first: TlsFiles, monkeypatch: 
         trusting(first.authority),
         trusting(None),
         PeerClient(Tokens("secret"))._tls,
-        members._trusting(first.authority.read_text()),
+        admin_client._trusting(first.authority.read_text()),
     ):
         handshake(client, member.to_clients)
     with pytest.raises(ssl.SSLCertVerificationError, match="key usage"):

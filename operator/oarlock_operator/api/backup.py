@@ -8,8 +8,8 @@ from typing import Annotated, Any, Literal
 from pydantic import Field
 
 from .base import Model
+from .destination import ONE_PLACE, Destination
 from .job import JobSettings
-from .places import ONE_PLACE, Destination
 from .spec import Policy
 from .status import MAP_BY_TYPE, Condition, ObservedGeneration
 

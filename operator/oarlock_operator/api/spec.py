@@ -12,8 +12,8 @@ from pydantic import Field
 
 from .base import QUANTITY as QUANTITY
 from .base import Model, Quantity
+from .destination import ONE_PLACE, Destination
 from .job import JobSettings
-from .places import ONE_PLACE, Destination
 from .pod import PodSettings, ServiceSettings
 
 Policy = Literal["Retain", "Delete"]

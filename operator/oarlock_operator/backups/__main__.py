@@ -18,14 +18,15 @@ import httpx
 import structlog
 
 from .. import logs, names
-from ..members import MemberError, Members
-from ..world import Endpoint
-from . import catalog, listing
-from .order import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
-from .restoring import restore
-from .stored import Failed, delete, find
-from .stores import StoreError, store
-from .taking import take
+from ..admin_client import MemberError, Members
+from ..state.observed import Endpoint
+from . import catalog
+from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
+from .worker import listing
+from .worker.run_backup import take
+from .worker.run_restore import restore
+from .worker.stored_backups import Failed, delete, find
+from .worker.stores import StoreError, store
 
 log = structlog.get_logger(__name__)
 

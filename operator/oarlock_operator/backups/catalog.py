@@ -12,7 +12,7 @@ from typing import Literal
 
 from pydantic import BaseModel
 
-from .order import Taken
+from .job_protocol import Taken
 
 MARK = "oarlock-catalog "
 LINE_CHARACTERS = 4000  # below the size up to which a write to a pipe is atomic

@@ -17,9 +17,9 @@ from datetime import timedelta
 from pydantic import ValidationError
 
 from .. import names
-from .job import inherited
-from .order import Taken
-from .view import Backup, Record, View, job_of, moment
+from .job_manifest import inherited
+from .job_protocol import Taken
+from .observed import Backup, Record, View, job_of, moment
 
 SAME_RESTORE = timedelta(hours=1)
 """A RaftBackup that is created within this time after its cluster may be part of the same restore."""

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from oarlock.ca import Pair
 
 from .. import names
-from ..world import Cluster, Manifest
+from ..state.observed import Cluster, Manifest
 from .common import child, deletes_volumes
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from .. import names
 from ..quantities import quantity
-from ..world import Cluster, Manifest
+from ..state.observed import Cluster, Manifest
 
 
 def child(
@@ -51,7 +51,7 @@ def owned(manifest: Manifest, cluster: Cluster) -> bool:
 
 
 def deletes_volumes(cluster: Cluster) -> bool:
-    """Are the volumes deleted with the RaftCluster? With `finalBackup` that is decided later (`backups/final.py`)."""
+    """Are the volumes deleted with the RaftCluster? With `finalBackup` that is decided later (`backups/final_backup.py`)."""
     return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
 
 

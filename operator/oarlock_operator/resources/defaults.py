@@ -14,7 +14,7 @@ from pydantic import BaseModel, ConfigDict, StringConstraints, ValidationError
 
 from .. import names
 from ..api.spec import QUANTITY
-from ..world import World
+from ..state.observed import World
 
 Request = tuple[Literal["cpu", "memory"], Annotated[str, StringConstraints(pattern=QUANTITY)]]
 

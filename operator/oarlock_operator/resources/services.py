@@ -16,8 +16,8 @@ from typing import Any
 
 from .. import names
 from ..api.pod import ServiceSettings, ServiceShape
-from ..stage import TlsStage, of_spec
-from ..world import Cluster, Manifest
+from ..state.observed import Cluster, Manifest
+from ..state.tls_stage import TlsStage, of_spec
 from .common import child
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"

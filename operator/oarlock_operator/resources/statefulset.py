@@ -19,11 +19,11 @@ from typing import Any
 from .. import names
 from ..api.pod import PodSettings
 from ..quantities import quantity
-from ..stage import TlsStage
-from ..world import Cluster, Manifest
+from ..state.observed import Cluster, Manifest
+from ..state.tls_stage import TlsStage
 from .common import child
 from .defaults import NONE, Defaults
-from .pods import settle, without_ids
+from .pod_settings import settle, without_ids
 
 USER = 65532
 CONTAINER = "oarlock"

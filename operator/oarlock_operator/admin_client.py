@@ -1,0 +1,216 @@
+"""The client of a member's admin interface (port 2380, bearer token; models in `oarlock.wire.admin`).
+
+Rules of this module: a member is dialled by its pod's address, never by DNS (a resolver may remember for 30 s that a
+name does not exist); each call is made once; an error keeps the member's own sentence, code and outcome.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections import OrderedDict
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from typing import TypeVar
+from urllib.parse import quote
+
+import httpx
+from pydantic import BaseModel, ValidationError
+
+from oarlock import pem
+from oarlock.ca import issue
+from oarlock.tls import TlsError, client_context, load_pair
+from oarlock.wire import admin, auth
+from oarlock.wire.problem import Problem
+from oarlock.wire.recovery_steps import Call
+
+from . import names
+from .state.observed import Endpoint
+
+_Answer = TypeVar("_Answer", bound=BaseModel)
+
+READ_TIMEOUT = httpx.Timeout(3.0, connect=1.0)
+CHANGE_TIMEOUT = httpx.Timeout(20.0, connect=1.0)
+"""A membership change answers when its final configuration is committed; the member bounds the wait itself."""
+COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
+"""Until the first byte of a snapshot, which is taken first, and between two parts of it."""
+
+MOST_SECURE = 1000
+OWN_DAYS = 2  # a new one is issued each day
+
+
+class MemberError(Exception):
+    """A member refused, or did not answer. `code` is the problem's, or `unreachable`."""
+
+    def __init__(self, why: str, code: str = "unreachable", status: int = 0):
+        super().__init__(why)
+        self.why = why
+        self.code = code
+        self.status = status
+
+
+class Members:
+    """Calls to members. One HTTP client for all that speak plain HTTP, and one for each cluster with certificates."""
+
+    def __init__(self, http: httpx.AsyncClient):
+        self._http = http
+        self._secure: OrderedDict[object, httpx.AsyncClient] = OrderedDict()
+
+    async def close(self) -> None:
+        for client in (self._http, *self._secure.values()):
+            await client.aclose()
+
+    async def status(self, endpoint: Endpoint) -> admin.StatusAnswer:
+        return await self._call("GET", "status", endpoint, admin.StatusAnswer)
+
+    async def barrier(self, endpoint: Endpoint) -> admin.BarrierAnswer:
+        return await self._call("GET", "barrier", endpoint, admin.BarrierAnswer)
+
+    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapAnswer:
+        return await self._call("POST", "bootstrap", endpoint, admin.BootstrapAnswer, request)
+
+    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationAnswer:
+        return await self._call("PUT", "configuration", endpoint, admin.ConfigurationAnswer, request)
+
+    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferAnswer:
+        return await self._call("POST", "transfer", endpoint, admin.TransferAnswer, request)
+
+    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotAnswer:
+        """Answers when it is durable; one that was under way already is waited for."""
+        return await self._call("POST", "snapshot", endpoint, admin.SnapshotAnswer)
+
+    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetAnswer:
+        return await self._call("POST", "reset", endpoint, admin.ResetAnswer, request)
+
+    async def step(self, endpoint: Endpoint, call: Call) -> BaseModel | None:
+        """One call of a recovery."""
+        method = "GET" if call.body is None else "POST"
+        path = call.path.removeprefix("/admin/")
+        if call.answer is not None:
+            return await self._call(method, path, endpoint, call.answer, call.body)
+        await self._send(method, path, endpoint, call.body)
+        return None
+
+    async def notes(self, endpoint: Endpoint, request: admin.NotesRequest) -> None:
+        await self._send("PUT", "notes", endpoint, request)
+
+    async def tokens(self, endpoint: Endpoint) -> auth.TokensAnswer:
+        return await self._call("GET", "tokens", endpoint, auth.TokensAnswer)
+
+    async def issue(self, endpoint: Endpoint, request: auth.TokenRequest) -> auth.TokenAnswer:
+        return await self._call("POST", "tokens", endpoint, auth.TokenAnswer, request)
+
+    async def revoke(self, endpoint: Endpoint, name: str) -> None:
+        """One that is gone is no error."""
+        try:
+            await self._send("DELETE", f"tokens/{quote(name, safe='')}", endpoint, None)
+        except MemberError as error:
+            if error.code != "token_not_found":
+                raise
+
+    async def switch(self, endpoint: Endpoint, request: auth.AccessRequest) -> auth.AccessAnswer:
+        return await self._call("POST", "access", endpoint, auth.AccessAnswer, request)
+
+    @asynccontextmanager
+    async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:
+        """The answer whose body is a snapshot of now, open while the body runs. Raises MemberError.
+
+        A member that is too old to give it here gives it to its clients, unless they need a token.
+        """
+        client, headers = await self._client(endpoint), {"Authorization": f"Bearer {endpoint.token}"}
+        ways: tuple[tuple[int, str, dict[str, str]], ...] = (
+            (names.PEER_PORT, "/admin/snapshot", headers),
+            (names.CLIENT_PORT, "/v1/snapshot?fresh=true", {}),
+        )
+        for port, path, sent in ways:
+            url, extensions = url_of(endpoint, port), _extensions(endpoint)
+            try:
+                async with client.stream(
+                    "GET", url + path, headers=sent, timeout=COPY_TIMEOUT, extensions=extensions
+                ) as response:
+                    if response.status_code == 405 and port == names.PEER_PORT:
+                        continue
+                    if not response.is_success:
+                        await response.aread()
+                        raise _refusal(response)
+                    yield response
+                    return
+            except httpx.HTTPError as error:
+                raise _silence(error) from error
+
+    async def _call(
+        self, method: str, call: str, endpoint: Endpoint, answer: type[_Answer], request: BaseModel | None = None
+    ) -> _Answer:
+        response = await self._send(method, call, endpoint, request)
+        try:
+            return answer.model_validate_json(response.content)
+        except ValidationError as error:
+            raise MemberError(f"its answer to {call} is not one: {error.errors()[0]['msg']}", "bad_answer") from error
+
+    async def _send(self, method: str, call: str, endpoint: Endpoint, request: BaseModel | None) -> httpx.Response:
+        headers = {"Authorization": f"Bearer {endpoint.token}"}
+        content = None
+        if request is not None:
+            headers["Content-Type"] = "application/json"
+            content = request.model_dump_json(exclude_none=True)
+        try:
+            response = await (await self._client(endpoint)).request(
+                method,
+                f"{url_of(endpoint, names.PEER_PORT)}/admin/{call}",
+                headers=headers,
+                content=content,
+                timeout=READ_TIMEOUT if method == "GET" else CHANGE_TIMEOUT,
+                extensions=_extensions(endpoint),
+            )
+        except httpx.HTTPError as error:
+            raise _silence(error) from error
+        if response.is_success:
+            return response
+        raise _refusal(response)
+
+    async def _client(self, endpoint: Endpoint) -> httpx.AsyncClient:
+        """That trusts whom this cluster trusts, and shows who we are. The one that was not asked for longest is
+        closed."""
+        if not endpoint.host:
+            return self._http
+        now = datetime.now(UTC)
+        cluster = endpoint.host.partition(".")[2], endpoint.authorities, endpoint.signer, now.date()
+        if cluster not in self._secure:
+            context = _trusting(endpoint.authorities)
+            if endpoint.signer is not None:
+                # With this certificate, members can log that it was the operator that changed something.
+                load_pair(context, *issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, OWN_DAYS))
+            self._secure[cluster] = httpx.AsyncClient(verify=context, trust_env=False)
+        self._secure.move_to_end(cluster)
+        if len(self._secure) > MOST_SECURE:
+            await self._secure.popitem(last=False)[1].aclose()
+        return self._secure[cluster]
+
+
+def url_of(endpoint: Endpoint, port: int) -> str:
+    host = f"[{endpoint.ip}]" if ":" in endpoint.ip else endpoint.ip
+    return f"{'https' if endpoint.host else 'http'}://{host}:{port}"
+
+
+def _extensions(endpoint: Endpoint) -> dict[str, str]:
+    return {"sni_hostname": endpoint.host} if endpoint.host else {}
+
+
+def _silence(error: httpx.HTTPError) -> MemberError:
+    return MemberError(f"{type(error).__name__}{f': {error}' if str(error) else ''}")
+
+
+def _refusal(response: httpx.Response) -> MemberError:
+    try:
+        problem = Problem.model_validate_json(response.content)
+    except ValidationError:
+        return MemberError(f"answered {response.status_code}", "no_problem", response.status_code)
+    return MemberError(problem.detail, problem.code, response.status_code)
+
+
+def _trusting(authorities: str) -> ssl.SSLContext:
+    """Raises MemberError."""
+    try:
+        return client_context(pem.certificates(authorities.encode(), "ca.crt"))
+    except (ssl.SSLError, TlsError):
+        raise MemberError("the authority that signs the members' certificates is not known", "no_authority") from None

@@ -1,0 +1,54 @@
+"""Adapts the defaults of a Job to the admission rules of its namespace, with dry runs of its pod.
+
+OpenShift rejects fixed user ids and assigns its own. A LimitRange may reject the default resources, and then supplies
+others. Settings that the user has chosen are never changed.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterator
+
+from ..k8s.client import Kube, KubeError
+from .job_manifest import IDS, RESOURCES, SECURITY
+from .observed import Manifest
+
+REJECTED = (400, 403, 422)
+
+
+async def admitted(kube: Kube, job: Manifest) -> Manifest:
+    """Returns the first variant whose pod is accepted. If there is none, it returns the Job unchanged, so that the Job
+    controller reports the reason. Raises KubeError."""
+    variants = list(_variants(job))
+    for variant in variants if len(variants) > 1 else ():
+        try:
+            await kube.create(_pod(variant), dry_run=True)
+        except KubeError as error:
+            if error.status in REJECTED:
+                continue
+            if error.status == 0:
+                raise
+            break  # For example, an admission webhook is down.
+        return variant
+    return job
+
+
+def _variants(job: Manifest) -> Iterator[Manifest]:
+    pod = job["spec"]["template"]["spec"]
+    contexts, resources = [pod["securityContext"]], [pod["containers"][0]["resources"]]
+    if contexts[0] == SECURITY | IDS:
+        contexts.append(SECURITY)
+    if resources[0] == RESOURCES:
+        resources.append({})
+    for asked in resources:
+        for context in contexts:
+            variant = copy.deepcopy(job)
+            variant["spec"]["template"]["spec"]["securityContext"] = context
+            variant["spec"]["template"]["spec"]["containers"][0]["resources"] = asked
+            yield variant
+
+
+def _pod(job: Manifest) -> Manifest:
+    meta, template = job["metadata"], job["spec"]["template"]
+    named = {"generateName": f"{meta['name']}-"[:58], "namespace": meta["namespace"]}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": template["metadata"] | named, "spec": template["spec"]}

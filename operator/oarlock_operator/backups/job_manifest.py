@@ -1,0 +1,174 @@
+"""The Job of a backup: one pod with the operator's image, and no rights in Kubernetes at all. Pure.
+
+* It has none of the labels by which a Service, a disruption budget or a StatefulSet finds members.
+* It sees the cluster's token and whom its members trust, and no key.
+* A second pod begins only when the first has ended. One on a Node that was only cut off could otherwise go on, and each
+  delete what the other has just read back.
+* A Job that has ended is deleted by Kubernetes after a while. Whoever missed its last words makes it again: the program
+  finds what is stored.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Any
+
+from .. import names
+from ..api.job import JobSettings
+from ..resources.admin_secret import TOKEN
+from ..state.observed import Cluster
+from .job_mounts import of_store
+from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order
+from .observed import Backup, View
+
+USER = 65532
+CONTAINER = "backup"
+KEPT_SECONDS = 600
+RESTORE_SECONDS = 24 * 3600
+RESOURCES = {"requests": {"cpu": "200m", "memory": "128Mi"}, "limits": {"cpu": "500m", "memory": "384Mi"}}
+SECURITY: dict[str, Any] = {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
+IDS = {"runAsUser": USER, "runAsGroup": USER, "fsGroup": USER, "fsGroupChangePolicy": "OnRootMismatch"}
+
+AS_IN_A_POD = ("nodeSelector", "tolerations", "affinity", "priorityClassName", "imagePullSecrets")
+AS_MEMBERS = {
+    *("labels", "annotations", "node_selector", "tolerations", "priority_class_name", "image_pull_secrets"),
+    *("security_context", "container_security_context"),
+}
+
+
+def job(view: View, backup: Backup, order: Order, image: str) -> dict[str, Any]:
+    """Returns the Job that takes, finds or deletes a backup."""
+    spec = backup.spec
+    made = _job(order, image, spec.service_account_name)
+    made["metadata"] |= {
+        "name": names.backup_job(backup.name, order.action),
+        "namespace": backup.namespace,
+        "ownerReferences": [names.owner(backup.name, backup.uid) | {"kind": names.BACKUP_KIND}],
+    }
+    made["spec"] |= {
+        "backoffLimit": spec.backoff_limit,
+        "activeDeadlineSeconds": spec.active_deadline_seconds,
+        "podReplacementPolicy": "Failed",
+    }
+    for meta in (made["metadata"], made["spec"]["template"]["metadata"]):
+        meta["labels"] = {**meta["labels"], names.BACKUP_LABEL: backup.name}
+    _settle(made, _asked(inherited(view, backup)) | _asked(spec.job))
+    return made
+
+
+def restore_job(cluster: Cluster, order: Order, image: str, account: str | None) -> dict[str, Any]:
+    """That begins a cluster with a backup."""
+    made = _job(order, image, account)
+    made["metadata"] |= {
+        "name": names.restore_job(cluster.name),
+        "namespace": cluster.namespace,
+        "ownerReferences": [names.owner(cluster.name, cluster.uid)],
+    }
+    made["spec"] |= {"backoffLimit": 3, "activeDeadlineSeconds": RESTORE_SECONDS}
+    _settle(made, _asked(_cluster_settings(cluster)))
+    return made
+
+
+def inherited(view: View, backup: Backup) -> JobSettings:
+    """Returns the settings of the backup's cluster and schedule. The remembered ones stand in for one that is gone."""
+    cluster = view.clusters.get(backup.spec.cluster.name)
+    schedule = next((one for one in view.schedules if one.name == backup.schedule), None)
+    asked = _asked(_cluster_settings(cluster) if cluster is not None else backup.remembered)
+    if backup.schedule:
+        asked |= _asked(schedule.spec.job if schedule is not None else backup.remembered)
+    return JobSettings.model_validate(asked)
+
+
+def _cluster_settings(cluster: Cluster) -> JobSettings:
+    """Returns `spec.job`, completed with those parts of `spec.pod` that usually apply to every pod of a namespace."""
+    pod = cluster.spec.pod
+    shared = pod.model_dump(mode="json", by_alias=True, exclude_none=True, include=AS_MEMBERS) if pod else {}
+    return JobSettings.model_validate(shared | _asked(cluster.spec.job))
+
+
+def _asked(settings: JobSettings | None) -> dict[str, Any]:
+    return settings.model_dump(mode="json", by_alias=True, exclude_none=True) if settings is not None else {}
+
+
+def _settle(made: dict[str, Any], asked: dict[str, Any]) -> None:
+    """Applies the settings in place, and records their hash, so that a Job that is stuck with others is replaced."""
+    meta, spec = made["spec"]["template"]["metadata"], made["spec"]["template"]["spec"]
+    (container,) = spec["containers"]
+    labels = {key: value for key, value in asked.get("labels", {}).items() if not key.startswith(f"{names.GROUP}/")}
+    meta["labels"] = {**labels, **meta["labels"]}
+    if asked.get("annotations"):
+        meta["annotations"] = asked["annotations"]
+    spec |= {field: asked[field] for field in AS_IN_A_POD if asked.get(field)}
+    spec["securityContext"] = asked.get("securityContext", spec["securityContext"])
+    container["securityContext"] = asked.get("containerSecurityContext", container["securityContext"])
+    container["resources"] = asked.get("resources", container["resources"])
+    ours = {one["name"] for one in container["env"]}
+    container["env"] += [one for one in asked.get("env", ()) if one["name"] not in ours]
+    digest = hashlib.sha256(json.dumps(asked, sort_keys=True).encode()).hexdigest()[:16]
+    made["metadata"]["annotations"] = {names.JOB_ANNOTATION: digest}
+
+
+def _job(order: Order, image: str, account: str | None) -> dict[str, Any]:
+    labels = {
+        "app.kubernetes.io/name": "oarlock-backup",
+        "app.kubernetes.io/managed-by": names.MANAGER,
+        names.BACKUP_OF_LABEL: order.cluster,
+    }
+    volumes, mounts, environment = _files(order)
+    # The kubelet expands `$(NAME)` and `$$` in a variable, so each `$` is written as a JSON escape.
+    told = order.model_dump_json(exclude_defaults=True).replace("$", r"\u0024")
+    here = {"name": NAMESPACE_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}}
+    container = {
+        "name": CONTAINER,
+        "image": image,
+        "command": ["python3", "-m", "oarlock_operator.backups"],
+        "env": [{"name": ORDER_VARIABLE, "value": told}, here, *environment],
+        "ports": [{"name": "progress", "containerPort": names.PROGRESS_PORT, "protocol": "TCP"}],
+        "resources": RESOURCES,
+        "securityContext": {
+            "allowPrivilegeEscalation": False,
+            "readOnlyRootFilesystem": True,
+            "capabilities": {"drop": ["ALL"]},
+        },
+        "volumeMounts": mounts,
+    }
+    pod: dict[str, Any] = {
+        "restartPolicy": "Never",
+        "automountServiceAccountToken": False,
+        "enableServiceLinks": False,
+        "terminationGracePeriodSeconds": 30,
+        "securityContext": SECURITY | IDS,
+        "containers": [container],
+        "volumes": volumes,
+    }
+    if account is not None:
+        pod["serviceAccountName"] = account
+    return {
+        "apiVersion": "batch/v1",
+        "kind": "Job",
+        "metadata": {"labels": labels},
+        "spec": {
+            "ttlSecondsAfterFinished": KEPT_SECONDS,
+            "template": {"metadata": {"labels": labels}, "spec": pod},
+        },
+    }
+
+
+def _files(order: Order) -> tuple[list[Any], list[Any], list[Any]]:
+    """Volumes, where they are mounted, and environment."""
+    destination, cluster = order.destination, order.cluster
+    volumes: list[dict[str, Any]] = [{"name": "tmp", "emptyDir": {}}]
+    mounts: list[dict[str, Any]] = [{"name": "tmp", "mountPath": "/tmp"}]
+    if order.action in ("take", "restore"):
+        token = {"name": names.admin_secret(cluster), "items": [{"key": TOKEN, "path": "token"}]}
+        trusted = {
+            "name": names.certificate_secret(cluster),
+            "items": [{"key": "ca.crt", "path": "ca.crt"}],
+            "optional": True,
+        }
+        volumes.append({"name": "cluster", "projected": {"sources": [{"secret": token}, {"secret": trusted}]}})
+        mounts.append({"name": "cluster", "mountPath": SECRETS, "readOnly": True})
+    read_only = order.action not in ("take", "delete")
+    store_volumes, store_mounts, environment = of_store(destination, read_only=read_only)
+    return volumes + store_volumes, mounts + store_mounts, environment

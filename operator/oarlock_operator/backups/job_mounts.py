@@ -1,0 +1,30 @@
+"""What a pod needs to reach a store. The operator's Jobs and `kubectl raft backups` share it. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ..api.destination import Destination
+from .job_protocol import CLAIM, S3_SECRET
+
+S3_KEYS = {"AWS_ACCESS_KEY_ID": False, "AWS_SECRET_ACCESS_KEY": False, "AWS_SESSION_TOKEN": True}  # whether optional
+
+
+def of_store(destination: Destination, *, read_only: bool) -> tuple[list[Any], list[Any], list[Any]]:
+    """Returns the pod's volumes, and the container's mounts and environment variables."""
+    if destination.persistent_volume_claim is not None:
+        claim = {"claimName": destination.persistent_volume_claim.claim_name}
+        mount = {"name": "backups", "mountPath": CLAIM, "readOnly": read_only}
+        return [{"name": "backups", "persistentVolumeClaim": claim}], [mount], []
+    if destination.s3 is None or (secret := destination.s3.credentials_secret_name) is None:
+        return [], [], []
+    environment = [
+        {"name": key, "valueFrom": {"secretKeyRef": {"name": secret, "key": key, "optional": optional}}}
+        for key, optional in S3_KEYS.items()
+    ]
+    authority = {"secretName": secret, "items": [{"key": "ca.crt", "path": "ca.crt"}], "optional": True}
+    return (
+        [{"name": "s3", "secret": authority}],
+        [{"name": "s3", "mountPath": S3_SECRET, "readOnly": True}],
+        environment,
+    )

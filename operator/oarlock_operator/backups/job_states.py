@@ -1,0 +1,144 @@
+"""Derives the state of a Job from the Job, its pods and their Events. Pure.
+
+* Kubernetes reports a pod that it rejects only in an Event of the Job.
+* The container of our program decides whether a Job has finished. An injected sidecar may keep the pod running.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+
+from pydantic import ValidationError
+
+from ..controller import observe
+from .job_manifest import CONTAINER
+from .job_protocol import Outcome, Progress
+from .observed import Job, Manifest, moment
+
+SLOW_START = timedelta(minutes=1)
+_NEVER = datetime.min.replace(tzinfo=UTC)
+_POD_EVENTS = ("FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox")
+
+
+def pods_of(raw: Manifest, pods: Iterable[Manifest]) -> list[Manifest]:
+    """Returns the pods of a Job, the newest last."""
+    uid = raw["metadata"]["uid"]
+    mine = [pod for pod in pods if any(one["uid"] == uid for one in pod["metadata"].get("ownerReferences", []))]
+    return sorted(mine, key=_created)
+
+
+def explained_by(raw: Manifest, pods: Sequence[Manifest]) -> str:
+    """Returns the uid of the object whose Events can say why the Job does not run, or an empty string."""
+    if (end := _end(raw)) is not None:
+        return str(raw["metadata"]["uid"]) if end["type"] == "Failed" and not pods else ""
+    if not pods or _phase(pods[-1]) == "Failed":
+        return str(raw["metadata"]["uid"])
+    return str(pods[-1]["metadata"]["uid"]) if _phase(pods[-1]) == "Pending" else ""
+
+
+def job(
+    raw: Manifest,
+    pods: Sequence[Manifest],
+    events: Sequence[Manifest],
+    progress: Mapping[str, Progress | None],
+    now: datetime,
+) -> Job:
+    """`pods` are the Job's own, the newest last. `events` are those of the object that `explained_by` names."""
+    meta, newest, end = raw["metadata"], pods[-1] if pods else None, _end(raw)
+    ended = end["type"] if end is not None else ""
+    why = ": ".join(filter(None, (end.get("reason"), end.get("message")))) if end is not None else ""
+    outcomes = [found for pod in pods if (found := last_words(pod)) is not None]
+    lingers_since, failed_pod = None, None
+    if newest is not None and not ended and (exited := _exited_beside_sidecar(newest)) is not None:
+        if exited.get("exitCode") != 0 and raw.get("status", {}).get("failed", 0) < raw["spec"]["backoffLimit"]:
+            failed_pod = newest
+        else:
+            ended = "Complete" if exited.get("exitCode") == 0 else "Failed"
+            lingers_since = moment(exited.get("finishedAt")) or _created(newest)
+    starting = newest is not None and not ended and _phase(newest) not in ("Succeeded", "Failed")
+    waits = _why(newest, events) if newest is not None and starting else ""
+    return Job(
+        manifest=raw,
+        owner=next((one["uid"] for one in meta.get("ownerReferences", [])), ""),
+        ended=ended,
+        why=why,
+        waits=waits,
+        slow=newest is not None and bool(waits) and now - _created(newest) > SLOW_START,
+        refused=_refusal(events, _created(newest) if newest is not None else _NEVER),
+        has_pod=newest is not None,
+        outcome=outcomes[-1] if outcomes else None,
+        progress=progress.get(newest["metadata"]["uid"]) if newest is not None else None,
+        deleting="deletionTimestamp" in meta,
+        lingers_since=lingers_since,
+        failed_pod=failed_pod,
+    )
+
+
+def last_words(pod: Manifest) -> Outcome | None:
+    """Returns the program's result, or what Kubernetes reports about a program that could not write one."""
+    ended = _state(pod).get("terminated")
+    if ended is None:
+        return None
+    try:
+        return Outcome.model_validate_json(ended.get("message") or "")
+    except ValidationError:
+        if ended.get("exitCode") == 0:
+            return None
+        return Outcome(reason="Killed", message=f"its pod ended with {observe.exit_of(ended)}")
+
+
+def _end(raw: Manifest) -> Manifest | None:
+    conditions = raw.get("status", {}).get("conditions") or []
+    return next((one for one in conditions if one["type"] in ("Complete", "Failed") and one["status"] == "True"), None)
+
+
+def _phase(pod: Manifest) -> str:
+    return str(pod.get("status", {}).get("phase", "Pending"))
+
+
+def _created(pod: Manifest) -> datetime:
+    return moment(pod["metadata"].get("creationTimestamp")) or _NEVER
+
+
+def _state(pod: Manifest) -> Manifest:
+    statuses = pod.get("status", {}).get("containerStatuses") or []
+    return next((one.get("state", {}) for one in statuses if one["name"] == CONTAINER), {})
+
+
+def _exited_beside_sidecar(pod: Manifest) -> Manifest | None:
+    """Returns the end of our container, if another container keeps the pod from finishing."""
+    if _phase(pod) in ("Succeeded", "Failed") or len(pod.get("spec", {}).get("containers", ())) < 2:
+        return None
+    ended: Manifest | None = _state(pod).get("terminated")
+    return None if "deletionTimestamp" in pod["metadata"] and ended and ended.get("exitCode") else ended
+
+
+def _why(pod: Manifest, events: Sequence[Manifest]) -> str:
+    """Returns why the pod does not run, or an empty string if it does."""
+    if "deletionTimestamp" in pod["metadata"]:
+        node = pod.get("spec", {}).get("nodeName", "")
+        return (
+            f"it is ending on Node {node}, and the next one begins after that. If the Node is gone for good, delete "
+            f"it: kubectl delete node {node}"
+        )
+    why = observe.why(pod.get("status", {}))
+    detail = _state(pod).get("waiting", {}).get("message") or _newest(events, _POD_EVENTS, _NEVER)
+    return f"{why}: {detail}" if why and detail and detail not in why else why
+
+
+def _refusal(events: Sequence[Manifest], since: datetime) -> str:
+    """The pod's random name is removed, because it differs in each Event and the status would change with it."""
+    message = _newest(events, ("FailedCreate",), since)
+    return re.sub(r'^.*?Error creating: (pods "[^"]*" is forbidden: )?', "", message)
+
+
+def _newest(events: Sequence[Manifest], reasons: tuple[str, ...], since: datetime) -> str:
+    found = [
+        (moment(one.get("lastTimestamp") or one.get("eventTime")) or _created(one), str(one.get("message", "")))
+        for one in events
+        if one.get("reason") in reasons
+    ]
+    at, message = max(found, default=(since, ""))
+    return message if at >= since else ""

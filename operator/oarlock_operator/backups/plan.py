@@ -1,0 +1,319 @@
+"""What is to be done next for a RaftBackup and a RaftBackupSchedule: pure, one step each a pass.
+
+* Each step can be repeated, and two operators that do it at once do it once: names follow from what is asked for.
+* What is stored is deleted by a Job, only after the Job that takes it is gone; until then a finalizer holds the
+  RaftBackup.
+* A schedule is silent while it is suspended, or its RaftCluster hibernates, is paused, being deleted, or not there.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, Literal, TypeAlias
+
+from .. import names
+from ..api.backup import BackupSpec, Taking
+from ..state.tls_stage import TlsStage
+from . import recorded_spec, records
+from .job_manifest import KEPT_SECONDS, job
+from .job_protocol import NOT_OWNER, Address, Order, Owner, location
+from .observed import Backup, Job, Manifest, Schedule, View, beginning, job_of, moment, stamp, unavailable
+from .schedules import Made, expired, missed, mistake
+
+CONCURRENT_JOBS = 3
+"""Limits the Jobs that find or delete backups in one destination. A restored namespace may have thousands."""
+CLEANUP_SECONDS = 120
+"""Deadline of the single attempt to delete the files that a failed backup may have left."""
+OUTAGE = ("NoMember", "NoLeader", "MemberFailed")
+
+Action: TypeAlias = Literal["take", "find", "delete"]
+
+
+@dataclass(frozen=True, slots=True)
+class Create:
+    """Of a name that only this can have: one that is there already is no error."""
+
+    manifest: Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class EndJob:
+    job: Job
+
+
+@dataclass(frozen=True, slots=True)
+class EndPod:
+    """Delete the pod of a failed attempt, so that its Job starts the next one."""
+
+    manifest: Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class Annotate:
+    backup: Backup
+    annotations: Mapping[str, str | None]
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """The RaftBackup stays until what is stored has been deleted."""
+
+    backup: Backup
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    backup: Backup
+
+
+@dataclass(frozen=True, slots=True)
+class Expire:
+    """Delete the RaftBackup, and what is stored."""
+
+    backup: Backup
+    why: str
+
+
+Step: TypeAlias = Create | EndJob | EndPod | Annotate | Hold | Release | Expire
+
+
+def of_backup(view: View, backup: Backup, image: str, *, queued: bool = False) -> Step | None:
+    """`queued`: it is in the result of `queue`."""
+    if backup.deleting:
+        return _removal(view, backup, image, queued=queued)
+    if removes(view, backup) and names.STORED_FINALIZER not in backup.finalizers:
+        return Hold(backup)
+    if changes := records.changes(view, backup):
+        return Annotate(backup, changes)
+    if backup.succeeded is not None or queued or not possible(backup):
+        return None
+    if not records.original(view, backup):
+        return run(view, _job(view, backup, "find", image))
+    cluster, taking = view.clusters.get(backup.spec.cluster.name), job_of(view, backup, "take")
+    if taking is not None and interrupted(view, backup, taking):
+        return None if taking.deleting else EndJob(taking)
+    if cluster is None or unavailable(cluster) or not view.members.get(cluster.name):
+        return None
+    return run(view, _job(view, backup, "take", image))
+
+
+def possible(backup: Backup) -> bool:
+    """Returns False if no RaftCluster can have the name in the spec."""
+    return re.fullmatch("[a-z]([-a-z0-9]*[a-z0-9])?", backup.spec.cluster.name) is not None
+
+
+def interrupted(view: View, backup: Backup, taking: Job) -> bool:
+    """Returns True if the Job failed because its cluster is down. The backup then waits, and gets a new Job later."""
+    cluster = view.clusters.get(backup.spec.cluster.name)
+    failed = taking.ended != "Complete" and taking.outcome is not None and taking.outcome.reason in OUTAGE
+    return failed and cluster is not None and bool(unavailable(cluster))
+
+
+def run(view: View, wanted: Manifest) -> Step | None:
+    """Creates the Job, or replaces it if it has not started and its settings have changed."""
+    meta = wanted["metadata"]
+    there = view.jobs.get(meta["name"])
+    if there is None:
+        return Create(wanted)
+    if there.owner != meta["ownerReferences"][0]["uid"] or there.deleting or there.ended:
+        return None
+    before = (there.manifest["metadata"].get("annotations") or {}).get(names.JOB_ANNOTATION)
+    changed = before != meta["annotations"][names.JOB_ANNOTATION]
+    return EndJob(there) if changed and (there.refused or there.waits) else None
+
+
+def queue(view: View) -> set[str]:
+    """Returns the uids of the RaftBackups that must wait before they get a Job. The newest go first."""
+    running: Counter[str] = Counter()
+    waiting = []
+    for one in view.backups:
+        action = "delete" if one.deleting else "find"
+        if (there := job_of(view, one, action)) is not None:
+            running[location(one.spec.destination)] += not there.ended
+        elif _holds_storage(view, one) if one.deleting else one.succeeded is None and records.recreated(view, one):
+            waiting.append(one)
+    later = set()
+    for one in sorted(waiting, key=lambda one: one.at or one.created, reverse=True):
+        running[location(one.spec.destination)] += 1
+        if running[location(one.spec.destination)] > CONCURRENT_JOBS:
+            later.add(one.uid)
+    return later
+
+
+def leftovers(view: View, now: datetime) -> Iterator[Step]:
+    """Removes Jobs that a backup tool has restored, and Jobs and pods that only a sidecar keeps running."""
+    backups = {one.name for one in view.backups}
+    restores = {names.restore_job(name) for name in view.clusters}
+    for one in view.jobs.values():
+        if one.deleting or names.BACKUP_OF_LABEL not in one.labels:
+            continue
+        if not one.owner:
+            if one.labels.get(names.BACKUP_LABEL) in backups or one.name in restores:
+                yield EndJob(one)
+        elif one.failed_pod is not None:
+            yield EndPod(one.failed_pod)
+        elif one.lingers_since and (_recorded(view, one) or now - one.lingers_since > timedelta(seconds=KEPT_SECONDS)):
+            yield EndJob(one)
+
+
+def _recorded(view: View, finished: Job) -> bool:
+    """Returns True if the Job's owner holds its result. Its pod should then free its quota and the backups' volume."""
+    for backup in view.backups:
+        if backup.uid == finished.owner and not backup.deleting:
+            new = backup.record is not None and backup.record.taken_by == backup.uid
+            return backup.succeeded is not None or (new and finished is job_of(view, backup, "find"))
+    restores = (one.status.restore for one in view.clusters.values() if one.uid == finished.owner)
+    return any(one is not None and one.reason == "Restored" for one in restores)
+
+
+def _holds_storage(view: View, backup: Backup) -> bool:
+    held = names.STORED_FINALIZER in backup.finalizers
+    return held and removes(view, backup) and records.record(view, backup) is not None
+
+
+def _removal(view: View, backup: Backup, image: str, *, queued: bool) -> Step | None:
+    if names.STORED_FINALIZER not in backup.finalizers:
+        return None
+    if not _holds_storage(view, backup):
+        return Release(backup)
+    taking = job_of(view, backup, "take")
+    if taking is not None:
+        return None if taking.deleting else EndJob(taking)
+    deleting, wanted = job_of(view, backup, "delete"), _job(view, backup, "delete", image)
+    if deleting is not None and (deleting.ended == "Complete" or _not_owner(deleting)):
+        return Release(backup)
+    if backup.succeeded is False or (backup.succeeded is None and records.original(view, backup)):
+        # There is no backup to delete, and the cause of that probably keeps the cleanup from working too.
+        failed = deleting is not None and bool(deleting.ended or deleting.refused)
+        if failed or f"Job/{wanted['metadata']['name']}" in view.rejections:
+            return Release(backup)
+        wanted["spec"] |= {"backoffLimit": 0, "activeDeadlineSeconds": CLEANUP_SECONDS}
+    return None if queued else run(view, wanted)
+
+
+def _not_owner(deleting: Job) -> bool:
+    return deleting.outcome is not None and deleting.outcome.reason == NOT_OWNER
+
+
+def removes(view: View, backup: Backup) -> bool:
+    """Does what is stored go with the object?"""
+    return (backup.expired or backup.spec.deletion_policy == "Delete") and not records.foreign(view, backup)
+
+
+def _job(view: View, backup: Backup, action: Action, image: str) -> Manifest:
+    name = backup.spec.cluster.name
+    cluster, pods = view.clusters.get(name), view.members.get(name, ()) if action == "take" else ()
+    order = Order(
+        action=action,
+        backup=f"{backup.namespace}/{backup.name}",
+        uid=backup.uid,
+        cluster=name,
+        destination=backup.spec.destination,
+        directory=records.directory(view, backup),
+        members=tuple(
+            Address(host=names.host(name, backup.namespace, pod), tls=stage is not TlsStage.PLAIN)
+            for pod, stage in pods
+        ),
+        owner=Owner(namespace=backup.namespace, cluster=name, backup=backup.name),
+        namespace=backup.namespace,
+        cluster_id=cluster.status.cluster_id if cluster is not None and action == "take" else "",
+        spec=recorded_spec.record(cluster.spec) if cluster is not None and action == "take" else None,
+        kubernetes=view.kubernetes,
+        any_namespace=action == "find" and records.recreated(view, backup),
+    )
+    return job(view, backup, order, image)
+
+
+def of_schedule(view: View, schedule: Schedule, now: datetime) -> Step | None:
+    """Returns the step that starts the backup that is due."""
+    if schedule.deleting or silent(view, schedule) is not None:
+        return None
+    busy = [one for one in taken_by(view, schedule) if one.succeeded is None]
+    due = missed(schedule.spec, kept_until(view, schedule), now, both_days=schedule.both_days)
+    if due is not None and busy and schedule.spec.concurrency_policy == "Replace":
+        return Expire(busy[0], "the next one is due")
+    if due is not None and (not busy or schedule.spec.concurrency_policy == "Allow"):
+        return Create(scheduled(schedule, due))
+    return None
+
+
+def retention(view: View, schedule: Schedule, now: datetime) -> Step | None:
+    """Returns the step that deletes an old backup. Backups that belong elsewhere are neither counted nor deleted."""
+    if schedule.deleting or silent(view, schedule) is not None:
+        return None
+    mine = [one for one in made_by(view, schedule) if not one.deleting and not records.foreign(view, one)]
+    gone = {one.name for one in expired([_made(one) for one in mine], schedule.spec.retention, now)}
+    wanted = {location(found) for one in view.clusters.values() if (found := beginning(one)) is not None}
+    return next(
+        (
+            Expire(one, "it has had its time")
+            for one in mine
+            if one.name in gone and location(one.spec.destination, records.directory(view, one)) not in wanted
+        ),
+        None,
+    )
+
+
+def taken_by(view: View, schedule: Schedule) -> list[Backup]:
+    """Returns the schedule's RaftBackups that were not re-created and are not being deleted, the newest last."""
+    mine = [one for one in made_by(view, schedule) if not one.deleting and records.original(view, one)]
+    return sorted(mine, key=lambda one: one.at or one.created)
+
+
+def made_by(view: View, schedule: Schedule) -> list[Backup]:
+    return [one for one in view.backups if one.schedule == schedule.name]
+
+
+def kept_until(view: View, schedule: Schedule) -> datetime:
+    """The last time of the schedule for which a backup was begun, also where the status does not say so yet."""
+    told = schedule.status.last_schedule_time
+    begun: Iterable[datetime] = (one.at for one in made_by(view, schedule) if one.at is not None)
+    return max([schedule.created, *begun, *([datetime.fromisoformat(told)] if told else [])])
+
+
+def silent(view: View, schedule: Schedule) -> tuple[str, str] | None:
+    """Why it makes no backups: one word, and a sentence."""
+    name, cluster = schedule.spec.cluster.name, view.clusters.get(schedule.spec.cluster.name)
+    if why := mistake(schedule.spec, both_days=schedule.both_days):
+        return "InvalidSchedule", why
+    if schedule.spec.suspend:
+        return "Suspended", "spec.suspend is true."
+    if cluster is None:
+        return "ClusterNotFound", f"There is no RaftCluster {name} in this namespace."
+    if cluster.deleting:
+        return "ClusterDeleted", f"The RaftCluster {name} is being deleted."
+    if cluster.spec.hibernated:
+        return "ClusterHibernated", f"The RaftCluster {name} hibernates, as its spec.hibernated says."
+    if cluster.paused:
+        return "ClusterPaused", f"The RaftCluster {name} is paused ({names.PAUSED_ANNOTATION})."
+    return None
+
+
+def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
+    """The RaftBackup of this time. Its name is the time's. It inherits `job`, so that a correction reaches it too."""
+    taking = {name: getattr(schedule.spec, name) for name in Taking.model_fields if name != "job"}
+    return {
+        "apiVersion": names.API_VERSION,
+        "kind": names.BACKUP_KIND,
+        "metadata": {
+            "name": f"{schedule.name}-{int(at.timestamp()) // 60}",
+            "namespace": schedule.namespace,
+            "labels": {"app.kubernetes.io/managed-by": names.MANAGER, names.SCHEDULE_LABEL: schedule.name},
+            "annotations": {names.SCHEDULED_ANNOTATION: stamp(at), names.CREATED_FOR_ANNOTATION: schedule.uid},
+        },
+        "spec": BackupSpec(**taking).model_dump(mode="json", by_alias=True, exclude_none=True),
+    }
+
+
+def _made(backup: Backup) -> Made:
+    return Made(
+        backup.name,
+        backup.at or moment(backup.status.start_time) or backup.created,
+        verified=backup.succeeded is True,
+        failed=backup.succeeded is False,
+        cluster_id=backup.status.cluster_id,
+    )

@@ -1,0 +1,139 @@
+"""RaftClusters that begin with a backup: the Job that sends it to the seed, and how far that is. Pure.
+
+* `planner/rules/bootstrap.py` has made sure that every member is empty, and has written down who begins
+  (`status.bootstrap`). The Job asks that one, with the request that stands there; the same request never begins twice.
+* Where another backup is named meanwhile, the first Job goes before the second one comes.
+"""
+
+from __future__ import annotations
+
+from .. import names
+from ..api.destination import Destination
+from ..api.status import RestoreStatus
+from ..state.observed import Cluster
+from ..state.tls_stage import TlsStage
+from .job_manifest import CONTAINER, restore_job
+from .job_protocol import ORDER_VARIABLE, Address, Beginning, Order
+from .job_stalls import stall
+from .observed import Job, View, beginning
+from .plan import EndJob, Step, run
+
+OPEN = ("Restoring", "RestoreFailed", "JobStalled")
+
+
+def begins(cluster: Cluster) -> bool:
+    """Is it to begin with a backup, and has not?"""
+    return beginning(cluster) is not None
+
+
+def unsettled(cluster: Cluster) -> bool:
+    """Is there a Job to look at? Also once the cluster exists, which its own loop may notice before the Job has ended:
+    until `status.restore` says what came of it."""
+    said = cluster.status.restore
+    return begins(cluster) or (said is not None and said.reason in OPEN)
+
+
+def step(view: View, cluster: Cluster, image: str) -> Step | None:
+    latch, there = cluster.status.bootstrap, _job(view, cluster)
+    if latch is None or cluster.deleting or cluster.paused or (there is not None and there.deleting):
+        return None
+    if not begins(cluster):
+        return EndJob(there) if there is not None and not latch.cluster_id else None
+    order = _order(view, cluster)
+    if there is not None and (order is None or _essence(order) != _essence(_told(there))):
+        return EndJob(there)
+    return None if order is None else run(view, restore_job(cluster, order, image, _account(cluster)))
+
+
+def status(view: View, cluster: Cluster) -> RestoreStatus | None:
+    """None where there is nothing new to say."""
+    there, name = _job(view, cluster), names.restore_job(cluster.name)
+    stalled, said = stall(view, name, there), cluster.status.restore
+    last = there.outcome if there is not None else None
+    if last is not None and last.restored is not None:
+        done = last.restored
+        return RestoreStatus(
+            reason="Restored",
+            message=f"{done.keys} keys were restored, with the backup's content hash.",
+            location=last.location,
+            keys=done.keys,
+            revision=done.revision,
+            content_hash=done.content_hash,
+        )
+    if not begins(cluster):
+        running = there is not None and not there.ended and stalled is None
+        return _without_result(cluster, running=running) if unsettled(cluster) else None
+    if stalled is not None:
+        return RestoreStatus(reason="JobStalled", message=stalled.message)
+    if there is None:
+        stale = said is not None and said.reason not in ("Restoring", "RestoreFailed")
+        return RestoreStatus(reason="Restoring", message=f"The Job {name} is about to start.") if stale else None
+    why = last.message.rstrip(".") if last is not None and last.reason else ""
+    if there.ended == "Failed":
+        why = why or (there.refused or there.why).rstrip(".") or "no reason given"
+        again = "It is tried again ten minutes later, or when spec.bootstrap changes."
+        return RestoreStatus(reason="RestoreFailed", message=f"The backup cannot be restored: {why}. {again}")
+    if there.waits:
+        return RestoreStatus(reason="Restoring", message=f"The pod of the Job {name} does not run: {there.waits}.")
+    again = f" It is tried again after a failure: {why}." if why else ""
+    return RestoreStatus(reason="Restoring", message=f"The Job {name} restores the backup.{again}")
+
+
+def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
+    """The cluster exists, or no longer asks for a restore, and no Job has reported success."""
+    latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
+    if latch is None or not latch.cluster_id:
+        return RestoreStatus(reason="Cancelled", message="spec.bootstrap.restore was removed before the restore ended.")
+    if running:
+        return RestoreStatus(reason="Restoring", message="The cluster has started, and its Job verifies the data.")
+    why = "The cluster started from the backup, but the Job's result was lost, so the data was not verified against it."
+    if wanted is None or wanted.restore is None:
+        why = "spec.bootstrap.restore was removed before its Job reported a result. The cluster may have started empty."
+    return RestoreStatus(reason="ResultLost", message=why)
+
+
+def _essence(order: Order) -> object:
+    """Leaves out the fields that a Job of an earlier release lacks, so that an upgrade does not restart a restore."""
+    return order.destination, order.members, order.beginning
+
+
+def _order(view: View, cluster: Cluster) -> Order | None:
+    """None while the seed's pod is not there."""
+    latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
+    assert latch is not None
+    assert wanted is not None
+    assert wanted.restore is not None
+    stage = dict(view.members.get(cluster.name, ())).get(latch.seed)
+    if stage is None:
+        return None
+    host = names.host(cluster.name, cluster.namespace, latch.seed)
+    return Order(
+        action="restore",
+        cluster=cluster.name,
+        namespace=cluster.namespace,
+        destination=Destination(persistent_volume_claim=wanted.restore.persistent_volume_claim, s3=wanted.restore.s3),
+        members=(Address(host=host, tls=stage is not TlsStage.PLAIN),),
+        beginning=Beginning(
+            node_id=latch.node_id,
+            request_id=latch.request_id,
+            cluster_id=latch.requested_cluster_id,
+            min_voters=latch.min_voters,
+            key_prefix=wanted.restore.key_prefix,
+            keep_tokens=wanted.restore.keep_tokens,
+        ),
+    )
+
+
+def _account(cluster: Cluster) -> str | None:
+    wanted = cluster.spec.bootstrap
+    return wanted.restore.service_account_name if wanted is not None and wanted.restore is not None else None
+
+
+def _job(view: View, cluster: Cluster) -> Job | None:
+    found = view.jobs.get(names.restore_job(cluster.name))
+    return found if found is not None and found.owner == cluster.uid else None
+
+
+def _told(job: Job) -> Order:
+    container = next(one for one in job.manifest["spec"]["template"]["spec"]["containers"] if one["name"] == CONTAINER)
+    return Order.model_validate_json(next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE))

@@ -1,0 +1,282 @@
+"""What a RaftBackup and a RaftBackupSchedule say of themselves, as pure functions of what was seen."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from functools import partial
+
+from pydantic import BaseModel
+
+from .. import names
+from ..api.backup import BackupCondition, BackupStatus, ScheduleCondition, ScheduleStatus
+from ..api.status import LastBackupStatus
+from ..state.observed import Cluster
+from ..status.cluster_status import condition
+from ..status.conditions import Judgement
+from . import records
+from .job_stalls import stall
+from .observed import Backup, Job, Manifest, Schedule, View, job_of, moment, stamp, unavailable
+from .plan import Create, interrupted, kept_until, made_by, possible, removes, silent, taken_by
+from .plan import of_schedule as next_step
+from .schedules import expression, following
+
+_FROM_MANIFEST = ("size_bytes", "sha256", "index", "term", "revision", "cluster_id", "version", "source")
+
+
+def manifest(one: Backup | Schedule, kind: str, wanted: BaseModel) -> Manifest:
+    """What to apply to the status subresource."""
+    meta = {"name": one.name, "namespace": one.namespace, "uid": one.uid}
+    body = wanted.model_dump(mode="json", by_alias=True, exclude_none=True)
+    return {"apiVersion": names.API_VERSION, "kind": kind, "metadata": meta, "status": body}
+
+
+def of_backup(view: View, backup: Backup, now: datetime) -> BackupStatus:
+    """The result does not change once the backup has succeeded or failed."""
+    found: dict[str, Judgement | None] = {"Owned": _owned(view, backup), "Stalled": None}
+    changes: dict[str, object] = {}
+    if backup.deleting:
+        if removes(view, backup) and names.STORED_FINALIZER in backup.finalizers:
+            found["Removed"] = _removed(view, backup)
+            found["Stalled"] = _stalled(view, backup, "delete", found["Removed"])
+    elif backup.succeeded is None:
+        action = "take" if records.original(view, backup) else "find"
+        result = found["Succeeded"] = _taken(view, backup) if action == "take" else _found(view, backup)
+        found["Stalled"] = _stalled(view, backup, action, result) if result.status is None else None
+        changes = _result(backup, job_of(view, backup, action), result, now, taking=action == "take")
+    return _with(backup, found, now).model_copy(update=changes)
+
+
+def backup_crashed(backup: Backup, why: str, now: datetime) -> BackupStatus:
+    say = partial(Judgement, "Stalled")
+    return _with(backup, {"Stalled": say(True, "ReconcileError", why)}, now)
+
+
+def schedule_crashed(schedule: Schedule, why: str, now: datetime) -> ScheduleStatus:
+    conditions = _ready_condition(schedule, Judgement("Ready", False, "ReconcileError", why), now)
+    return schedule.status.model_copy(update={"conditions": conditions, "effective_schedule": schedule.expression})
+
+
+def _with(backup: Backup, found: Mapping[str, Judgement | None], now: datetime) -> BackupStatus:
+    """Returns the status with these conditions set. None removes a condition."""
+    conditions = {one.type: one for one in backup.status.conditions}
+    for type_, judgement in found.items():
+        if judgement is None:
+            conditions.pop(type_, None)
+        else:
+            made = condition(judgement, conditions.get(type_), backup.generation, now)
+            conditions[type_] = BackupCondition.model_validate(made.model_dump())
+    ordered = tuple(sorted(conditions.values(), key=lambda one: (one.type != "Succeeded", one.type)))
+    unchanged = {*ordered} == {*backup.status.conditions}
+    ordered = backup.status.conditions if unchanged else ordered
+    return backup.status.model_copy(update={"observed_generation": backup.generation, "conditions": ordered})
+
+
+def _result(backup: Backup, job: Job | None, result: Judgement, now: datetime, *, taking: bool) -> dict[str, object]:
+    changes: dict[str, object] = {"completion_time": stamp(now)} if result.status is not None else {}
+    if job is None:
+        return changes
+    if taking:
+        changes["start_time"] = backup.status.start_time or stamp(now)
+    if job.progress is not None:
+        changes["transferred_bytes"] = job.progress.transferred_bytes
+    if result.status and job.outcome is not None and (taken := job.outcome.taken) is not None:
+        changes |= {name: getattr(taken, name) for name in _FROM_MANIFEST}
+        changes |= {"location": job.outcome.location, "transferred_bytes": taken.size_bytes}
+        if not taking:
+            changes |= dict.fromkeys(("start_time", "completion_time"), stamp(moment(taken.taken_at)))
+    return changes
+
+
+def _taken(view: View, backup: Backup) -> Judgement:
+    """True: the backup is stored, and was read back."""
+    say, name = partial(Judgement, "Succeeded"), backup.spec.cluster.name
+    job, cluster = job_of(view, backup, "take"), view.clusters.get(name)
+    if job is None or job.deleting or interrupted(view, backup, job):
+        if cluster is None:
+            return say(None, "ClusterNotFound", f"There is no RaftCluster {name} in this namespace yet.")
+        if not view.members.get(name):
+            return say(None, "NoMember", f"The RaftCluster {name} has no pod yet.")
+        if why := unavailable(cluster):
+            return say(
+                None, "ClusterUnavailable", f"The backup waits until the RaftCluster {name} is available ({why})."
+            )
+        return _unfinished(view, backup, "take", "Starting", "")
+    last = job.outcome
+    if job.ended == "Complete" and last is not None and last.taken is not None:
+        return say(True, "Verified", f"The backup is stored at {last.location}, and was read back.")
+    if job.ended == "Failed":
+        reason, why = _failure(job)
+        return say(False, reason, f"{why}. Fix the cause, and then create another RaftBackup.")
+    return _unfinished(view, backup, "take", "Running", "takes the backup")
+
+
+def _found(view: View, backup: Backup) -> Judgement:
+    """True: an earlier RaftBackup of this name has stored the backup, and it is still there."""
+    say, job = partial(Judgement, "Succeeded"), job_of(view, backup, "find")
+    cluster, last = view.clusters.get(backup.spec.cluster.name), job.outcome if job is not None else None
+    if not possible(backup):
+        return say(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid name of a RaftCluster.")
+    if last is not None and last.taken is not None and backup.record is not None:
+        return say(
+            True,
+            "Verified",
+            f"The backup is stored at {last.location}. An earlier RaftBackup of this name took it at "
+            f"{last.taken.taken_at} and read it back. No new backup was taken; use a different name for that.",
+        )
+    if last is not None and last.not_found:
+        return say(
+            False,
+            "NotFound",
+            f"This RaftBackup was re-created, and {last.location} does not hold its backup. It is not taken again, "
+            "because the cluster's data may be different now. For a new backup, use a different name.",
+        )
+    if job is not None and job.ended == "Failed":
+        reason, why = _failure(job)
+        could_be_taken = not records.recreated(view, backup) and cluster is not None and not unavailable(cluster)
+        if could_be_taken or reason == "Damaged":
+            return say(False, reason, f"{why}. Fix the cause, and then create another RaftBackup.")
+        return say(
+            None, "LookupFailed", f"The stored backup cannot be looked up: {why}. The next try is in 10 minutes."
+        )
+    return _unfinished(view, backup, "find", "LookingUp", "checks whether a backup of this name is already stored")
+
+
+def _unfinished(view: View, backup: Backup, action: str, reason: str, does: str) -> Judgement:
+    """Describes a Job without a result. `reason` and `does` apply while nothing is wrong with it."""
+    say, name = partial(Judgement, "Succeeded"), names.backup_job(backup.name, action)
+    job = job_of(view, backup, action)
+    if (stalled := stall(view, name, job)) is not None:
+        return say(None, "JobRefused" if job is None else "PodWaiting", stalled.message)
+    if job is None and name in view.jobs:
+        return say(None, "JobExists", f"The Job {name} belongs to something else: it begins when that is gone.")
+    if job is None or job.deleting or not (job.has_pod or job.ended):
+        return say(None, "Starting" if action == "take" else reason, f"The Job {name} is about to start.")
+    last = job.outcome
+    if job.ended and last is None:
+        return say(None, "ResultLost", f"The result of the Job {name} was lost. Another Job will read the store again.")
+    if job.waits:
+        return say(None, "PodWaiting", f"The pod of the Job {name} does not run: {job.waits.rstrip('.')}.")
+    again = f" It is tried again after a failure: {last.message.rstrip('.')}." if last and last.reason else ""
+    return say(None, reason, f"The Job {name} {does}.{again}")
+
+
+def _failure(job: Job) -> tuple[str, str]:
+    """Returns the reason of a failed Job, and a sentence without its full stop."""
+    last = job.outcome
+    if last is not None and last.reason and "DeadlineExceeded" not in job.why:
+        return last.reason, last.message.rstrip(".")
+    refused = f". Kubernetes refused its pod: {job.refused}" if job.refused else ""
+    return "JobFailed", f"The Job {job.name} failed: {(job.why or 'no reason given').rstrip('.')}{refused}".rstrip(".")
+
+
+def _removed(view: View, backup: Backup) -> Judgement:
+    say, job = partial(Judgement, "Removed"), job_of(view, backup, "delete")
+    keep = f"To keep the stored backup and delete only the RaftBackup, remove its finalizer {names.STORED_FINALIZER}."
+    if job is not None and job.ended == "Failed":
+        why = f"The stored backup cannot be deleted: {_failure(job)[1]}. It is tried again every ten minutes."
+        return say(False, "DeletionFailed", f"{why} {keep}")
+    if (stalled := stall(view, names.backup_job(backup.name, "delete"), job)) is not None:
+        return say(None, "JobRefused" if job is None else "PodWaiting", f"{stalled.message} {keep}")
+    if job is not None and job.waits:
+        return say(None, "PodWaiting", f"The pod that deletes what is stored does not run: {job.waits.rstrip('.')}.")
+    return say(None, "Deleting", "What is stored is being deleted.")
+
+
+def _stalled(view: View, backup: Backup, action: str, said: Judgement | None) -> Judgement | None:
+    if said is not None and said.reason in ("LookupFailed", "DeletionFailed"):
+        return Judgement("Stalled", True, said.reason, said.message)
+    return stall(view, names.backup_job(backup.name, action), job_of(view, backup, action))
+
+
+def _owned(view: View, backup: Backup) -> Judgement | None:
+    """Returns None for the owner, which is the usual case."""
+    say, known = partial(Judgement, "Owned"), records.record(view, backup)
+    if known is None or not records.foreign(view, backup):
+        return None
+    kept = "It can be restored, but it is never deleted from here."
+    if known.namespace != backup.namespace:
+        return say(False, "OtherNamespace", f"The stored backup belongs to the namespace {known.namespace}. {kept}")
+    return say(
+        False,
+        "OtherKubernetes",
+        f"The stored backup may belong to a namespace of the same name in another Kubernetes cluster. {kept} If the "
+        f"original RaftBackup is gone, annotate this one with {names.TAKE_OVER_ANNOTATION}=true.",
+    )
+
+
+def of_schedule(view: View, schedule: Schedule, now: datetime) -> ScheduleStatus:
+    quiet = silent(view, schedule)
+    found = Judgement("Ready", False, *quiet) if quiet is not None else _ready(view, schedule, now)
+    kept = kept_until(view, schedule)
+    return ScheduleStatus(
+        observed_generation=schedule.generation,
+        conditions=_ready_condition(schedule, found, now),
+        effective_schedule=schedule.expression,
+        last_schedule_time=stamp(kept) if kept > schedule.created else None,
+        last_success_time=stamp(last_success(view, schedule)),
+        next_schedule_time=None if quiet else stamp(following(schedule.spec, now, both_days=schedule.both_days)),
+    )
+
+
+def _ready_condition(schedule: Schedule, found: Judgement, now: datetime) -> tuple[ScheduleCondition]:
+    before = next(iter(schedule.status.conditions), None)
+    return (ScheduleCondition.model_validate(condition(found, before, schedule.generation, now).model_dump()),)
+
+
+def _ready(view: View, schedule: Schedule, now: datetime) -> Judgement:
+    say, mine = partial(Judgement, "Ready"), taken_by(view, schedule)
+    step = next_step(view, schedule, now)
+    if isinstance(step, Create) and (why := view.rejections.get(f"RaftBackup/{step.manifest['metadata']['name']}")):
+        return say(False, "BackupStalled", f"Kubernetes refuses to create the next RaftBackup: {why.rstrip('.')}.")
+    for one in mine:
+        if one.succeeded is None and (why := one.message("Stalled")):
+            return say(False, "BackupStalled", f"The RaftBackup {one.name} cannot start. {why}")
+    last = next((one for one in reversed(mine) if one.succeeded is not None), None)
+    if last is not None and not last.succeeded:
+        return say(False, "BackupFailed", f"The last backup, {last.name}, has failed: {last.message('Succeeded')}")
+    due = overdue_from(view, schedule)
+    if due is not None and (now - due).total_seconds() > schedule.spec.active_deadline_seconds:
+        waiting = [f" RaftBackup {one.name}: {one.message('Succeeded')}" for one in mine if one.succeeded is None]
+        why = f"A backup was due at {stamp(due)}, and none has succeeded since.{''.join(waiting[-1:])}"
+        return say(False, "BackupStalled", why)
+    legacy = ""
+    if schedule.expression != expression(schedule.spec.schedule):
+        legacy = " Both day fields must match, as in the release that first ran it. Editing spec.schedule ends that."
+    return say(True, "Scheduled", f"Backups are made at the times of the schedule.{legacy}")
+
+
+def last_success(view: View, schedule: Schedule) -> datetime | None:
+    """Includes a backup that has since been deleted, but no backup that was copied from elsewhere."""
+    mine = [one for one in made_by(view, schedule) if one.succeeded and not records.foreign(view, one)]
+    times = [schedule.status.last_success_time, *(one.status.start_time for one in mine)]
+    return max(filter(None, map(moment, times)), default=None)
+
+
+def overdue_from(view: View, schedule: Schedule) -> datetime | None:
+    """When the first backup after the last one that succeeded was due. None while the schedule is silent."""
+    if silent(view, schedule) is not None:
+        return None
+    since = max(last_success(view, schedule) or schedule.created, schedule.created)
+    return following(schedule.spec, since, both_days=schedule.both_days)
+
+
+def last_backup(view: View, cluster: Cluster) -> LastBackupStatus | None:
+    """Returns the newest backup of this cluster's data. It stays named after its RaftBackup is deleted, unless the
+    stored backup is deleted too."""
+    latch, before = cluster.status.bootstrap, cluster.status.last_backup
+    ids = {latch.cluster_id, latch.recovered_from} - {""} if latch is not None else set()
+    gone = {one.status.location for one in view.backups if one.deleting and removes(view, one)}
+    known = [
+        LastBackupStatus(name=one.name, time=one.status.start_time, location=one.status.location)
+        for one in view.backups
+        if one.succeeded and one.status.start_time and one.status.cluster_id in ids
+        if one.spec.cluster.name == cluster.name and not _copied(view, one)
+    ]
+    known += [before] if before is not None else []
+    return max((one for one in known if one.location not in gone), key=lambda one: (one.time, one.name), default=None)
+
+
+def _copied(view: View, backup: Backup) -> bool:
+    known = records.record(view, backup)
+    return known is not None and known.namespace != backup.namespace

@@ -1,0 +1,65 @@
+"""Lists every backup below a location, at any depth. It reads the manifests, but downloads no snapshot."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import Any
+
+from ..catalog import Entry
+from ..job_protocol import MANIFEST
+from .stored_backups import CONCURRENT_READS, read_manifest
+from .stores import PARTIAL, Store, StoreError
+
+_SNAPSHOT = (".snapshot", f".snapshot{PARTIAL}")
+
+
+async def entries(store: Store) -> list[Entry]:
+    """Returns the entries sorted by directory. Raises StoreError if the location itself cannot be listed."""
+    directories: dict[str, dict[str, int]] = defaultdict(dict)
+    found = []
+    async for path, size in store.walk():
+        directory, _, name = path.rpartition("/")
+        if size is None:
+            found.append(Entry(directory=path, state="Unreadable", problem="the directory cannot be listed"))
+        elif name == MANIFEST or name.endswith(_SNAPSHOT):
+            directories[directory][name] = size
+    waiting = iter(directories.items())
+
+    specs: dict[str, Any] = {}
+
+    async def work() -> None:
+        for directory, files in waiting:
+            if (entry := await _entry(store, directory, files)) is not None:
+                found.append(_sharing_spec(entry, specs))
+
+    await asyncio.gather(*(work() for _ in range(CONCURRENT_READS)))
+    return sorted(found, key=lambda one: one.directory)
+
+
+def _sharing_spec(entry: Entry, specs: dict[str, Any]) -> Entry:
+    """Most backups record the same spec. Thousands of separate copies of it would exceed the pod's memory limit."""
+    if entry.taken is None or entry.taken.spec is None:
+        return entry
+    spec = specs.setdefault(repr(entry.taken.spec), entry.taken.spec)
+    return entry.model_copy(update={"taken": entry.taken.model_copy(update={"spec": spec})})
+
+
+async def _entry(store: Store, directory: str, files: Mapping[str, int]) -> Entry | None:
+    """Returns None for a directory in which another program has stored a manifest.json."""
+    if MANIFEST not in files:
+        return Entry(directory=directory, state="Incomplete", problem="it has no manifest")
+    try:
+        taken = await read_manifest(store.below(directory) if directory else store, files[MANIFEST])
+        if taken is not None and not directory:
+            # This one backup is about to be restored. An archived snapshot is listed, but cannot be read.
+            await store.size(taken.file)
+    except StoreError as error:
+        return Entry(directory=directory, state="Unreadable", problem=str(error))
+    if taken is None:
+        invalid = Entry(directory=directory, state="Damaged", problem="its manifest is not valid")
+        return invalid if len(files) > 1 else None
+    if files.get(taken.file) != taken.size_bytes:
+        return Entry(directory=directory, state="Damaged", problem="its snapshot is missing or truncated", taken=taken)
+    return Entry(directory=directory, state="Complete", taken=taken)

@@ -1,0 +1,226 @@
+"""Takes one backup: from a member into a store, and back again to see that it is there.
+
+* It is a state at or after the moment at which the Job asked the leader, of a member that does not lead if one can.
+* First the snapshot, then what verifies it, then the manifest: without a manifest there is no backup. A try that was
+  killed leaves none, and the next one deletes what it left, if the credentials permit that.
+* A manifest that is there already belongs to a try whose last words were lost. It counts if its snapshot is whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+
+import structlog
+
+from oarlock.wire.admin import Role, State, StatusAnswer
+
+from ...admin_client import MemberError, Members
+from ...state.observed import Endpoint
+from ..job_protocol import MANIFEST, Order, Taken
+from .stored_backups import Failed, check_owner, manifest, own_files, snapshot_name
+from .stores import ChecksumsRejected, Exists, Store, StoreError
+
+__all__ = ["Failed", "Source", "choose", "take"]
+
+log = structlog.get_logger(__name__)
+
+CATCH_UP_SECONDS = 20.0
+CHUNK_BYTES = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    endpoint: Endpoint
+    status: StatusAnswer
+    least_index: int  # what its snapshot must reach
+
+
+async def take(
+    order: Order,
+    endpoints: Sequence[Endpoint],
+    members: Members,
+    store: Store,
+    now: Callable[[], datetime],
+    progress: Callable[[int, int], None],
+) -> Taken:
+    """Raises Failed, MemberError, StoreError."""
+    if (there := await _stored(order, store)) is not None:
+        return there
+    for name in await own_files(order, store):
+        try:
+            await store.delete(name)
+        except StoreError as error:  # the credentials may not permit it, and the new snapshot has a different name
+            log.warning("backup_leftover_kept", why=str(error))
+    source = await choose(members, endpoints)
+    if order.cluster_id not in ("", source.status.cluster_id):
+        why = f"the backup was started for the cluster {order.cluster_id}, but {source.status.cluster_id} answers now"
+        raise Failed("ClusterChanged", why)
+    try:
+        taken = await _copy(order, source, members, store, now, progress)
+    except ChecksumsRejected as error:
+        log.warning("backup_checksums_rejected", why=str(error))
+        taken = await _copy(order, source, members, store, now, progress)
+    await _verify(store, taken)
+    _agree(await _leader(members, endpoints))  # or they began to differ meanwhile
+    with suppress(Exists):  # by another pod of this Job, that was thought dead
+        await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
+    if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
+        return taken
+    if (there := await _stored(order, store)) is None:
+        raise Failed("NotVerified", f"{store.location} does not hold what was written there")
+    return there
+
+
+async def choose(members: Members, endpoints: Sequence[Endpoint]) -> Source:
+    """A member that has all that was committed by now. Raises Failed, MemberError."""
+    answers = await _ask(members, endpoints)
+    leader, status = _leading(answers)
+    _agree(status)
+    barrier = await members.barrier(leader)
+    fit = [
+        (endpoint, one)
+        for endpoint, one in answers
+        if one.state is State.PARTICIPATING and one.cluster_id == status.cluster_id and one.node_id != status.node_id
+    ]
+    for endpoint, one in sorted(fit, key=lambda pair: -pair[1].applied_index):
+        if await _reaches(members, endpoint, barrier.index):
+            return Source(endpoint, one, barrier.index)
+    return Source(leader, status, barrier.index)
+
+
+async def _copy(
+    order: Order,
+    source: Source,
+    members: Members,
+    store: Store,
+    now: Callable[[], datetime],
+    progress: Callable[[int, int], None],
+) -> Taken:
+    digest, sent, broken = hashlib.sha256(), 0, None
+    async with members.snapshot_file(source.endpoint) as response:
+        headers = response.headers
+        size, index = int(headers["content-length"]), int(headers["oarlock-snapshot-index"])
+        if index < source.least_index:
+            raise Failed("Outdated", f"{source.status.node_id} gave a snapshot that is older than this backup")
+
+        async def chunks() -> AsyncIterator[bytes]:
+            nonlocal sent, broken
+            try:
+                async for chunk in response.aiter_raw(CHUNK_BYTES):
+                    digest.update(chunk)
+                    sent += len(chunk)
+                    progress(sent, size)
+                    yield chunk
+            except Exception as error:
+                broken = error
+                raise
+
+        name = snapshot_name(order)
+        try:
+            await store.write(name, chunks(), size)
+        except Exception:
+            if broken is not None:  # what the store says of that is not the cause
+                raise MemberError(f"{source.status.node_id} broke off: {broken or type(broken).__name__}") from broken
+            raise
+        wanted = headers["repr-digest"].removeprefix("sha-256=:").removesuffix(":")
+        if sent != size or base64.b64encode(digest.digest()).decode() != wanted:
+            raise Failed("Damaged", f"what {source.status.node_id} sent does not match its digest")
+        return Taken(
+            backup=order.backup,
+            uid=order.uid,
+            cluster=order.cluster,
+            file=name,
+            size_bytes=size,
+            sha256=digest.hexdigest(),
+            index=index,
+            term=int(headers["oarlock-snapshot-term"]),
+            revision=int(headers.get("oarlock-snapshot-revision", 0)),
+            cluster_id=source.status.cluster_id or "",
+            version=source.status.version,
+            source=source.status.node_id,
+            taken_at=now().strftime("%Y-%m-%dT%H:%M:%SZ"),
+            owner=order.owned_by,
+            spec=order.spec,
+            access_rights=source.status.access_rights,
+            kubernetes=order.kubernetes,
+        )
+
+
+async def _stored(order: Order, store: Store) -> Taken | None:
+    """Returns the intact backup that is already there. A damaged one is deleted only if this RaftBackup wrote it."""
+    taken = await manifest(store)
+    if taken is not None:
+        check_owner(order, store, taken)
+        earlier = bool(order.uid) and taken.uid != order.uid
+        if earlier and order.owner is None:
+            raise Failed("Exists", f"{store.location} holds another backup: {taken.backup}")
+        try:
+            await _verify(store, taken)
+        except Failed:
+            if earlier:  # the cluster's data may be different by now, so it is not taken again
+                raise
+        else:
+            return taken
+    if await store.size(MANIFEST) is not None:
+        await store.delete(MANIFEST)
+    return None
+
+
+async def _verify(store: Store, taken: Taken) -> None:
+    """Reads it back. Raises Failed, StoreError."""
+    if await store.size(taken.file) != taken.size_bytes:
+        raise Failed("NotVerified", f"{store.location}/{taken.file} is not there as it was written")
+    digest = hashlib.sha256()
+    async for part in store.read(taken.file, taken.size_bytes):
+        digest.update(part)
+    if digest.hexdigest() != taken.sha256:
+        raise Failed("NotVerified", f"{store.location}/{taken.file} holds something else than was written")
+
+
+async def _ask(members: Members, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusAnswer]]:
+    """Of those that answer. Raises Failed where none does."""
+    found = await asyncio.gather(*(members.status(one) for one in endpoints), return_exceptions=True)
+    answers = [(one, said) for one, said in zip(endpoints, found, strict=True) if isinstance(said, StatusAnswer)]
+    if not answers:
+        why = "; ".join(f"{one.ip}: {said}" for one, said in zip(endpoints, found, strict=True))
+        raise Failed("NoMember", f"no member answers: {why or 'there is none'}")
+    return answers
+
+
+async def _leader(members: Members, endpoints: Sequence[Endpoint]) -> StatusAnswer:
+    return _leading(await _ask(members, endpoints))[1]
+
+
+def _leading(answers: list[tuple[Endpoint, StatusAnswer]]) -> tuple[Endpoint, StatusAnswer]:
+    leading = [pair for pair in answers if pair[1].role is Role.LEADER]
+    if not leading:
+        raise Failed("NoLeader", "no member that answers leads the cluster: it has no quorum, or is electing")
+    return max(leading, key=lambda pair: pair[1].term)
+
+
+def _agree(leader: StatusAnswer) -> None:
+    """While nobody knows which state is right, none is a backup."""
+    others = sorted(node_id for node_id, peer in leader.peers.items() if peer.diverged)
+    if others:
+        raise Failed(
+            "StatesDiffer",
+            f"{', '.join(others)} applied the same log to another state than the leader: see the RaftCluster's "
+            "conditions",
+        )
+
+
+async def _reaches(members: Members, endpoint: Endpoint, index: int) -> bool:
+    """Within a bounded time: has it applied so much?"""
+    try:
+        async with asyncio.timeout(CATCH_UP_SECONDS):
+            while (await members.status(endpoint)).applied_index < index:  # noqa: ASYNC110  # it is another process
+                await asyncio.sleep(0.2)
+            return True
+    except (MemberError, TimeoutError):
+        return False

@@ -1,0 +1,91 @@
+"""Begins a cluster with a stored backup: `oarlock cluster bootstrap --from` checks it, sends it, and compares.
+
+Nothing is changed before the file is known to be what its manifest says, and the member to be the one that was chosen.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import os
+import sys
+import tempfile
+from pathlib import Path
+
+from oarlock.wire.admin import BootstrapAnswer
+
+from ... import names
+from ...admin_client import Members, url_of
+from ...state.observed import Endpoint
+from ..job_protocol import SECRETS, Order, Restored
+from .stored_backups import Failed, manifest
+from .stores import Store, StoreError
+
+PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
+
+
+async def restore(order: Order, seed: Endpoint, members: Members, store: Store, secrets: str = SECRETS) -> Restored:
+    """Raises Failed, MemberError, StoreError."""
+    beginning = order.beginning
+    assert beginning is not None
+    status = await members.status(seed)
+    if status.node_id != beginning.node_id:
+        raise Failed("SeedChanged", f"{seed.ip} has another disk than the one that was chosen: {status.node_id}")
+    taken = await manifest(store)
+    if taken is None:
+        raise Failed(
+            "NoBackup", f"{store.location} holds no manifest.json of a backup: name the backup's own directory"
+        )
+    with tempfile.TemporaryDirectory() as directory:
+        file, digest, size = Path(directory) / "backup.snapshot", hashlib.sha256(), 0
+        try:
+            with file.open("wb") as out:
+                async for part in store.read(taken.file, taken.size_bytes):
+                    out.write(part)
+                    digest.update(part)
+                    size += len(part)
+        except OSError as error:
+            raise StoreError(f"there is no room for the backup in the Job's pod: {error.strerror}") from error
+        if (size, digest.hexdigest()) != (taken.size_bytes, taken.sha256):
+            raise Failed("Damaged", f"{store.location}/{taken.file} is not what its manifest says: use another backup")
+        command = [
+            *PROGRAM,
+            "cluster",
+            "bootstrap",
+            "--from",
+            file,
+            "--peer",
+            url_of(seed, names.PEER_PORT),
+        ]
+        command += ["--token-file", f"{secrets}/token", "--request-id", beginning.request_id, "--output", "json"]
+        command += ["--cluster-id", beginning.cluster_id, "--min-voters", beginning.min_voters]
+        command += ["--prefix", beginning.key_prefix] if beginning.key_prefix else []
+        command += ["--keep-tokens"] if beginning.keep_tokens else []
+        trusted = {"OARLOCK_CA_FILE": f"{secrets}/ca.crt"} if seed.host else {}
+        process = await asyncio.create_subprocess_exec(
+            *map(str, command),
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            env={**os.environ, **trusted},
+        )
+        try:
+            told, said = await process.communicate()
+        finally:
+            if process.returncode is None:
+                process.kill()
+    if process.returncode:
+        raise Failed("Refused", _why(said).replace(str(file), f"{store.location}/{taken.file}"))
+    answer = BootstrapAnswer.model_validate(json.loads(told))
+    if answer.restored is None:
+        raise Failed("Refused", f"{answer.node_id} began a cluster without the backup")
+    return Restored.model_validate(answer.restored.model_dump())
+
+
+def _why(said: bytes) -> str:
+    """The error is one line of JSON, the last one; anything else is the end of a program that could not say it."""
+    last = (said.decode(errors="replace").strip().splitlines() or ["no reason given"])[-1]
+    try:
+        return str(json.loads(last)["detail"])
+    except (ValueError, LookupError, TypeError):
+        return last

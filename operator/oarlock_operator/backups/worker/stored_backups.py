@@ -1,0 +1,139 @@
+"""Reads, finds and deletes stored backups.
+
+* Any order may read a stored backup. Only its owner may delete it, or write into its directory.
+* The manifest names the owner. Until there is a manifest, a tag in the snapshot's file name does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+import secrets
+
+from pydantic import ValidationError
+
+from ..job_protocol import MANIFEST, NOT_OWNER, Order, Outcome, Owner, Taken
+from .stores import Store, StoreError
+
+CONCURRENT_READS = 16
+MAX_MANIFEST_BYTES = 1 << 20
+_TAGGED = re.compile(r"[0-9a-f]{16}-([0-9a-f]{12})\.snapshot")
+
+
+class Failed(Exception):
+    """This attempt has failed. `reason` is one word."""
+
+    def __init__(self, reason: str, why: str):
+        super().__init__(why)
+        self.reason = reason
+
+
+async def manifest(store: Store) -> Taken | None:
+    """Returns None if the directory has no valid manifest. Raises StoreError."""
+    size = await store.size(MANIFEST)
+    return None if size is None else await read_manifest(store, size)
+
+
+async def read_manifest(store: Store, size: int) -> Taken | None:
+    """Like `manifest`, for a caller that knows the file's size."""
+    if size > MAX_MANIFEST_BYTES:
+        return None
+    try:
+        return Taken.model_validate_json(b"".join([part async for part in store.read(MANIFEST, size)]))
+    except ValidationError:
+        return None
+
+
+def snapshot_name(order: Order) -> str:
+    """Returns a new, unique file name that carries the tag of the order's owner."""
+    owner = order.owned_by
+    return f"{secrets.token_hex(8)}{f'-{_tag(owner)}' if owner else ''}.snapshot"
+
+
+def _tag(owner: Owner) -> str:
+    return hashlib.sha256(f"{owner.namespace}/{owner.cluster}/{owner.backup}".encode()).hexdigest()[:12]
+
+
+def _snapshots(names: list[str]) -> list[str]:
+    return [name for name in names if name.endswith(".snapshot")]
+
+
+def check_owner(order: Order, store: Store, taken: Taken) -> None:
+    """Raises Failed if the manifest names a different owner than the order."""
+    if taken.owned_by not in (None, order.owned_by):
+        raise Failed(NOT_OWNER, f"{store.location} belongs to {taken.owned_by}, so it was left unchanged")
+
+
+async def own_files(order: Order, store: Store) -> list[str]:
+    """Lists the directory. Raises Failed if a different owner has written, or is writing, a snapshot there."""
+    names, owner = await store.names(), order.owned_by
+    for name in names:
+        if (tagged := _TAGGED.match(name)) and (owner is None or tagged[1] != _tag(owner)):
+            raise Failed(
+                NOT_OWNER, f"{store.location} holds a different RaftBackup's snapshot, so it was left unchanged"
+            )
+    return names
+
+
+async def delete(order: Order, store: Store) -> None:
+    """Deletes the manifest first, so that an interrupted deletion leaves no backup. Raises Failed, StoreError."""
+    try:
+        if (taken := await manifest(store)) is not None:
+            check_owner(order, store, taken)
+    except StoreError:  # The manifest may be archived. The snapshot's name also identifies the owner.
+        if not _snapshots(await store.names()):
+            raise
+    for name in sorted(await own_files(order, store), key=lambda name: name != MANIFEST):
+        await store.delete(name)
+
+
+async def find(order: Order, store: Store) -> Outcome:
+    """Looks up one backup, and checks that its snapshot is there with the right size. Raises Failed, StoreError."""
+    directory, taken = order.directory, None
+    if not directory:
+        directory, taken = await _newest(order, store)
+        store = store.below(directory) if taken is not None else store
+    else:
+        taken = await manifest(store)
+    if taken is None:
+        return Outcome(location=store.location, not_found=True)
+    if await store.size(taken.file) != taken.size_bytes:
+        raise Failed(
+            "Damaged", f"{store.location} has a manifest, but its snapshot {taken.file} is missing or truncated"
+        )
+    return Outcome(location=store.location, directory=directory, taken=taken)
+
+
+async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
+    """A directory's name starts with the time at which its RaftBackup was created, so names sort by age."""
+    wanted = order.owned_by
+    if wanted is None:
+        raise Failed("Invalid", "an order to find a backup must name a directory or an owner")
+    names = [f"{wanted.cluster}/{name}" for name in reversed(await store.below(wanted.cluster).directories())]
+    elsewhere: tuple[str, Taken | None] = "", None
+    for start in range(0, len(names), CONCURRENT_READS):
+        batch = names[start : start + CONCURRENT_READS]
+        manifests = await asyncio.gather(*(_candidate(order, wanted, store.below(name)) for name in batch))
+        for name, taken in zip(batch, manifests, strict=True):
+            owner = taken.owned_by if taken is not None else None
+            if owner is not None and wanted in (owner, owner.model_copy(update={"backup": ""})):
+                return name, taken
+            if order.any_namespace and not elsewhere[0] and owner is not None and owner.backup == wanted.backup:
+                elsewhere = name, taken
+    return elsewhere
+
+
+async def _candidate(order: Order, wanted: Owner, store: Store) -> Taken | None:
+    """Like `manifest`, but skips an unreadable one, such as an archived one, that cannot be the wanted backup."""
+    try:
+        return await manifest(store)
+    except StoreError:
+        snapshots = _snapshots(await store.names())
+        tags = {tagged[1] for name in snapshots if (tagged := _TAGGED.match(name))}
+        if snapshots and not tags:  # Earlier releases recorded no owner, so their backups never match.
+            return None
+        several_owners_match = order.any_namespace or not wanted.backup
+        if several_owners_match or not tags or _tag(wanted) in tags:
+            raise
+        return None

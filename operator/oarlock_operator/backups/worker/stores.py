@@ -1,0 +1,375 @@
+"""Where backups are kept: a directory of a volume, or a prefix of a bucket. One object each is a backup of.
+
+Rules of this module: an object has its name once it is whole and durable; nothing that exists is written over; what is
+sent is never held as a whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import os
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol
+
+import obstore
+from obstore.exceptions import AlreadyExistsError, BaseError
+from obstore.store import S3Store
+
+from oarlock import system
+
+from ...api.destination import Destination, S3Place
+from ..job_protocol import CLAIM, S3_SECRET
+from .s3_errors import parse
+
+if TYPE_CHECKING:
+    from obstore.store import ClientConfig
+
+PART_BYTES = 8 << 20
+MOST_PARTS = 9_000  # S3 takes 10,000
+PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
+PARTIAL = ".partial"
+FILE_SYSTEM_DIRECTORIES = ("lost+found", ".snapshot", ".zfs")  # the last two show older copies of a volume
+ABORT_SECONDS = 20.0  # less than the grace period of the Job's pod
+IDENTITIES = (
+    ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),  # IAM roles for service accounts
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),  # EKS Pod Identity
+)
+
+
+class StoreError(Exception):
+    """The storage refused, failed or is full. A sentence."""
+
+
+class Exists(StoreError):
+    """There is an object of this name."""
+
+
+class ChecksumsRejected(StoreError):
+    """The store rejected an upload with checksums. The caller may repeat the write, which then sends none."""
+
+
+class Store(Protocol):
+    """`size` returns None for a missing object. Every failure raises StoreError.
+
+    `walk` yields the path and size of every object at any depth, and the size None for a directory that it cannot list.
+    """
+
+    location: str
+
+    async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None: ...
+    async def create(self, name: str, data: bytes) -> None: ...
+    async def size(self, name: str) -> int | None: ...
+    def read(self, name: str, size: int) -> AsyncIterator[bytes]: ...
+    async def names(self) -> list[str]: ...
+    async def directories(self) -> list[str]: ...
+    def walk(self) -> AsyncIterator[tuple[str, int | None]]: ...
+    def below(self, directory: str) -> Store: ...
+    async def delete(self, name: str) -> None: ...
+
+
+def store(destination: Destination, directory: str, environment: Mapping[str, str], claim: str = CLAIM) -> Store:
+    """Raises StoreError."""
+    if destination.s3 is not None:
+        return Bucket(destination.s3, directory, environment)
+    if destination.persistent_volume_claim is None:
+        raise StoreError("the backup names no destination")
+    place = destination.persistent_volume_claim
+    below = "/".join(filter(None, (place.path.strip("/"), directory)))
+    return Folder(Path(claim) / below, f"pvc://{place.claim_name}/{below}")
+
+
+class Folder:
+    """A directory, made with its first object."""
+
+    def __init__(self, path: Path, location: str):
+        self._path, self.location = path, location
+
+    async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
+        try:
+            await asyncio.to_thread(self._path.mkdir, parents=True, exist_ok=True)
+            partial = self._path / f"{name}{PARTIAL}"
+            file = await asyncio.to_thread(partial.open, "xb")
+            try:
+                with file:
+                    async for chunk in chunks:
+                        await asyncio.to_thread(file.write, chunk)
+                    await asyncio.to_thread(_sync, file)
+                await asyncio.to_thread(self._publish, partial, name)
+            finally:
+                partial.unlink(missing_ok=True)
+        except FileExistsError:
+            raise Exists(f"{self.location}/{name} exists") from None
+        except OSError as error:
+            raise self._failed(error) from error
+
+    async def create(self, name: str, data: bytes) -> None:
+        async def once() -> AsyncIterator[bytes]:
+            yield data
+
+        await self.write(name, once(), len(data))
+
+    async def size(self, name: str) -> int | None:
+        try:
+            return (await asyncio.to_thread((self._path / name).stat)).st_size
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise self._failed(error) from error
+
+    async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
+        try:
+            with await asyncio.to_thread((self._path / name).open, "rb") as file:
+                while chunk := await asyncio.to_thread(file.read, PART_BYTES):
+                    yield chunk
+        except OSError as error:
+            raise self._failed(error) from error
+
+    async def names(self) -> list[str]:
+        try:
+            return sorted(await asyncio.to_thread(os.listdir, self._path))
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            raise self._failed(error) from error
+
+    async def directories(self) -> list[str]:
+        names = await self.names()
+        return await asyncio.to_thread(lambda: [name for name in names if (self._path / name).is_dir()])
+
+    async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
+        await self.names()  # raises if the top directory cannot be listed
+        for found in await asyncio.to_thread(self._files):
+            yield found
+
+    def _files(self) -> list[tuple[str, int | None]]:
+        errors: list[OSError] = []
+        found: list[tuple[str, int | None]] = []
+        for parent, directories, names in os.walk(self._path, onerror=errors.append):
+            directories[:] = [name for name in directories if name not in FILE_SYSTEM_DIRECTORIES]
+            for file in (Path(parent, name) for name in names):
+                try:
+                    found.append((os.path.relpath(file, self._path), file.stat().st_size))
+                except OSError as error:
+                    errors.append(error)
+        unreadable = [one.filename for one in errors if not isinstance(one, FileNotFoundError)]
+        return found + [(os.path.relpath(path, self._path), None) for path in unreadable]
+
+    def below(self, directory: str) -> Folder:
+        return Folder(self._path / directory, f"{self.location.rstrip('/')}/{directory}")
+
+    async def delete(self, name: str) -> None:
+        try:
+            await asyncio.to_thread((self._path / name).unlink, missing_ok=True)
+            if not await self.names():
+                await asyncio.to_thread(self._path.rmdir)
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            raise self._failed(error) from error
+
+    def _publish(self, partial: Path, name: str) -> None:
+        if (self._path / name).exists():
+            raise FileExistsError
+        partial.rename(self._path / name)
+        system.sync_directory(self._path)
+
+    def _failed(self, error: OSError) -> StoreError:
+        return StoreError(f"{self.location}: {error.strerror or error}")
+
+
+def _sync(file: Any) -> None:
+    file.flush()
+    system.sync(file.fileno())
+
+
+class Bucket:
+    """Objects below a prefix. An upload that fails or is cancelled is aborted, so its parts do not remain."""
+
+    def __init__(self, place: S3Place, directory: str, environment: Mapping[str, str]):
+        self._bucket, self._prefix = place.bucket, "/".join(filter(None, (place.prefix.strip("/"), directory)))
+        self.location = f"s3://{place.bucket}/{self._prefix}"
+        self._store = client(place, environment)
+        self._writer = client(place, environment, checksum_algorithm="SHA256") if place.checksums else self._store
+
+    def below(self, directory: str) -> Bucket:
+        """The result shares this store's connections."""
+        inner = copy.copy(self)
+        inner._prefix = self._key(directory)
+        inner.location = f"s3://{self._bucket}/{inner._prefix}"
+        return inner
+
+    def _key(self, name: str) -> str:
+        return f"{self._prefix}/{name}" if self._prefix else name
+
+    async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
+        """obstore aborts an upload only if its source fails, so a cancellation makes the source fail."""
+        part, source = max(PART_BYTES, -(-size // MOST_PARTS)), _Interruptible(chunks)
+        upload = asyncio.ensure_future(
+            obstore.put_async(
+                self._writer, self._key(name), source, chunk_size=part, max_concurrency=3, use_multipart=True
+            )
+        )
+        try:
+            await asyncio.wait([upload])
+            upload.result()
+        except asyncio.CancelledError:
+            source.interrupt()
+            with suppress(Exception):
+                await asyncio.wait_for(upload, ABORT_SECONDS)
+            raise
+        except (BaseError, OSError) as error:
+            self._check_checksums(error)
+            raise self._failed(error) from error
+
+    def _check_checksums(self, error: Exception) -> None:
+        """Raises ChecksumsRejected if the store may not support checksums. Later writes then send none."""
+        if self._writer is not self._store and parse(error).rejects("checksum"):
+            self._writer = self._store
+            raise ChecksumsRejected(str(self._failed(error))) from error
+
+    async def create(self, name: str, data: bytes) -> None:
+        """Checks for the object first, because some stores reject conditional writes, and others ignore them."""
+        if await self.size(name) is not None:
+            raise Exists(f"{self.location}/{name} exists")
+        try:
+            try:
+                await obstore.put_async(self._writer, self._key(name), data, mode="create")
+            except BaseError as error:
+                if not parse(error).rejects("if-none-match", "conditional"):
+                    raise
+                await obstore.put_async(self._writer, self._key(name), data)
+        except AlreadyExistsError:
+            raise Exists(f"{self.location}/{name} exists") from None
+        except (BaseError, OSError) as error:
+            raise self._failed(error) from error
+
+    async def size(self, name: str) -> int | None:
+        """Gets the first byte, because the response to a HEAD request has no body that could explain an error."""
+        try:
+            return int((await obstore.get_async(self._store, self._key(name), options={"range": (0, 1)})).meta["size"])
+        except (BaseError, OSError) as error:
+            if parse(error).no_such_object:
+                return None
+            if parse(error).status == 416:  # an empty object has no first byte
+                return 0
+            raise self._failed(error) from error
+
+    async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
+        """In parts, each of which is asked for again if the connection breaks."""
+        try:
+            for start in range(0, size, PART_BYTES):
+                end = min(size, start + PART_BYTES)
+                yield bytes(await obstore.get_range_async(self._store, self._key(name), start=start, end=end))
+        except (BaseError, OSError) as error:
+            raise self._failed(error) from error
+
+    async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
+        keys, last = 0, ""
+        try:
+            async for batch in obstore.list(self._store, self._prefix):
+                for item in batch:
+                    keys, last = keys + 1, item["path"]
+                    if item["path"].startswith(self._key("")):  # not the object by which a console marks a folder
+                        yield item["path"].removeprefix(self._key("")), item["size"]
+            await self._check_paging(keys, last)
+        except (BaseError, OSError) as error:
+            raise self._failed(error) from error
+
+    async def names(self) -> list[str]:
+        return sorted([path async for path, _ in self.walk()])
+
+    async def directories(self) -> list[str]:
+        try:
+            listed = await obstore.list_with_delimiter_async(self._store, self._prefix)
+            paths = [*listed["common_prefixes"], *(item["path"] for item in listed["objects"])]
+            await self._check_paging(len(paths), max(paths, default=""))
+        except (BaseError, OSError) as error:
+            raise self._failed(error) from error
+        return sorted(one.removeprefix(self._key("")) for one in listed["common_prefixes"])
+
+    async def _check_paging(self, keys: int, last: str) -> None:
+        """Raises StoreError if a listing of exactly one full page may be incomplete.
+
+        A store without ListObjectsV2 sends no continuation token, which obstore takes for the end of the listing. Such
+        a store also ignores `start-after`, and that can be detected.
+        """
+        if keys != PAGE_KEYS:
+            return
+        following = await anext(aiter(obstore.list(self._store, self._prefix, offset=last, chunk_size=1)), None)
+        if following and following[0]["path"] < last:
+            raise StoreError(
+                f"{self.location}: the store does not support ListObjectsV2, so only the first {PAGE_KEYS} entries can "
+                "be listed: choose a longer prefix, or name the backup's own directory"
+            )
+
+    async def delete(self, name: str) -> None:
+        try:
+            await obstore.delete_async(self._store, self._key(name))
+        except (BaseError, OSError) as error:
+            if not parse(error).no_such_object:
+                raise self._failed(error) from error
+
+    def _failed(self, error: Exception) -> StoreError:
+        return StoreError(f"{self.location}: {parse(error)}")
+
+
+def client(place: S3Place, environment: Mapping[str, str], **settings: Any) -> S3Store:
+    """Raises StoreError unless one set of credentials is complete. obstore would then use the Node's own identity."""
+    # The values of a Secret often end in a newline.
+    given = {name: value.strip() for name, value in environment.items() if value.strip()}
+    identity = next((names for names in IDENTITIES if all(name in given for name in names)), None)
+    if identity is None:
+        raise StoreError(
+            "there are no credentials: set s3.credentialsSecretName to a Secret with AWS_ACCESS_KEY_ID and "
+            "AWS_SECRET_ACCESS_KEY, or on Amazon EKS set serviceAccountName to a ServiceAccount that has an IAM role"
+        )
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"):  # obstore panics if a header cannot hold the value
+        if not given.get(name, "").isprintable():
+            raise StoreError(f"{name} contains a line break or another control character: correct it in the Secret")
+    settings |= {name.lower(): given[name] for name in (*identity, "AWS_SESSION_TOKEN") if name in given}
+    options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
+    authority = Path(S3_SECRET) / "ca.crt"
+    if authority.exists():
+        options["root_certificate"] = authority.read_bytes()
+    if place.endpoint is not None:
+        host = f"://{place.bucket}." if place.virtual_hosted_style else "://"
+        settings["endpoint"] = place.endpoint.replace("://", host, 1)
+    try:
+        return S3Store(
+            place.bucket,
+            region=place.region,
+            client_options=options,
+            disable_bulk_delete=True,
+            virtual_hosted_style_request=place.virtual_hosted_style,
+            **settings,
+        )
+    except (BaseError, ValueError) as error:
+        raise StoreError(f"the settings for the bucket {place.bucket} are not valid: {parse(error)}") from error
+
+
+class _Interruptible:
+    """Passes chunks on until it is interrupted, and then fails, even while it waits for the next chunk."""
+
+    def __init__(self, chunks: AsyncIterator[bytes]):
+        self._chunks, self._interrupted = chunks, False
+        self._reading: asyncio.Future[bytes] | None = None
+
+    def interrupt(self) -> None:
+        self._interrupted = True
+        if self._reading is not None:
+            self._reading.cancel()
+
+    def __aiter__(self) -> _Interruptible:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if not self._interrupted:
+            self._reading = asyncio.ensure_future(anext(self._chunks))
+            await asyncio.wait([self._reading])
+            if not self._reading.cancelled():
+                return self._reading.result()
+        raise StoreError("the upload was interrupted")

@@ -1,0 +1,1 @@
+"""The reconcile of a RaftCluster, with all of its reads and writes."""

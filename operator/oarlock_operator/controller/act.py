@@ -1,0 +1,207 @@
+"""Act: the only writer. One function per action, each with a precondition that makes a stale plan harmless.
+
+| act | precondition |
+|---|---|
+| write the latch | resourceVersion of the cluster object |
+| bootstrap | the member: only from Idle, same request, same answer |
+| configure | `if_config`: the Raft log serialises, not we |
+| reset | the member: its own id, which the configuration lacks |
+| take a volume over | uid and resourceVersion |
+| delete a volume | uid and resourceVersion |
+| delete a child | uid |
+| write the tokens | uid and resourceVersion |
+| write an operation, a rollout, a recovery | resourceVersion of the cluster object |
+| recover, wake | the members: each try has a request id of its own (rule 37) |
+| evict a pod that is Ready | uid, and the disruption budget |
+| delete a pod that is not | uid and resourceVersion: it still is not |
+"""
+
+from __future__ import annotations
+
+import secrets
+from datetime import UTC, datetime
+
+from oarlock.ca import Pair, issue, new_authority
+from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, NotesRequest, ResetRequest, TransferRequest
+
+from .. import names
+from ..admin_client import MemberError, Members
+from ..api.base import Model
+from ..diagnosis.copies import our_secret
+from ..k8s.client import Kube, KubeError
+from ..planner.actions import (
+    Action,
+    Bootstrap,
+    Configure,
+    DeleteVolume,
+    Note,
+    Recover,
+    RemovePod,
+    Reset,
+    TakeSnapshot,
+    TakeVolume,
+    Transfer,
+    Wake,
+    WriteLatch,
+    WriteOperation,
+    WriteRecovery,
+    WriteRollout,
+    WriteTokens,
+)
+from ..planner.certificates import AUTHORITY_DAYS, DAYS, SINCE, MakeAuthority, WriteCertificate
+from ..planner.children import Apply, DeleteChild, Step
+from ..planner.field_ownership import TakeFields
+from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
+from ..resources import certificates
+from ..resources.admin_secret import TOKEN, copy_of, secret, with_tokens
+from ..state.observed import Cluster, Manifest, SnapshotTry, World
+from . import quorum_recovery
+from .eviction import remove
+
+
+async def make(step: Step, world: World, kube: Kube) -> str:
+    """Bring one child to what it shall be; says what was done. Raises KubeError."""
+    if isinstance(step, Apply):
+        # What was not there is made, never taken: should somebody have made it meanwhile, the API server refuses.
+        await kube.apply(step.manifest, force="uid" in step.manifest["metadata"])
+        return f"applied {step.manifest['kind']}/{step.manifest['metadata']['name']}"
+    if isinstance(step, DeleteChild):
+        await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)  # its status may change at any time
+        return f"deleted {step.manifest['kind']}/{step.manifest['metadata']['name']}"
+    if isinstance(step, TakeFields):
+        await kube.merge(step.manifest)
+        return f"took over the fields of {step.manifest['kind']}/{step.manifest['metadata']['name']}"
+    if isinstance(step, ReplaceSecret):
+        return await _write(step.manifest, step.manifest, kube)
+    if isinstance(step, ReplaceToken):
+        return await _replace_token(world, kube)
+    now = datetime.fromtimestamp(world.now, UTC)
+    if isinstance(step, MakeAuthority):
+        pair = new_authority(f"Oarlock {world.cluster.namespace}/{world.cluster.name}", now, AUTHORITY_DAYS)
+        annotations = {SINCE: now.isoformat(), names.ROTATE_CA_ANNOTATION: step.request}
+        return await _write(certificates.authority(world.cluster, pair, annotations), step.live, kube)
+    if isinstance(step, WriteCertificate):
+        shown = step.shown or _issued(step, world, now)
+        made = certificates.certificate(world.cluster, shown, step.authorities, step.annotations)
+        return await _write(made, step.live, kube)
+    return await _write(secret(world.cluster, {TOKEN: _token()}), None, kube)
+
+
+async def _replace_token(world: World, kube: Kube) -> str:
+    """The spare Secret is written first. Otherwise the old token could be restored from it after a crash."""
+    cluster = world.cluster
+    admin = secret(cluster, {TOKEN: _token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
+    if (spare := our_secret(world, names.admin_copy(cluster.name))) is not None:
+        await _write(copy_of(cluster, admin), spare, kube)
+    return await _write(admin, our_secret(world, names.admin_secret(cluster.name)), kube)
+
+
+def _issued(step: WriteCertificate, world: World, now: datetime) -> Pair:
+    assert step.signer is not None
+    return issue(step.signer, world.cluster.name, step.hosts, now, DAYS)
+
+
+async def _write(manifest: Manifest, live: Manifest | None, kube: Kube) -> str:
+    """What is secret, and random: never over what another operator has written meanwhile. The next pass reads that."""
+    name = f"Secret/{manifest['metadata']['name']}"
+    try:
+        if live is None:
+            await kube.create(manifest)
+        else:
+            meta = {key: live["metadata"][key] for key in ("uid", "resourceVersion")}
+            await kube.replace({**manifest, "metadata": {**manifest["metadata"], **meta}})
+    except KubeError as error:
+        if error.status != 409:
+            raise
+    return f"made {name}" if live is None else f"replaced {name}"
+
+
+def _token() -> str:
+    return secrets.token_urlsafe(32)
+
+
+async def act(action: Action, world: World, kube: Kube, members: Members) -> str:
+    """Do it; says what was done, as a sentence without a full stop. Raises KubeError, MemberError and NotNow."""
+    match action:
+        case WriteLatch():
+            await _latch(world.cluster, kube, action.resource_version, names.LATCH_MANAGER, bootstrap=action.latch)
+            return action.why
+        case WriteOperation(operation=operation):
+            latch = {} if operation is None else {"operation": operation}
+            await _latch(world.cluster, kube, action.resource_version, names.OPERATION_MANAGER, **latch)
+            return action.why
+        case WriteRollout(rollout=rollout):
+            await _latch(world.cluster, kube, action.resource_version, names.ROLLOUT_MANAGER, rollout=rollout)
+            return action.why
+        case WriteRecovery(recovery=recovery):
+            latched = {} if recovery is None else {"recovery": recovery}
+            await _latch(world.cluster, kube, action.resource_version, names.RECOVERY_MANAGER, **latched)
+            return action.why
+        case Recover() | Wake():
+            return await quorum_recovery.perform(action, world, kube, members)
+        case Reset(lost=str()):
+            return await quorum_recovery.set_aside(action, world, members)
+        case RemovePod(pod=removed):
+            await remove(removed, world, kube)
+            return action.why
+        case Bootstrap(pod=pod, latch=latch):
+            request = BootstrapRequest(
+                request_id=latch.request_id, cluster_id=latch.requested_cluster_id, min_voters=latch.min_voters
+            )
+            answer = await members.bootstrap(world.endpoint(pod), request)
+            return f"{pod.name} has bootstrapped cluster {answer.cluster_id}"
+        case Note(pod=pod, volume_uid=volume_uid):
+            await members.notes(world.endpoint(pod), NotesRequest(pod_uid=pod.uid, volume_uid=volume_uid))
+            return f"told {pod.name} its pod and volume"
+        case Reset(pod=pod, node_id=node_id, why=why):
+            request_ = ResetRequest(request_id=f"reset.{node_id}", node_id=node_id)
+            reset = await members.reset(world.endpoint(pod), request_)
+            return f"{pod.name} put its data into quarantine ({reset.quarantine}): {why}"
+        case Configure():
+            change = ConfigurationRequest(
+                voters=list(action.voters), learners=list(action.learners), if_config=action.if_config
+            )
+            await members.configure(world.endpoint(action.leader), change)
+            return f"changed the membership: {action.why}"
+        case Transfer(leader=leader, target=target, why=why):
+            await members.transfer(world.endpoint(leader), TransferRequest(target=target))
+            return f"moved the leadership to {target}: {why}"
+        case WriteTokens(live=live):
+            tokens = {key: token or _token() for key, token in action.tokens.items()}
+            await kube.replace(with_tokens(live, tokens, action.request))
+            return action.why
+        case TakeVolume(volume=volume):
+            # Under a manager of its own: what the others apply to this claim must not take the label away.
+            meta = {key: volume.manifest["metadata"][key] for key in ("name", "uid", "resourceVersion")}
+            meta |= {"namespace": world.cluster.namespace, "labels": {names.CLUSTER_UID_LABEL: world.cluster.uid}}
+            manifest = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta}
+            await kube.apply(manifest, manager=names.VOLUME_MANAGER)
+            return action.why
+        case DeleteVolume(volume=volume, why=why):
+            await kube.delete({**volume.manifest, "apiVersion": "v1", "kind": "PersistentVolumeClaim"}, unchanged=True)
+            return f"deleted the volume claim {volume.name}: {why}"
+
+
+async def try_snapshot(action: TakeSnapshot, world: World, members: Members) -> SnapshotTry:
+    """Ask for it. Never raises: what went wrong is part of the answer, and stands in status."""
+    try:
+        taken = await members.snapshot(world.endpoint(action.pod))
+    except MemberError as error:
+        return SnapshotTry(action.node_id, action.request, failure=error.why)
+    return SnapshotTry(action.node_id, action.request, taken.index)
+
+
+async def _latch(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **latch: Model) -> None:
+    """Written under a field manager of its own, so that no status write can ever take it away. None given: cleared."""
+    manifest = {
+        "apiVersion": names.API_VERSION,
+        "kind": names.KIND,
+        "metadata": {
+            "name": cluster.name,
+            "namespace": cluster.namespace,
+            "uid": cluster.uid,
+            "resourceVersion": resource_version,
+        },
+        "status": {name: value.model_dump(by_alias=True, exclude_none=True) for name, value in latch.items()},
+    }
+    await kube.apply(manifest, manager=manager, subresource="status")

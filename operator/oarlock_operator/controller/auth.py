@@ -1,0 +1,208 @@
+"""Access rights, as far as they have effects: what is read of them, one step, and what RaftUsers are told.
+
+Rules of this module: nothing is asked for where `spec.auth` is absent. A RaftUser that cannot get its token (a quota, a
+namespace that is ending) is told so, and holds up nobody else. Of many RaftUsers those are looked at that lack
+something, and of the others some in each pass, in turns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import datetime
+
+import structlog
+from pydantic import ValidationError
+
+from oarlock.wire.auth import AccessRequest, TokenRequest
+from oarlock.wire.token import draw_client_token
+
+from .. import names
+from ..admin_client import MemberError, Members
+from ..diagnosis.diagnose import Diagnosis
+from ..k8s.client import Kube, KubeError, Manifest
+from ..planner.actions import KeepRights
+from ..planner.rules.auth import accepted, may_ask, same_rights
+from ..resources.client_secrets import secret, token_name
+from ..state.observed import Endpoint, World
+from ..state.users import Access, Issue, Key, Revoke, Switch, User, WriteSecret, user
+from ..status import user_status
+from . import reconcile_errors
+
+log = structlog.get_logger(__name__)
+
+LOOKS = 20  # Secrets that are read in a pass, of users that lack something, and of others
+TOLD = 100  # statuses that are written in a pass
+RETRY_SECONDS = 60.0
+
+
+class Logins:
+    """Of one cluster. What it remembers saves work; a restart loses nothing that matters."""
+
+    def __init__(self, kube: Kube, members: Members, namespace: str, monotonic: Callable[[], float]):
+        """`namespace`: the one whose RaftUsers may be listed; empty for all."""
+        self._kube, self._members, self._namespace, self._monotonic = kube, members, namespace, monotonic
+        self._failures: dict[Key, tuple[float, str]] = {}
+        self._turn = 0
+        self._unread_since: float | None = None
+        self.error = ""  # why tokens and RaftUsers have not been readable for some time, for the cluster's status
+
+    async def look(self, world: World, diagnosis: Diagnosis) -> Access | None:
+        """None where there is nothing to look at, or nobody who answers. Never raises: the cluster must be carried."""
+        cluster, leader = world.cluster, diagnosis.leader
+        since, self._unread_since, self.error = self._unread_since, None, ""
+        if cluster.spec.auth is None or not may_ask(world, diagnosis):
+            return None
+        if leader is None or leader.status is None or leader.status.cluster_version < 2:
+            return None
+        try:
+            found = await self._users((cluster.namespace, cluster.name))
+            admin = await self._kube.get("v1", "Secret", cluster.namespace, names.client_admin(cluster.name))
+            tokens = (await self._members.tokens(world.endpoint(leader.pod))).tokens
+        except (KubeError, MemberError) as error:
+            log.warning("tokens_not_read", cluster=cluster.name, why=str(error))
+            self._unread_since = self._monotonic() if since is None else since
+            if self._monotonic() - self._unread_since >= reconcile_errors.LASTING_SECONDS:
+                self.error = f"Reading the client tokens failed, so none is issued or revoked: {error}."
+            return None
+        found = replace(found, tokens={one.name: one for one in tokens}, admin=admin)
+        chosen = self._chosen([one for one in found.users or () if accepted(cluster, one) and not one.deleting], found)
+        secrets = dict(filter(None, await asyncio.gather(*map(self._secret, chosen))))
+        return replace(found, secrets=secrets, failures=self._failed())
+
+    async def do(self, action: KeepRights, world: World, diagnosis: Diagnosis) -> str:
+        """Says what was done. Raises KubeError and MemberError, but for a step of one user: that one is told."""
+        assert diagnosis.leader is not None
+        whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None
+        try:
+            return await self._do(action, world, world.endpoint(diagnosis.leader.pod))
+        except (KubeError, MemberError) as error:
+            if isinstance(error, KubeError) and error.status == 409:
+                return f"the Secret has been changed meanwhile ({error.why}): it is read again"
+            if whose is None:
+                raise
+            self._fail(whose, error)
+            return f"RaftUser {'/'.join(whose.key)} has to wait for its token: {error}"
+        except Exception as error:
+            if whose is not None:
+                self._fail(whose, error)  # the next pass tells this user, and continues with the others
+            raise
+
+    async def tell(self, world: World, now: datetime) -> None:
+        """Write the statuses that differ. Never raises: no RaftUser is worth a pass over its cluster."""
+        access, written = world.access, 0
+        for one in (access.users or ()) if access is not None else ():
+            assert access is not None
+            try:
+                wanted = user_status.status(world, access, one, now)
+            except Exception as error:
+                log.exception("reconcile_crashed", user="/".join(one.key))
+                self._fail(one, error)
+                wanted = user_status.of(one, user_status.failed(self._failed()[one.key]), now)
+            if one.deleting or wanted == one.status or written == TOLD:
+                continue
+            written += 1
+            try:
+                manifest = user_status.manifest(one, wanted)
+                await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
+            except KubeError as error:
+                if error.status not in (404, 409, 422):  # it is gone, or another one has its name
+                    log.warning("users_not_told", cluster=world.cluster.name, why=str(error))
+                    return
+
+    async def _do(self, action: KeepRights, world: World, endpoint: Endpoint) -> str:
+        match action.step:
+            case WriteSecret(user=whose, live=live, token=token):
+                wanted = secret(world, whose, token or draw_client_token(token_name(whose)))
+                if live is None:
+                    await self._kube.create(wanted)  # never over one that somebody has made meanwhile
+                else:
+                    meta = live["metadata"]
+                    seen = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
+                    await self._kube.apply({**wanted, "metadata": {**wanted["metadata"], **seen}})
+                return f"wrote Secret {wanted['metadata']['namespace']}/{wanted['metadata']['name']}: {action.why}"
+            case Switch(on=on, sha256=sha256):
+                await self._members.switch(
+                    endpoint, AccessRequest(enabled=on, name=names.ADMIN_TOKEN, sha256=sha256 or None)
+                )
+                return f"turned access rights {'on' if on else 'off'}: {action.why}"
+            case Issue(user=whose, sha256=sha256):
+                spec = whose.spec
+                request = TokenRequest(
+                    name=whose.token_name,
+                    sha256=sha256,
+                    replace=True,
+                    read=list(spec.read),
+                    write=list(spec.write),
+                    lock=list(spec.lock),
+                    call=list(spec.call),
+                )
+                await self._members.issue(endpoint, request)
+                return f"issued the token {whose.token_name}: {action.why}"
+            case Revoke(name=name):
+                await self._members.revoke(endpoint, name)
+                return f"revoked the token {name}: {action.why}"
+
+    async def _users(self, cluster: Key) -> Access:
+        """Those that name this cluster; or why they cannot be listed."""
+        try:
+            listed = await self._kube.list(names.API_VERSION, names.USER_KIND, self._namespace)
+        except KubeError as error:
+            if error.status == 404:
+                why = "RaftUsers are not served: install their CustomResourceDefinition (manifests/install.yaml)."
+            elif error.status == 403:
+                why = f"RaftUsers may not be listed: give the operator the rights that its chart has ({error.why})."
+            else:
+                raise
+            return Access(users=None, hidden=why)
+        found, unread = [], set()
+        for raw in listed:
+            try:
+                found.append(user(raw))
+            except ValidationError as error:
+                meta = raw["metadata"]
+                unread.add(names.user_token(meta["namespace"], meta["name"]))
+                log.warning("user_not_understood", namespace=meta["namespace"], name=meta["name"], why=str(error))
+        ours = sorted((one for one in found if one.cluster == cluster), key=lambda one: one.key)
+        return Access(users=tuple(ours), unread=frozenset(unread))
+
+    def _chosen(self, users: list[User], access: Access) -> list[User]:
+        lacking: list[User] = []
+        others: list[User] = []
+        for one in users:
+            known = access.tokens.get(one.token_name)
+            told = one.status.observed_generation == one.generation and _is_ready(one)
+            (others if told and known is not None and same_rights(one, known) else lacking).append(one)
+        failed = self._failed()
+        lacking = [one for one in lacking if one.key not in failed]
+        self._turn += LOOKS
+        return [*_some(lacking, self._turn), *_some(others, self._turn)]
+
+    async def _secret(self, one: User) -> tuple[Key, Manifest | None] | None:
+        try:
+            return one.key, await self._kube.get("v1", "Secret", *one.key)
+        except KubeError as error:
+            self._fail(one, error)
+            return None
+
+    def _fail(self, whose: User, error: Exception) -> None:
+        why = str(error)
+        if not isinstance(error, KubeError | MemberError):
+            why = f"Issuing the token failed: {reconcile_errors.describe(error)}"
+        self._failures[whose.key] = self._monotonic(), why.rstrip(". ") + "."
+
+    def _failed(self) -> dict[Key, str]:
+        """Whose last step failed a short while ago, and why."""
+        now = self._monotonic()
+        self._failures = {key: one for key, one in self._failures.items() if now - one[0] < RETRY_SECONDS}
+        return {key: why for key, (_, why) in self._failures.items()}
+
+
+def _some(users: list[User], turn: int) -> list[User]:
+    begin = turn % len(users) if len(users) > LOOKS else 0
+    return (users[begin:] + users[:begin])[:LOOKS]
+
+
+def _is_ready(one: User) -> bool:
+    return any(condition.status == "True" for condition in one.status.conditions)

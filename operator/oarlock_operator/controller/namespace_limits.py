@@ -1,0 +1,78 @@
+"""Chooses the defaults of a new cluster so that the admission rules of its namespace accept its pods.
+
+The API server is asked with dry runs, which need no permission to read LimitRanges, quotas or OpenShift's constraints.
+
+* A request that a LimitRange supplies is left to the LimitRange, because ours could be above its default limit or below
+  its minimum.
+* Pods name their user and groups unless the namespace rejects exactly that, as OpenShift does.
+"""
+
+from __future__ import annotations
+
+import re
+
+from ..diagnosis.tls_migration import stage
+from ..k8s.client import Kube, KubeError
+from ..resources import defaults
+from ..resources.defaults import NONE, REQUESTS, Defaults
+from ..resources.pod_settings import IDS, without_ids
+from ..resources.statefulset import CONTAINER, sample_pod, template
+from ..state.observed import Manifest, World
+
+REJECTED = (400, 403, 422, 500)  # An admission webhook that is down causes 500.
+NOT_READY = re.compile(
+    r'status unknown for quota|serviceaccount "default" not found|unable to find annotation openshift'
+)
+"""A namespace rejects every pod with these errors for a moment after it was created, so the reconcile is retried."""
+
+
+async def new_defaults(kube: Kube, world: World) -> str:
+    """Returns the defaults as JSON, or an empty string for an existing cluster. Raises KubeError."""
+    if not defaults.is_new(world) or world.cluster.deleting or world.cluster.paused:
+        return ""
+    base = Defaults(assigned_ids=await assigns_ids(kube, _pod(world, NONE)))
+    return (await _with_requests(kube, world, base)).model_dump_json()
+
+
+async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
+    """Returns True if this pod is rejected for its user or groups, but not once it names none. Raises KubeError."""
+
+    async def rejects_ids(spec: Manifest) -> bool:
+        result = await _dry_run(kube, {**pod, "spec": spec})
+        return isinstance(result, str) and any(field in result for field in IDS)
+
+    return await rejects_ids(pod["spec"]) and not await rejects_ids(without_ids(pod["spec"]))
+
+
+async def _with_requests(kube: Kube, world: World, base: Defaults) -> Defaults:
+    """If no candidate is accepted, the cause is something else, which the status of the cluster then reports."""
+    bare = await _dry_run(kube, _pod(world, base))
+    supplied = {} if isinstance(bare, str) else _requests(bare)
+    missing = tuple(request for request in REQUESTS if request[0] not in supplied)
+    subsets = dict.fromkeys([missing, *((request,) for request in missing)])
+    candidates = [base.model_copy(update={"requests": requests}) for requests in subsets]
+    for candidate in candidates:
+        if not isinstance(await _dry_run(kube, _pod(world, candidate)), str):
+            return candidate
+    return candidates[0] if isinstance(bare, str) else base
+
+
+def _requests(pod: Manifest) -> Manifest:
+    """Returns the requests of the member's container. A service mesh may have inserted its own container before it."""
+    member = next(one for one in pod["spec"]["containers"] if one["name"] == CONTAINER)
+    return dict(member.get("resources", {}).get("requests", {}))
+
+
+def _pod(world: World, candidate: Defaults) -> Manifest:
+    cluster = world.cluster.with_spec(resources=None)
+    return sample_pod(cluster.name, cluster.namespace, template(cluster, world.default_image, stage(world), candidate))
+
+
+async def _dry_run(kube: Kube, pod: Manifest) -> Manifest | str:
+    """Returns the pod as the API server would store it, or the reason why it is rejected."""
+    try:
+        return await kube.create(pod, dry_run=True)
+    except KubeError as error:
+        if error.status in REJECTED and not NOT_READY.search(error.why):
+            return error.why
+        raise

@@ -1,0 +1,393 @@
+"""Observe: live reads of one cluster, and the question to each member. The only reader of Kubernetes and members.
+
+Rules: nothing is decided here; an answer counts only if it comes from the very pod that was asked (name and uid), so
+that an address which moved to another pod is never mistaken for the old one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import datetime
+from typing import Any
+
+import structlog
+
+from oarlock.wire.admin import Role
+
+from .. import names
+from ..admin_client import MemberError, Members
+from ..api.spec import Spec
+from ..api.status import Status
+from ..diagnosis import copies, disk_loss
+from ..diagnosis.hibernation import places
+from ..diagnosis.storage_class import outlived
+from ..diagnosis.tls_migration import needed
+from ..k8s.client import Kube, KubeError, Manifest
+from ..planner import rollout
+from ..resources.admin_secret import TOKEN, is_copy, tokens_in
+from ..resources.common import orphaned, owned
+from ..resources.services import pod_services
+from ..state.observed import Around, Barrier, Cluster, Crash, Node, Pod, Seen, Volume, World
+from ..state.tls_stage import of_template
+
+log = structlog.get_logger(__name__)
+
+OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
+
+CHILDREN: tuple[tuple[str, str, Callable[[str], str]], ...] = (
+    ("v1", "Secret", names.admin_secret),
+    ("v1", "Secret", names.admin_copy),
+    ("v1", "Service", names.peers_service),
+    ("v1", "Service", str),
+    ("apps/v1", "StatefulSet", str),
+    ("policy/v1", "PodDisruptionBudget", str),
+    ("networking.k8s.io/v1", "NetworkPolicy", names.network_policy),
+)
+
+CERTIFICATES: tuple[tuple[str, str, Callable[[str], str]], ...] = (
+    ("v1", "Secret", names.certificate_secret),
+    ("v1", "Secret", names.authority_secret),
+    ("v1", "ConfigMap", names.authority_map),
+)
+
+
+async def objects(kube: Kube, namespace: str, name: str, uid: str) -> World | None:
+    """The cluster and its children, read live. None when this very object is gone. Raises KubeError."""
+    raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
+    if raw is None or raw["metadata"]["uid"] != uid:
+        return None
+    (pods, claims), found = await asyncio.gather(
+        asyncio.gather(
+            kube.list("v1", "Pod", namespace, f"{names.CLUSTER_LABEL}={name}"),
+            kube.list("v1", "PersistentVolumeClaim", namespace),
+        ),
+        asyncio.gather(*(kube.get(api, kind, namespace, naming(name)) for api, kind, naming in CHILDREN)),
+    )
+    children = {f"{kind}/{naming(name)}": child for (_, kind, naming), child in zip(CHILDREN, found, strict=True)}
+    present = {key: child for key, child in children.items() if child is not None}
+    copy = present.get(f"Secret/{names.admin_copy(name)}")
+    token = tokens_in(present.get(f"Secret/{names.admin_secret(name)}")).get(TOKEN, "")
+    spare = tokens_in(copy).get(TOKEN, "") if is_copy(copy) else ""
+    found_cluster, found_pods = cluster(raw), [one for one in (pod(name, item) for item in pods) if one is not None]
+    live = present.get(f"StatefulSet/{name}")
+    if awaits_backup(found_cluster, live):
+        found_cluster = replace(found_cluster, deleting=False, ending=True)
+    world = World(
+        cluster=found_cluster,
+        statefulset=live,
+        children=present,
+        pods=tuple(sorted(found_pods, key=lambda one: one.ordinal)),
+        volumes=tuple(sorted(filter(None, (volume(name, item) for item in claims)), key=lambda v: v.ordinal)),
+        token=token or spare,
+        spare_token=spare,
+        good_template=await _good_template(kube, found_cluster, live),
+    )
+    world = replace(world, children=present | await _pod_services(kube, world))
+    speaks = live is not None and of_template(live["spec"]["template"])
+    return await certificates(kube, world) if found_cluster.spec.tls or speaks or needed(world) else world
+
+
+async def _pod_services(kube: Kube, world: World) -> dict[str, Manifest]:
+    """Services of single pods: ours, wanted or not, and whatever else has a name that is wanted."""
+    of, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
+    try:
+        listed = await kube.list("v1", "Service", of.namespace, selector)
+    except KubeError as error:
+        if error.status != 403:  # a right that is newer than others: without it, none of them is taken away
+            raise
+        listed = []
+    ours = [one for one in listed if owned(one, of) or orphaned(one, of)]
+    found = {name: one for one in ours if names.ordinal_of_pod(of.name, name := one["metadata"]["name"]) is not None}
+    wanted = [one["metadata"]["name"] for one in pod_services(of, places(world))]
+    others = [name for name in wanted if name not in found]
+    answers = await asyncio.gather(*(kube.get("v1", "Service", of.namespace, name) for name in others))
+    found |= {name: one for name, one in zip(others, answers, strict=True) if one is not None}
+    return {f"Service/{name}": one for name, one in found.items()}
+
+
+async def certificates(kube: Kube, world: World) -> World:
+    """The same world with the operator's certificates, and the one that the spec names."""
+    of, present = world.cluster, dict(world.children)
+    given = of.spec.tls.secret_name if of.spec.tls is not None else None
+
+    async def nothing() -> None:
+        return None
+
+    *found, source = await asyncio.gather(
+        *(_permitted(kube, api, kind, of.namespace, naming(of.name)) for api, kind, naming in CERTIFICATES),
+        kube.get("v1", "Secret", of.namespace, given) if given else nothing(),
+    )
+    for (_, kind, naming), live in zip(CERTIFICATES, found, strict=True):
+        if live is not None:
+            present[f"{kind}/{naming(of.name)}"] = live
+    return replace(world, children=present, given_certificate=source)
+
+
+async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
+    """Without the right to read ConfigMaps, which is newer than others, nothing but that one is missing."""
+    try:
+        return await kube.get(api, kind, namespace, name)
+    except KubeError as error:
+        if error.status != 403 or kind != "ConfigMap":
+            raise
+        return None
+
+
+async def members(members: Members, world: World) -> World:
+    """The same world with what each member answers now, and the barrier of its leader. Never raises for a member.
+
+    If all refuse the token in the Secret, somebody has changed it: perhaps they know the one in its copy.
+    """
+    refused = False
+
+    async def ask(pod: Pod) -> Seen:
+        nonlocal refused
+        if not pod.ip:
+            return Seen(pod, None, pod.why or "its pod has no address yet")
+        if not world.token:
+            return Seen(pod, None, pod.why or "the operator has no admin token to ask it with")
+        try:
+            status = await members.status(world.endpoint(pod))
+        except MemberError as error:
+            refused |= error.status == 401
+            return Seen(pod, None, pod.why or error.why)
+        if status.name != pod.name or status.pod_uid != pod.uid:
+            return Seen(pod, None, f"{status.name} with pod uid {status.pod_uid} answers at its address")
+        return Seen(pod, status)
+
+    seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
+    if refused and world.spare_token not in ("", world.token) and not any(one.status for one in seen):
+        world = replace(world, token=world.spare_token)
+        seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
+    leading = [one for one in seen if one.status is not None and one.status.role is Role.LEADER]
+    founded = world.cluster.status.bootstrap
+    if founded is not None and founded.recovered_from:  # members of the lost cluster may be back, in a higher term
+        leading = [one for one in leading if one.status and one.status.cluster_id == founded.cluster_id]
+    barrier = None
+    if leading:
+        leader = max(leading, key=lambda one: one.status.term if one.status else 0)
+        assert leader.status is not None
+        try:
+            answer = await members.barrier(world.endpoint(leader.pod))
+            # The same term before and after: it was the leader when it told us its configuration.
+            if answer.term == leader.status.term:
+                barrier = Barrier(leader.status.node_id, answer.term)
+        except MemberError:
+            pass  # no barrier: the diagnosis says that there is no leader
+    return world.with_members(seen, barrier)
+
+
+async def _good_template(kube: Kube, of: Cluster, live: Manifest | None) -> Manifest | None:
+    """The last good pod template, as Kubernetes keeps it; only where it is to be written again."""
+    latch = of.status.rollout
+    if latch is None or not latch.failed_hash or not latch.revision or live is None:
+        return None
+    if live["metadata"].get("annotations", {}).get(names.TEMPLATE_ANNOTATION) == latch.good_hash:
+        return None
+    kept = await kube.get("apps/v1", "ControllerRevision", of.namespace, latch.revision)
+    return None if kept is None else rollout.of_revision(kept)
+
+
+async def around(kube: Kube, world: World) -> Around | None:
+    """Why pods are missing, the Nodes of silent disks, and who uses which claim: looked at where something is wrong.
+
+    Nodes and PersistentVolumes belong to no namespace; an operator that may not read them says so, and sees less.
+    """
+    replicas = world.live_replicas or 0
+    answered = {seen.pod.ordinal for seen in world.seen if seen.status is not None}
+    silent = [one for one in world.volumes if one.ordinal < replicas and one.ordinal not in answered]
+    if len(answered) >= replicas and not any(one.terminating or outlived(world, one) for one in world.volumes):
+        return None
+    mounts = _mounts(await kube.list("v1", "Pod", world.cluster.namespace))
+    warnings = await _warnings(kube, world)
+    silent = [one for one in silent if one.disk]
+    try:
+        found = await asyncio.gather(*(_hosts(kube, world, one) for one in silent))
+    except KubeError as error:
+        return Around(mounts=mounts, warnings=warnings, hidden=_hidden(error))
+    hosts = {one.disk: nodes for one, nodes in zip(silent, found, strict=True) if nodes is not None}
+    return Around(hosts, mounts, warnings)
+
+
+async def _warnings(kube: Kube, world: World) -> dict[str, str]:
+    """What keeps pods from being made, and claims from getting a disk: a quota, a StorageClass that is missing."""
+    cluster = world.cluster
+    asked = [("PersistentVolumeClaim", one.name) for one in world.volumes if one.pending]
+    if len(world.pods) < (world.live_replicas or 0):
+        asked.append(("StatefulSet", cluster.name))
+    found = {}
+    for kind, name in asked:
+        fields = f"type=Warning,involvedObject.kind={kind},involvedObject.name={name}"
+        try:
+            events = await kube.list("v1", "Event", cluster.namespace, fields=fields)
+        except KubeError as error:
+            log.warning("events_not_read", cluster=cluster.name, why=error.why)
+            break
+        if last := max(events, key=lambda one: str(one.get("lastTimestamp") or one.get("eventTime")), default=None):
+            found[name] = str(last.get("message", "")).strip()
+    return found
+
+
+async def _hosts(kube: Kube, world: World, volume: Volume) -> tuple[Node, ...] | None:
+    """What is left of the only Node that can use this volume; None when others may. Never asks for all Nodes."""
+    disk = await kube.get("v1", "PersistentVolume", "", volume.disk)
+    pods = [pod.node for pod in world.pods if pod.ordinal == volume.ordinal]
+    used = {name for name in (*pods, volume.node) if name}
+    host = disk_loss.only_host(disk, used) if disk is not None else None
+    if host is None:
+        return None
+    key, value = host
+    # By the name too: a Node whose labels were changed is still there.
+    queries = {("", f"metadata.name={name}") for name in used} | {
+        ("", f"metadata.name={value}") if key == disk_loss.NODE_NAME else (f"{key}={value}", "")
+    }
+    answers = await asyncio.gather(*(kube.list("v1", "Node", "", labels, fields=fields) for labels, fields in queries))
+    return tuple({raw["metadata"]["name"]: node(raw) for answer in answers for raw in answer}.values())
+
+
+def _hidden(error: KubeError) -> str:
+    return (
+        f"Nodes and PersistentVolumes cannot be read ({error}), so a Node that is gone is not noticed: if the disk of "
+        f"a member that does not answer is lost, say so with the annotation {names.REPLACE_ANNOTATION}=<its node id>."
+    )
+
+
+def _mounts(pods: list[Manifest]) -> dict[str, tuple[str, ...]]:
+    found: dict[str, tuple[str, ...]] = {}
+    for raw in pods:
+        for one in raw.get("spec", {}).get("volumes", []):
+            claim = one.get("persistentVolumeClaim", {}).get("claimName")
+            if claim and raw.get("status", {}).get("phase") not in ("Succeeded", "Failed"):
+                found[claim] = (*found.get(claim, ()), raw["metadata"]["name"])
+    return found
+
+
+def node(raw: Manifest) -> Node:
+    meta, taints = raw["metadata"], raw.get("spec", {}).get("taints") or []
+    off = any(taint["key"] == OUT_OF_SERVICE for taint in taints)
+    return Node(meta["name"], off)
+
+
+def cluster(raw: Manifest) -> Cluster:
+    meta = raw["metadata"]
+    return Cluster(
+        name=meta["name"],
+        namespace=meta["namespace"],
+        uid=meta["uid"],
+        generation=meta["generation"],
+        resource_version=meta["resourceVersion"],
+        spec=Spec.model_validate(raw.get("spec", {})),
+        status=Status.model_validate(raw.get("status", {})),
+        deleting="deletionTimestamp" in meta,
+        finalizers=tuple(meta.get("finalizers") or ()),
+        raw_status=raw.get("status", {}),
+        annotations=meta.get("annotations", {}),
+    )
+
+
+def awaits_backup(cluster: Cluster, statefulset: Manifest | None) -> bool:
+    """Is it being deleted, and held until its last backup exists?
+
+    Not where its children go already, or are to stay without it (`--cascade=foreground`, `--cascade=orphan`): nothing
+    may make or take them again.
+    """
+    if not cluster.deleting or names.FINAL_FINALIZER not in cluster.finalizers or cluster.spec.last_backup_to is None:
+        return False
+    if statefulset is None or {*names.CASCADES} & {*cluster.finalizers}:
+        return False
+    return owned(statefulset, cluster) and "deletionTimestamp" not in statefulset["metadata"]
+
+
+def pod(cluster_name: str, raw: Manifest) -> Pod | None:
+    meta, status = raw["metadata"], raw.get("status", {})
+    ordinal = names.ordinal_of_pod(cluster_name, meta["name"])
+    if ordinal is None:
+        return None
+    ready = next((c for c in status.get("conditions", []) if c["type"] == "Ready" and c["status"] == "True"), None)
+    return Pod(
+        name=meta["name"],
+        uid=meta["uid"],
+        ordinal=ordinal,
+        ip=status.get("podIP", ""),
+        ready=ready is not None,
+        terminating="deletionTimestamp" in meta,
+        revision=meta.get("labels", {}).get("controller-revision-hash", ""),
+        why=why(status),
+        node=raw.get("spec", {}).get("nodeName", ""),
+        waiting=_waiting(status),
+        created=_seconds(meta.get("creationTimestamp")),
+        resource_version=meta.get("resourceVersion", ""),
+        labels=meta.get("labels", {}),
+        ready_since=_seconds(ready.get("lastTransitionTime")) if ready is not None else 0.0,
+        crash=_crash(status) if "deletionTimestamp" not in meta else None,
+        tls_stage=of_template(raw),
+        scope=copies.scope_of_pod(raw, meta["name"]),
+        initializing=_initializing(raw),
+    )
+
+
+def _initializing(raw: Manifest) -> bool:
+    conditions = raw.get("status", {}).get("conditions", [])
+    done = any(one["type"] == "Initialized" and one["status"] == "True" for one in conditions)
+    return bool(raw.get("spec", {}).get("initContainers")) and not done
+
+
+def volume(cluster_name: str, raw: Manifest) -> Volume | None:
+    meta = raw["metadata"]
+    ordinal = names.ordinal_of_claim(cluster_name, meta["name"])
+    if ordinal is None:
+        return None
+    return Volume(
+        name=meta["name"],
+        ordinal=ordinal,
+        uid=meta["uid"],
+        cluster_uid=meta.get("labels", {}).get(names.CLUSTER_UID_LABEL, ""),
+        terminating="deletionTimestamp" in meta,
+        manifest=raw,
+    )
+
+
+def _seconds(stamp: str | None) -> float:
+    """Unix seconds of a Kubernetes time; 0 for none."""
+    return datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
+
+
+def _crash(status: dict[str, Any]) -> Crash | None:
+    """An evicted pod (phase Failed), and what a restarted Node ended (reason Unknown), are no crashes."""
+    if status.get("phase") == "Failed":
+        return None
+    for container in status.get("containerStatuses", []):
+        now, last = (container.get(state, {}).get("terminated") for state in ("state", "lastState"))
+        ended = now or last
+        if ended and ended.get("reason") not in ("Unknown", "ContainerStatusUnknown"):
+            restarts = int(container.get("restartCount", 0)) + bool(now)
+            return Crash(restarts, _seconds(ended.get("finishedAt")), exit_of(ended))
+    return None
+
+
+def exit_of(ended: dict[str, Any]) -> str:
+    """How a container ended, in words."""
+    reason = f" ({ended['reason']})" if ended.get("reason") not in (None, "Error", "Completed") else ""
+    return f"exit code {ended.get('exitCode')}{reason}"
+
+
+def _waiting(status: dict[str, Any]) -> str:
+    """The error for which a container waits; empty for none."""
+    for container in status.get("containerStatuses", []):
+        waiting = container.get("state", {}).get("waiting")
+        if waiting and waiting.get("reason") not in (None, "ContainerCreating", "PodInitializing"):
+            # The two alternate; a status that flickers with them would tell nobody more.
+            return "ImagePullBackOff" if waiting["reason"] == "ErrImagePull" else str(waiting["reason"])
+    return ""
+
+
+def why(status: dict[str, Any]) -> str:
+    """Why a pod does not run, in Kubernetes' words; empty when it does."""
+    if reason := _waiting(status):
+        return f"its container waits: {reason}"
+    for condition in status.get("conditions", []):
+        if condition["type"] == "PodScheduled" and condition["status"] != "True":
+            return f"its pod is not scheduled: {condition.get('message', 'no reason given')}"
+    return "" if status.get("phase") == "Running" else f"its pod is {status.get('phase', 'Unknown')}"

@@ -1,0 +1,295 @@
+"""One pass over one cluster:  observe -> diagnose -> ensure children -> plan -> act -> write status.
+
+Kubernetes is read when an event woke us, before anything is written, and at least every 30 s; members are asked in
+every pass. So a pass on remembered objects may find that something is to be done, but only a pass on objects read in
+the same pass does it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+import structlog
+
+from .. import names
+from ..admin_client import MemberError, Members
+from ..api.status import OperationStatus, Status
+from ..backoff import LONGEST_SECONDS, Backoff
+from ..diagnosis.diagnose import Diagnosis, diagnose
+from ..diagnosis.tls_migration import needed
+from ..k8s.client import Kube, KubeError
+from ..k8s.leader_election import Lease
+from ..metrics import Metrics
+from ..planner import action_descriptions, children, operation, plan
+from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation
+from ..state.observed import World
+from ..status import cluster_status, stall_detection
+from . import act, events, observe, reconcile_errors
+from .auth import Logins
+from .dry_run import refusal
+from .eviction import NotNow
+from .namespace_limits import new_defaults
+from .rollout_limiter import Turns
+
+log = structlog.get_logger(__name__)
+
+TIMEOUT_SECONDS = 60.0
+REREAD_SECONDS = 30.0
+QUIET_SECONDS = 5.0  # between questions to the members of a quiet cluster
+BUSY_SECONDS = 1.0  # while something is under way, and less and less often if nothing comes of it
+QUIET_REASONS = ("Idle", "Deleting", "EvictionRefused", "WaitingForOtherClusters", "RotatingToken")
+AT_ONCE_SECONDS = 0.0  # after an act: there may be a next
+
+
+def _rolls(latch: OperationStatus | None) -> bool:
+    return latch is not None and latch.type == "RollingUpdate"
+
+
+@dataclass(slots=True)
+class _Read:
+    """Objects as read from the API server, and when (monotonic seconds)."""
+
+    world: World
+    at: float
+
+
+class Reconciler:
+    """The passes over one RaftCluster. `monotonic` and `wall` are injected; a restart loses nothing that matters."""
+
+    def __init__(
+        self,
+        namespace: str,
+        name: str,
+        uid: str,
+        *,
+        kube: Kube,
+        members: Members,
+        lease: Lease,
+        metrics: Metrics,
+        default_image: str,
+        monotonic: Callable[[], float],
+        wall: Callable[[], datetime],
+        operator_namespace: str = "",
+        turns: Turns | None = None,
+        watch_namespace: str = "",
+    ):
+        self._namespace, self._name, self._uid = namespace, name, uid
+        self._kube, self._members, self._lease, self._metrics = kube, members, lease, metrics
+        self._default_image, self._operator_namespace = default_image, operator_namespace
+        self._monotonic, self._wall = monotonic, wall
+        self._turns = turns if turns is not None else Turns(1)
+        self._logins = Logins(kube, members, watch_namespace, monotonic)
+        self._read: _Read | None = None
+        self._backoff = Backoff()
+        self._progress = stall_detection.Progress()
+        self._failing_since: float | None = None
+        self._reported: Exception | None = None  # the last exception that a complete status has reported
+        self._told: tuple[Status, Status] | None = None  # the last status written, and as it was stored
+        metrics.introduce(namespace, name)
+
+    async def one_pass(self, *, woken: bool) -> float | None:
+        """Returns the seconds until the next pass, or None when the cluster is gone.
+
+        Whatever it raises is reported in the status first. The caller retries with backoff.
+        """
+        began = self._monotonic()
+        try:
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                delay = await self._pass(woken)
+        except Exception as error:
+            await self._report(error, began)
+            raise
+        finally:
+            self._metrics.duration.labels(self._namespace, self._name).observe(self._monotonic() - began)
+        self._failing_since = None
+        return delay
+
+    async def _report(self, error: Exception, began: float) -> None:
+        self._read = None
+        self._metrics.failures.labels(self._namespace, self._name).inc()
+        self._metrics.reconciles.labels(self._namespace, self._name, "error").inc()
+        if self._failing_since is None:
+            self._failing_since = began
+        if error is self._reported:
+            return
+        if isinstance(error, KubeError):
+            brief = began - self._failing_since < reconcile_errors.LASTING_SECONDS
+            if brief or not (self._lease.held or error.status == 403):  # another operator may have taken over
+                return
+        self._metrics.note_served(self._namespace, self._name, None)
+        await reconcile_errors.report(self._kube, self._namespace, self._name, self._uid, error, self._wall())
+
+    async def _pass(self, woken: bool) -> float | None:
+        if not await self._lease.ensure():
+            self._metrics.reconciles.labels(self._namespace, self._name, "standby").inc()
+            self._metrics.note_served(self._namespace, self._name, None)  # who holds the Lease says it
+            return QUIET_SECONDS
+        fresh = woken or self._read is None or self._monotonic() - self._read.at > REREAD_SECONDS
+        while True:
+            if fresh:
+                objects = await observe.objects(self._kube, self._namespace, self._name, self._uid)
+                if objects is None:
+                    self._turns.give(self._uid)
+                    return None
+                self._read = _Read(objects, self._monotonic())
+                self._metrics.seen.labels(self._namespace, self._name).set(self._wall().timestamp())
+            assert self._read is not None
+            world = await observe.members(self._members, self._read.world)
+            if fresh:
+                if needed(world) and not needed(self._read.world):  # as only members could tell
+                    self._read.world = read = await observe.certificates(self._kube, self._read.world)
+                    world = replace(world, children=read.children)
+                around = await observe.around(self._kube, world)
+                self._read.world = replace(self._read.world, around=around)
+                world = replace(world, around=around)
+            world = self._placed(world)
+            diagnosis = diagnose(world)
+            if fresh:
+                world = replace(world, new_defaults=await new_defaults(self._kube, world))
+                access, refused = await self._logins.look(world, diagnosis), await refusal(self._kube, world)
+                self._read.world = replace(self._read.world, access=access, refused=refused)
+                world = self._placed(replace(world, access=access, refused=refused))  # others may have begun meanwhile
+            steps = children.ensure(world, diagnosis)
+            decision = operation.latched(world, diagnosis, plan.plan(world, diagnosis))
+            self._progress.observe(world, diagnosis, decision, self._monotonic())
+            if fresh or (
+                not steps and isinstance(decision, Wait) and not self._status_differs(world, diagnosis, decision)
+            ):
+                break
+            fresh = True  # something is to be written: look again, at what is there now
+        if isinstance(decision, WriteOperation) and _rolls(decision.operation):
+            self._turns.hold(self._uid)
+        if fresh:
+            await self._logins.tell(world, self._wall())
+        return await self._write(world, diagnosis, steps, decision)
+
+    async def close(self) -> None:
+        """Let a successor start at once."""
+        self._turns.give(self._uid)
+        await self._lease.release()
+
+    def _placed(self, world: World) -> World:
+        """With what this operator knows besides: the time, its own settings, and whose turn it is."""
+        if _rolls(world.cluster.status.operation) and not world.cluster.spec.hibernated:
+            self._turns.hold(self._uid)
+        else:
+            self._turns.give(self._uid)
+        return replace(
+            world,
+            now=self._wall().timestamp(),
+            default_image=self._default_image,
+            operator_namespace=self._operator_namespace,
+            may_roll=self._turns.free(self._uid),
+        )
+
+    async def _write(self, world: World, diagnosis: Diagnosis, steps: list[children.Step], decision: Decision) -> float:
+        """Children, then at most one action, then the status: each only while the lease is held."""
+        error, doing, done, acted, refused = "", "Creating the child objects", [], False, False
+        required = [step for step in steps if not children.is_optional(step)]
+        try:
+            for step in steps:
+                self._guard()
+                try:
+                    done.append(await act.make(step, world, self._kube))
+                    log.info("object_applied", cluster=self._name, what=done[-1])
+                except KubeError as failed:
+                    if step in required:
+                        raise
+                    error = f"{doing} failed: {failed}."
+            if not isinstance(decision, Wait) and not required:  # an action is planned on children that match the spec
+                self._guard()
+                doing = action_descriptions.activity(decision)
+                if isinstance(decision, TakeSnapshot):
+                    world = replace(world, tried=await act.try_snapshot(decision, world, self._members))
+                    done.append(f"{decision.node_id}: {decision.why}")
+                elif isinstance(decision, KeepRights):
+                    done.append(await self._logins.do(decision, world, diagnosis))
+                else:
+                    done.append(await act.act(decision, world, self._kube, self._members))
+                acted = True
+                self._metrics.actions.labels(self._namespace, self._name, type(decision).__name__).inc()
+                log.info("action_done", cluster=self._name, what=done[-1])
+                await events.post(self._kube, world.cluster, events.of(decision), self._wall())
+        except NotNow as later:
+            decision, refused = later.wait, True
+        except (KubeError, MemberError) as failed:
+            error = f"{doing} failed: {failed}."
+        except Exception as failed:  # the cluster was observed, so the rest of the status is still right
+            with contextlib.suppress(Exception):  # then `_report` writes the original error
+                await self._write_status(
+                    world, diagnosis, decision, f"{doing} failed: {reconcile_errors.describe(failed)}."
+                )
+                self._reported = failed
+            raise
+        if done and not isinstance(decision, TakeSnapshot):
+            applied = [step.manifest for step in steps if isinstance(step, children.Apply)]
+            self._progress.wrote(", ".join(done), hash(repr((done, applied))), self._monotonic())
+        elif not error and stall_detection.is_idle(world, diagnosis, decision):
+            self._progress.forget()
+        if error:
+            self._metrics.failures.labels(self._namespace, self._name).inc()
+            log.warning("reconcile_failed", cluster=self._name, why=error)
+        self._metrics.reconciles.labels(self._namespace, self._name, "error" if error else "ok").inc()
+        if world.cluster.deleting:
+            self._metrics.note_served(self._namespace, self._name, None)
+        else:
+            await self._write_status(world, diagnosis, decision, error)
+        if steps or acted or error:
+            self._read = None  # what we know is older than what we did
+        delay = self._delay(decision, done, error, required=bool(required), acted=acted, refused=refused)
+        return max(delay, self._progress.delay_seconds()) if done else delay
+
+    def _delay(
+        self, decision: Decision, done: list[str], error: str, *, required: bool, acted: bool, refused: bool
+    ) -> float:
+        """Returns the seconds until the next pass. The text of an error is ignored, because it may differ each time."""
+        outcome = (done, bool(error), decision.reason if isinstance(decision, Wait) else type(decision))
+        if acted or (required and not error):
+            return self._backoff.after(outcome, AT_ONCE_SECONDS)
+        if error:
+            slowly = not required and isinstance(decision, Wait)
+            return self._backoff.after("error", QUIET_SECONDS if slowly else BUSY_SECONDS)
+        quiet = isinstance(decision, Wait) and (decision.blocked or decision.reason in QUIET_REASONS)
+        # Whoever only waits asks nobody but the members, and asks them as often as those of a quiet cluster.
+        most = LONGEST_SECONDS if refused else QUIET_SECONDS
+        waiting = outcome if refused else (outcome, decision)
+        return self._backoff.after(waiting, QUIET_SECONDS if quiet else BUSY_SECONDS, most)
+
+    def _guard(self) -> None:
+        if not self._lease.held:
+            raise KubeError(0, "the Lease was lost in the middle of a pass")
+
+    def _status_differs(self, world: World, diagnosis: Diagnosis, decision: Decision) -> bool:
+        return self._status(world, diagnosis, decision, "") != self._known(world.cluster.status)
+
+    def _status(self, world: World, diagnosis: Diagnosis, decision: Decision, error: str) -> Status:
+        stall = self._progress.stall(self._monotonic())
+        return cluster_status.status(world, diagnosis, decision, error or self._logins.error, self._wall(), stall)
+
+    def _known(self, live: Status) -> Status:
+        """The status in the object; or what was written, where an older CRD has dropped a part of that."""
+        seen = cluster_status.seen_part(live)
+        return self._told[0] if self._told is not None and self._told[1] == seen else seen
+
+    async def _write_status(self, world: World, diagnosis: Diagnosis, decision: Decision, error: str) -> None:
+        now = self._wall()
+        live = world.cluster.status
+        wanted, before = self._status(world, diagnosis, decision, error), self._known(live)
+        self._metrics.note_served(self._namespace, self._name, cluster_status.served(wanted, world.cluster))
+        if wanted == before:
+            return
+        found = cluster_status.happenings(before, wanted)
+        for happening in found:
+            if happening.kind is not None:
+                self._metrics.membership.labels(self._namespace, self._name, happening.kind).inc()
+        await events.post(self._kube, world.cluster, found, now)
+        manifest = cluster_status.manifest(world, wanted)
+        stored = await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
+        self._told = wanted, cluster_status.seen_part(Status.model_validate(stored.get("status", {})))
+        if self._read is not None:
+            cluster = replace(self._read.world.cluster, status=cluster_status.with_latches(wanted, live))
+            self._read.world = replace(self._read.world, cluster=cluster)

@@ -1,0 +1,65 @@
+"""Reports a reconcile that failed before it could write the status.
+
+The report depends on nothing but the raw RaftCluster, because any other code may be what failed. It uses a field
+manager of its own, so the rest of the status stays, and the next successful reconcile overwrites it.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import structlog
+
+from .. import names
+from ..k8s.client import Kube, KubeError, Manifest
+
+log = structlog.get_logger(__name__)
+
+MANAGER = "oarlock-operator-failure"
+REASON = "ReconcileError"
+LASTING_SECONDS = 10.0  # the API server fails single requests now and then, which is not worth a report
+LONGEST_ERROR = 1000  # characters
+UNKNOWN = "The operator cannot examine the cluster, which may still serve clients. See the condition Progressing."
+
+
+def describe(error: Exception) -> str:
+    """Returns the cause of a failure as a phrase that can follow "failed:"."""
+    if isinstance(error, KubeError):
+        return f"a request to the API server was not successful ({error})"
+    if isinstance(error, TimeoutError):
+        return "it timed out"
+    text = " ".join(f"{type(error).__name__}: {error}".split())[:LONGEST_ERROR].rstrip(":")
+    return f"the operator hit an unexpected error ({text}); its log has the traceback"
+
+
+def conditions(raw: Manifest, error: Exception, now: datetime) -> list[Manifest]:
+    """Returns the conditions of a RaftCluster that cannot be reconciled."""
+    before = {one["type"]: one for one in (raw.get("status") or {}).get("conditions") or ()}
+    failed = f"The reconcile failed: {describe(error)}. The operator retries at least every 30 seconds."
+    found = []
+    for type_, value, message in (
+        ("Available", "Unknown", UNKNOWN),
+        ("Progressing", "False", failed),
+        ("Degraded", "Unknown", UNKNOWN),
+    ):
+        old = before.get(type_, {})
+        since = old["lastTransitionTime"] if old.get("status") == value else now.strftime("%Y-%m-%dT%H:%M:%SZ")
+        times = {"observedGeneration": raw["metadata"]["generation"], "lastTransitionTime": since}
+        found.append({"type": type_, "status": value, "reason": REASON, "message": message, **times})
+    return found
+
+
+async def report(kube: Kube, namespace: str, name: str, uid: str, error: Exception, now: datetime) -> None:
+    """Writes the error to the conditions, unless it is there already. A failure to do so is only logged."""
+    try:
+        raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
+        if raw is None or raw["metadata"]["uid"] != uid:
+            return
+        wanted, live = conditions(raw, error, now), (raw.get("status") or {}).get("conditions") or ()
+        if any(one not in live for one in wanted):
+            meta = {"name": name, "namespace": namespace, "uid": uid}
+            body = {"observedGeneration": raw["metadata"]["generation"], "conditions": wanted}
+            manifest = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "status": body}
+            await kube.apply(manifest, manager=MANAGER, subresource="status")
+    except KubeError as failed:
+        log.warning("reconcile_failed", cluster=name, why=f"Writing the error to the status failed: {failed}")

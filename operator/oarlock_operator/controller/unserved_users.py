@@ -1,0 +1,134 @@
+"""The loop for RaftUsers that no cluster serves: their RaftCluster is missing, has no `spec.auth`, or is not up yet.
+
+A cluster's own loop writes the status of its RaftUsers only while it can ask a leader. This loop covers the rest. It
+writes with the resourceVersion that it has read, so it never overwrites a newer status from a cluster's loop.
+
+It also detaches client Secrets that were copied from another namespace. They hold the original cluster's endpoint and a
+token that is valid there, so applications in the copy would write to the original until the copy has a leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from datetime import datetime
+from functools import partial
+
+import structlog
+from pydantic import ValidationError
+
+from oarlock.wire.token import draw_client_token
+
+from .. import names
+from ..k8s.client import Kube, KubeError, Manifest
+from ..resources.client_secrets import detached, is_copy, token_name
+from ..state.users import Key, User, user
+from ..status import user_status
+from ..status.conditions import Judgement
+
+log = structlog.get_logger(__name__)
+
+POLL_SECONDS = 30.0
+GATHER_SECONDS = 1.0  # lets a burst of changes cause one listing
+MOST = 100  # statuses that are written, and Secrets that are read, in one pass
+WITHOUT_CLUSTER = ("ClusterNotFound", "AuthNotConfigured", "ClusterNotWatched")
+
+
+def ready(one: User, cluster: Manifest | None, watched: str) -> Judgement | None:
+    """Returns the condition Ready, or None if the cluster's loop knows better. An empty `watched` means all."""
+    say, where = partial(Judgement, "Ready"), "/".join(one.cluster)
+    told = next(iter(one.status.conditions), None)
+    current = told is not None and told.observed_generation == one.generation
+    if watched not in ("", one.cluster[0]):
+        why = f"This operator manages only namespace {watched}, so it cannot issue a token for RaftCluster {where}."
+        return None if current else say(None, "ClusterNotWatched", why)  # another operator may manage the cluster
+    if cluster is None or _is_deleted(cluster):
+        return say(False, "ClusterNotFound", f"RaftCluster {where} does not exist. Create it, or correct spec.cluster.")
+    if (cluster.get("spec") or {}).get("auth") is None:
+        why = f"RaftCluster {where} has no spec.auth, so the operator issues no tokens for it. Set spec.auth there."
+        return say(False, "AuthNotConfigured", why)
+    if _is_bootstrapped(cluster) and current and told is not None and told.reason not in WITHOUT_CLUSTER:
+        return None
+    why = f"The token is issued once RaftCluster {where} is available and not paused. Its conditions show its state."
+    return say(False, "TokenPending", why)
+
+
+def _is_deleted(cluster: Manifest) -> bool:
+    """A cluster that waits for its final backup still serves its users."""
+    meta = cluster["metadata"]
+    return "deletionTimestamp" in meta and names.FINAL_FINALIZER not in (meta.get("finalizers") or ())
+
+
+def _is_bootstrapped(cluster: Manifest) -> bool:
+    return bool(((cluster.get("status") or {}).get("bootstrap") or {}).get("clusterID"))
+
+
+class WaitingUsers:
+    """The passes of this loop. `namespace` is the one that the operator watches, or empty for all."""
+
+    def __init__(
+        self, kube: Kube, namespace: str, wall: Callable[[], datetime], gather_seconds: float = GATHER_SECONDS
+    ):
+        self._kube, self._namespace, self._wall, self._gather_seconds = kube, namespace, wall, gather_seconds
+        self._turn = 0
+
+    async def one_pass(self, *, woken: bool) -> float | None:
+        """Returns the seconds until the next pass. Raises KubeError."""
+        await asyncio.sleep(self._gather_seconds)
+        users = await self._users()  # before the clusters, so that a user is never newer than the list of clusters
+        listed = await self._kube.list(names.API_VERSION, names.KIND, self._namespace)
+        clusters = {(one["metadata"]["namespace"], one["metadata"]["name"]): one for one in listed}
+        secrets: list[tuple[Key, User | None]] = [
+            (key, None)
+            for key, one in clusters.items()
+            if (one.get("spec") or {}).get("auth") is not None and not _is_bootstrapped(one)
+        ]
+        secrets += [(one.cluster, one) for one, _ in users if all(c.status != "True" for c in one.status.conditions)]
+        start = self._turn % len(secrets) if secrets else 0
+        self._turn += MOST
+        for cluster, whose in (secrets[start:] + secrets[:start])[:MOST]:
+            await self._detach(cluster, whose)
+        written = 0
+        for one, version in users:
+            written += await self._tell(one, version, clusters.get(one.cluster))
+            if written == MOST:
+                return 0.0
+        return POLL_SECONDS
+
+    async def close(self) -> None:
+        """There is nothing to release."""
+
+    async def _users(self) -> list[tuple[User, str]]:
+        """Returns each RaftUser with its resourceVersion."""
+        found = []
+        for raw in await self._kube.list(names.API_VERSION, names.USER_KIND, self._namespace):
+            try:
+                found.append((user(raw), raw["metadata"]["resourceVersion"]))
+            except ValidationError:
+                continue  # a newer operator stored it; the loops of the clusters log that
+        return [(one, version) for one, version in found if not one.deleting]
+
+    async def _tell(self, one: User, version: str, cluster: Manifest | None) -> bool:
+        """Returns True if it has written the status."""
+        found = ready(one, cluster, self._namespace)
+        if found is None or (wanted := user_status.of(one, found, self._wall())) == one.status:
+            return False
+        manifest = user_status.manifest(one, wanted)
+        manifest["metadata"]["resourceVersion"] = version
+        try:
+            await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
+        except KubeError as error:
+            if error.status not in (404, 409):  # it was deleted or changed meanwhile
+                log.warning("users_not_told", user="/".join(one.key), why=str(error))
+            return False
+        return True
+
+    async def _detach(self, cluster: Key, whose: User | None) -> None:
+        key = whose.key if whose is not None else (cluster[0], names.client_admin(cluster[1]))
+        try:
+            live = await self._kube.get("v1", "Secret", *key)
+            if live is not None and is_copy(live, whose):
+                await self._kube.merge(detached(live, cluster, draw_client_token(token_name(whose))))
+                log.info("object_applied", what=f"gave the copied Secret {'/'.join(key)} a new endpoint and token")
+        except KubeError as error:
+            log.warning("users_not_told", secret="/".join(key), why=str(error))

@@ -1,0 +1,1 @@
+"""Interprets the observed state: which members are healthy, which disks are lost, and so on. Pure."""

@@ -1,0 +1,124 @@
+"""Recognizes what a backup tool copied from another cluster, or restored in place. Pure.
+
+A cluster's *scope* is `NAMESPACE/NAME`. Data, pod templates and credentials show the scope that they were made for.
+
+* A copy has the member ids and the peer URLs of its original. It is never managed as if it were that cluster.
+* A copy never uses the admin token or the CA of its original. This isolates members of any version.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from oarlock.scopes import scope_of
+from oarlock.tls import is_for, shown_by
+from oarlock.wire.admin import ConfigurationModel, StatusAnswer
+from oarlock.wire.recovery_decision import members_of
+
+from .. import names
+from ..resources.common import orphaned, owned
+from ..state.observed import Manifest, Pod, World, pair_of, quorum, voters_of
+
+
+def scope_of_pod(pod: Manifest, name: str) -> str:
+    """Returns the scope in the peer URL of a pod or a pod template, or an empty string. `name` is the pod's name."""
+    arguments = (argument for one in pod.get("spec", {}).get("containers", []) for argument in one.get("args") or [])
+    url = next((one.partition("=")[2] for one in arguments if one.startswith("--peer-url=")), "")
+    return scope_of(url.replace("$(POD_NAME)", name))
+
+
+def is_foreign(world: World, scope: str | None) -> bool:
+    """An unknown scope is not foreign."""
+    return bool(scope) and scope != world.cluster.scope
+
+
+def has_foreign_template(world: World) -> bool:
+    live = world.statefulset
+    first = names.pod(world.cluster.name, 0)
+    return live is not None and is_foreign(world, scope_of_pod(live["spec"]["template"], first))
+
+
+def foreign_pods(world: World) -> list[Pod]:
+    return [pod for pod in world.pods if is_foreign(world, pod.scope)]
+
+
+def copied_from(world: World, cluster_id: str) -> str:
+    """Returns the scope of the original if this cluster's data or pods are a copy, or an empty string.
+
+    Members of another cluster id do not count. After a copy was detached, they are only waiting to be reset.
+    """
+    answers = [seen.status for seen in world.seen if seen.status is not None]
+    scopes = [scope for one in answers if cluster_id in ("", one.cluster_id) for scope in _scopes_of_data(one)]
+    return next((scope for scope in (*scopes, *(pod.scope for pod in world.pods)) if is_foreign(world, scope)), "")
+
+
+def _scopes_of_data(status: StatusAnswer) -> Iterator[str]:
+    """A member of an older version does not know that it is a copy, but it reports the URL under which it joined."""
+    yield status.copied_from or ""
+    for member in members_of(status.configuration) if status.configuration is not None else ():
+        if member.id == status.node_id:
+            yield scope_of(member.peer_url)
+
+
+def restored(world: World, configuration: ConfigurationModel | None, lost: frozenset[str]) -> frozenset[str]:
+    """Returns the voters that run on a restored volume, if too few others are left to replace them one at a time."""
+    voters = voters_of(configuration) if configuration is not None else frozenset()
+    if len(voters - lost) >= quorum(len(voters) - 1):
+        return frozenset()
+    return frozenset(
+        seen.status.node_id
+        for seen in world.seen
+        if seen.status is not None
+        and seen.status.node_id in voters
+        and (volume := world.volume(seen.pod.ordinal)) is not None
+        and seen.status.volume_uid not in (None, volume.uid)
+    )
+
+
+def origin_of(secret: Manifest) -> str:
+    """Returns the scope that a Secret was made for. It is empty if an older operator made the Secret."""
+    return str(secret["metadata"].get("annotations", {}).get(names.ORIGIN_ANNOTATION, ""))
+
+
+def our_secret(world: World, name: str) -> Manifest | None:
+    """Returns the Secret unless it is absent or something other than an operator made it."""
+    live = world.children.get(f"Secret/{name}")
+    return live if live is not None and (owned(live, world.cluster) or orphaned(live, world.cluster)) else None
+
+
+def inherits_token(world: World, *, is_copy: bool) -> bool:
+    """Might another cluster accept the admin token?
+
+    A token of unknown origin is also replaced if it arrived without pods, because nothing depends on it yet.
+    """
+    name = world.cluster.name
+    admin = our_secret(world, names.admin_secret(name))
+    if admin is None and f"Secret/{names.admin_secret(name)}" in world.children:
+        return False
+    found = [one for one in (admin, our_secret(world, names.admin_copy(name))) if one is not None]
+    if any(is_foreign(world, origin_of(one)) for one in found):
+        return True
+    if not found or origin_of(found[0]):
+        return False
+    return is_copy or not (world.pods or owned(found[0], world.cluster))
+
+
+def inherits_authority(world: World, *, is_copy: bool) -> bool:
+    live = our_secret(world, names.authority_secret(world.cluster.name))
+    if live is None:
+        return False
+    return is_foreign(world, origin_of(live)) if origin_of(live) else is_copy or _certifies_others(world)
+
+
+def inherits_certificate(world: World, *, is_copy: bool) -> bool:
+    live = our_secret(world, names.certificate_secret(world.cluster.name))
+    if live is None:
+        return False
+    return is_foreign(world, origin_of(live)) if origin_of(live) else is_copy or _certifies_others(world)
+
+
+def _certifies_others(world: World) -> bool:
+    """The operator only ever stores a certificate that is valid for its cluster's members."""
+    pair, cluster = pair_of(world.certificate), world.cluster
+    host = f"{names.pod(cluster.name, 0)}.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
+    return pair is not None and not is_for(shown_by(pair.certificate)[0].names, host)

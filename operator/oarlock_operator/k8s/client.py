@@ -1,0 +1,298 @@
+"""A thin port to the Kubernetes API: dicts in, dicts out, over the asyncio client of the official package.
+
+Rules of this module: every request has a time-out (the client's own default is 300 s, longer than any lease);
+children are written by server-side apply and never by read-modify-write; nothing is cached; no discovery is asked
+for (the paths of the few kinds we use never change). The client's typed models are not used: they drop fields that
+are newer than themselves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+import time
+from typing import Any, Protocol, cast
+from urllib.parse import quote
+
+from aiohttp import ClientError
+from kubernetes.aio import client as aio_client
+from kubernetes.aio.client.rest import ApiException  # type: ignore[attr-defined]  # re-exported without saying so
+from kubernetes.aio.config import ConfigException
+from kubernetes.aio.dynamic import DynamicClient
+
+from .. import names
+from . import kubeconfig
+
+Manifest = dict[str, Any]
+
+REQUEST_TIMEOUT_SECONDS = 10.0
+ALL = "All"  # the only kind of dry run there is
+
+_PATHS = {
+    ("v1", "Pod"): ("/api/v1", "pods"),
+    ("v1", "Node"): ("/api/v1", "nodes"),
+    ("v1", "PersistentVolume"): ("/api/v1", "persistentvolumes"),
+    ("v1", "PersistentVolumeClaim"): ("/api/v1", "persistentvolumeclaims"),
+    ("v1", "Secret"): ("/api/v1", "secrets"),
+    ("v1", "ConfigMap"): ("/api/v1", "configmaps"),
+    ("v1", "Service"): ("/api/v1", "services"),
+    ("v1", "Event"): ("/api/v1", "events"),
+    ("apps/v1", "StatefulSet"): ("/apis/apps/v1", "statefulsets"),
+    ("apps/v1", "ControllerRevision"): ("/apis/apps/v1", "controllerrevisions"),
+    ("policy/v1", "PodDisruptionBudget"): ("/apis/policy/v1", "poddisruptionbudgets"),
+    ("networking.k8s.io/v1", "NetworkPolicy"): ("/apis/networking.k8s.io/v1", "networkpolicies"),
+    ("coordination.k8s.io/v1", "Lease"): ("/apis/coordination.k8s.io/v1", "leases"),
+    ("batch/v1", "Job"): ("/apis/batch/v1", "jobs"),
+    (names.API_VERSION, names.KIND): (f"/apis/{names.API_VERSION}", names.PLURAL),
+    (names.API_VERSION, names.USER_KIND): (f"/apis/{names.API_VERSION}", names.USER_PLURAL),
+    (names.API_VERSION, names.BACKUP_KIND): (f"/apis/{names.API_VERSION}", names.BACKUP_PLURAL),
+    (names.API_VERSION, names.SCHEDULE_KIND): (f"/apis/{names.API_VERSION}", names.SCHEDULE_PLURAL),
+}
+
+
+class KubeError(Exception):
+    """The API server refused, or could not be asked. `status` is 0 when there was no answer."""
+
+    def __init__(self, status: int, why: str):
+        super().__init__(f"{status or 'no answer'}: {why}")
+        self.status = status
+        self.why = why
+
+
+class Kube(Protocol):
+    """What the operator needs of Kubernetes. `get` gives None for what is not there; all else raises KubeError."""
+
+    async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None: ...
+    async def list(
+        self, api: str, kind: str, namespace: str, selector: str = "", fields: str = ""
+    ) -> list[Manifest]: ...
+    async def apply(
+        self,
+        manifest: Manifest,
+        *,
+        manager: str = names.MANAGER,
+        subresource: str = "",
+        force: bool = True,
+        dry_run: bool = False,
+    ) -> Manifest: ...
+    async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest: ...
+    async def replace(self, manifest: Manifest) -> Manifest: ...
+    async def merge(self, manifest: Manifest) -> Manifest: ...
+    async def delete(
+        self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False
+    ) -> None: ...
+    async def evict(self, manifest: Manifest) -> None: ...
+    async def served(self, plural: str = names.PLURAL) -> bool: ...
+
+
+class KubeClient:
+    """The port over a real API server."""
+
+    def __init__(self, configuration: aio_client.Configuration):
+        self._client = _client(configuration)
+        self._before: DynamicClient | None = None
+        self._renewed = -math.inf
+        self._renewing = asyncio.Lock()
+
+    @classmethod
+    async def connect(cls) -> KubeClient:
+        """Raises CannotStart where no configuration of use is found."""
+        return cls(await kubeconfig.load())
+
+    async def close(self) -> None:
+        for client in (self._client, self._before):
+            if client is not None:
+                await client.client.close()
+
+    async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
+        try:
+            return await self._request("get", _path(api, kind, namespace, name))
+        except KubeError as error:
+            if error.status == 404:
+                return None
+            raise
+
+    async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
+        """Every object of a kind in a namespace, read from etcd (not from a watch cache: a stale list is a lie).
+
+        `selector` is one of labels, `fields` one of fields (`involvedObject.name=x`).
+        """
+        answer = await self._request(
+            "get", _path(api, kind, namespace), label_selector=selector or None, field_selector=fields or None
+        )
+        return [{"apiVersion": api, "kind": kind, **item} for item in answer["items"]]
+
+    async def apply(
+        self,
+        manifest: Manifest,
+        *,
+        manager: str = names.MANAGER,
+        subresource: str = "",
+        force: bool = True,
+        dry_run: bool = False,
+    ) -> Manifest:
+        """Server-side apply. With resourceVersion or uid in the manifest another object is refused (409 or 422).
+
+        `dry_run`: everything is checked as if it were meant, and nothing is written.
+        """
+        path = _path_of(manifest) + (f"/{subresource}" if subresource else "")
+        return await self._request(
+            "patch",
+            path,
+            body=manifest,
+            content_type="application/apply-patch+yaml",
+            field_manager=manager,
+            force_conflicts="true" if force else "false",
+            dry_run=ALL if dry_run else None,
+        )
+
+    async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest:
+        path = _path(manifest["apiVersion"], manifest["kind"], manifest["metadata"]["namespace"])
+        dry = ALL if dry_run else None
+        return await self._request("post", path, body=manifest, field_manager=names.MANAGER, dry_run=dry)
+
+    async def replace(self, manifest: Manifest) -> Manifest:
+        return await self._request("put", _path_of(manifest), body=manifest, field_manager=names.MANAGER)
+
+    async def merge(self, manifest: Manifest) -> Manifest:
+        """Merge patch: what the manifest names is so, whoever else manages it. With resourceVersion, another version of
+        the object is refused (409)."""
+        kind = "application/merge-patch+json"
+        return await self._request("patch", _path_of(manifest), body=manifest, content_type=kind)
+
+    async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False) -> None:
+        """Delete exactly this object, by uid; `unchanged`: only as it was read; `orphan`: what it owns stays; `wait`:
+        it stays until what it owns is gone.
+
+        One that is gone is no error.
+        """
+        meta = manifest["metadata"]
+        preconditions = {"uid": meta["uid"]} | ({"resourceVersion": meta["resourceVersion"]} if unchanged else {})
+        body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions}
+        if orphan or wait:
+            body["propagationPolicy"] = "Orphan" if orphan else "Foreground"
+        try:
+            await self._request("delete", _path_of(manifest), body=body)
+        except KubeError as error:
+            if error.status != 404:
+                raise
+
+    async def evict(self, manifest: Manifest) -> None:
+        """Evict exactly this pod, by uid. KubeError 429 while a disruption budget forbids it; one gone is no error."""
+        meta = manifest["metadata"]
+        path = _path("v1", "Pod", meta["namespace"], meta["name"])
+        body = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": meta["name"], "namespace": meta["namespace"]},
+            "deleteOptions": {"preconditions": {"uid": meta["uid"]}},
+        }
+        try:
+            await self._request("post", f"{path}/eviction", body=body)
+        except KubeError as error:
+            if error.status != 404:
+                raise
+
+    async def served(self, plural: str = names.PLURAL) -> bool:
+        """Is this custom resource of ours served? Who starts to watch before it is stays blind for ever."""
+        try:
+            answer = await self._request("get", f"/apis/{names.API_VERSION}")
+        except KubeError as error:
+            if error.status == 404:
+                return False
+            raise
+        return any(resource["name"] == plural for resource in answer["resources"])
+
+    async def unreadable(self, namespace: str) -> str:
+        """Why RaftClusters cannot be read, in a namespace or in all; nothing if they can. Asks for one at most."""
+        try:
+            await self._request("get", _path(names.API_VERSION, names.KIND, namespace), limit=1)
+        except KubeError as error:
+            absent = f"{names.PLURAL}.{names.GROUP} is not served"
+            return absent if error.status == 404 else f"the API server lets no RaftCluster be read: {error}"
+        return ""
+
+    async def _request(self, method: str, path: str, **parameters: Any) -> Manifest:
+        client = self._client
+        try:
+            return await _ask(client, method, path, **parameters)
+        except KubeError as error:
+            if error.status != 401 or not await self._renew(client):
+                raise
+        return await _ask(self._client, method, path, **parameters)
+
+    async def _renew(self, refused: DynamicClient) -> bool:
+        """Are there other credentials than those that were refused? Raises KubeError where none can be had."""
+        async with self._renewing:
+            if self._client is not refused:
+                return True  # by another request, meanwhile
+            if time.monotonic() - self._renewed < kubeconfig.RENEW_SECONDS:
+                return False
+            try:
+                client = _client(await kubeconfig.load())
+            except kubeconfig.NoAccess as error:
+                raise KubeError(401, str(error)) from error
+            finally:
+                self._renewed = time.monotonic()
+            if self._before is not None:
+                await self._before.client.close()  # no request lasts until the renewal after the next
+            self._before, self._client = self._client, client
+            return True
+
+
+def _client(configuration: aio_client.Configuration) -> DynamicClient:
+    return DynamicClient(aio_client.ApiClient(configuration))  # type: ignore[no-untyped-call]  # has no annotations
+
+
+async def _ask(client: DynamicClient, method: str, path: str, **parameters: Any) -> Manifest:
+    try:
+        response = await client.request(
+            method, path, serialize=False, _request_timeout=REQUEST_TIMEOUT_SECONDS, **parameters
+        )
+        return _accepted(await response.json())
+    except ApiException as error:
+        raise KubeError(int(error.status or 0), _message(error)) from error
+    except (ClientError, TimeoutError, OSError, ValueError, ConfigException) as error:
+        # A ValueError is a body that is no JSON; a ConfigException, a service account without its token.
+        raise KubeError(0, f"{type(error).__name__}: {error}") from error
+
+
+def _accepted(answer: Any) -> Manifest:
+    """The object in an answer with a status of success. Raises KubeError where the body says that it is a failure."""
+    if not isinstance(answer, dict):
+        raise KubeError(0, f"the answer is no object: {str(answer)[:100]}")
+    if answer.get("kind") == "Status" and answer.get("status") == "Failure":
+        raise KubeError(int(answer.get("code") or 500), str(answer.get("message") or "no reason given"))
+    return cast(Manifest, answer)
+
+
+def _path(api: str, kind: str, namespace: str, name: str = "") -> str:
+    """An empty namespace is that of what belongs to none. Raises KubeError for a name that no object can have."""
+    prefix, plural = _PATHS[(api, kind)]
+    inside = f"/namespaces/{_segment(namespace)}" if namespace else ""
+    return f"{prefix}{inside}/{plural}" + (f"/{_segment(name)}" if name else "")
+
+
+def _segment(name: str) -> str:
+    """Returns a name as one segment of a path. Names also come from fields that users fill in freely.
+
+    Quoting is not enough for slashes and dots, because servers decode a path before they resolve it. Kubernetes allows
+    no such name, so the object does not exist.
+    """
+    if name in (".", "..") or "/" in name or "%" in name:
+        raise KubeError(404, f"{name!r} is not a valid name of a Kubernetes object")
+    return quote(name, safe="")
+
+
+def _path_of(manifest: Manifest) -> str:
+    meta = manifest["metadata"]
+    return _path(manifest["apiVersion"], manifest["kind"], meta["namespace"], meta["name"])
+
+
+def _message(error: ApiException) -> str:
+    """The sentence in the API server's Status body, or what there is instead."""
+    try:
+        return str(json.loads(error.body or "")["message"])
+    except (TypeError, ValueError, KeyError):
+        return str(error.reason or error.body or "no reason given")

@@ -1,0 +1,47 @@
+"""Whose loop a change of a RaftBackup or a RaftBackupSchedule wakes: that of its namespace.
+
+Our own status writes are no news. What is remembered is bounded by the objects that there are.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping
+from typing import Any
+
+from ..backups.restore_plan import OPEN
+from .loops import Loops
+
+
+class BackupNews:
+    def __init__(self, loops: Loops):
+        """`loops`: one for each namespace that has had a backup."""
+        self._loops = loops
+        self._known: dict[str, Any] = {}  # by uid
+        self._counter = itertools.count()
+
+    def hear(self, raw: Mapping[str, Any], *, gone: bool) -> None:
+        """One event of a watch."""
+        meta = raw["metadata"]
+        now = meta.get("generation"), meta.get("deletionTimestamp")
+        before = self._known.pop(meta["uid"], None) if gone else self._known.get(meta["uid"])
+        if not gone:
+            self._known[meta["uid"]] = now
+        if gone or now != before:
+            self._wake(meta["namespace"])
+
+    def cluster(self, raw: Mapping[str, Any], *, gone: bool = False) -> None:
+        """A RaftCluster was seen: one that begins or ends with a backup needs this loop, too."""
+        if gone:
+            self._known.pop(raw["metadata"]["uid"], None)
+            return
+        if (raw.get("spec") or {}).get("finalBackup") == "Required" or raw["metadata"].get("finalizers"):
+            self.hear(raw, gone=False)
+        begins = ((raw.get("spec") or {}).get("bootstrap") or {}).get("restore")
+        status = raw.get("status") or {}
+        unsettled = (status.get("restore") or {}).get("reason") in OPEN
+        if unsettled or (begins and not (status.get("bootstrap") or {}).get("clusterID")):
+            self._wake(raw["metadata"]["namespace"])
+
+    def _wake(self, namespace: str) -> None:
+        self._loops.cluster_seen(namespace, "backups", "", next(self._counter))

@@ -1,0 +1,100 @@
+"""Decides when the operator must restart because it no longer hears of changes.
+
+kopf does not report the state of its watches. It retries a rejected watch forever, and after a watch has failed its
+shutdown can hang. So the watch requests are observed here, and the process exits when a background task ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Any
+
+from aiohttp import ClientHandlerType, ClientRequest, ClientResponse
+
+from ..settings import MustRestart
+
+REJECTED_SECONDS = 30.0  # an API server may reject requests briefly while it starts
+SILENT_SECONDS = 420.0  # a watch is opened again after 330 s at the latest
+REJECTIONS = (401, 403, 404)
+
+
+@dataclass(frozen=True, slots=True)
+class _Watch:
+    """The state of one watch. Times are monotonic seconds."""
+
+    requested_at: float
+    worked: bool = False
+    rejected_since: float | None = None
+    status: int = 0
+
+
+class Watches:
+    """Tracks the watch of each resource, by its plural name. `dead` and `rejected` may be called from any thread."""
+
+    def __init__(self, monotonic: Callable[[], float]):
+        self._monotonic = monotonic
+        self._watches: dict[str, _Watch] = {}
+
+    def expect(self, plurals: Collection[str]) -> None:
+        """Starts to track the watches of these resources."""
+        self._watches = dict.fromkeys(plurals, _Watch(self._monotonic()))
+
+    async def middleware(self, request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
+        """Observes the requests of an aiohttp session."""
+        plural = request.url.name
+        self.record(plural, 0)
+        response = await handler(request)
+        if "watch" in request.url.query or not response.ok:  # permission to list does not imply permission to watch
+            self.record(plural, response.status)
+        return response
+
+    def record(self, plural: str, status: int) -> None:
+        """Records a request for a resource. `status` is the HTTP status of the response, or 0 if there is none yet."""
+        before, now = self._watches.get(plural), self._monotonic()
+        if before is None:
+            return
+        if status == 200:
+            self._watches[plural] = _Watch(now, worked=True)
+        elif status in REJECTIONS:
+            since = now if before.rejected_since is None else before.rejected_since
+            self._watches[plural] = _Watch(now, before.worked, since, status)
+        else:
+            self._watches[plural] = _Watch(now, before.worked, before.rejected_since, before.status)
+
+    def dead(self) -> str:
+        """Returns why the operator should restart, or an empty string.
+
+        A watch that has never worked in this process does not count, because another restart would not repair it. Nor
+        does an unreachable API server, because the watches resume when it is back.
+        """
+        for plural, watch in self._watches.items():
+            if self._monotonic() - watch.requested_at > SILENT_SECONDS:
+                return f"the watch of {plural} has stopped"
+        return self.rejected([plural for plural, watch in self._watches.items() if watch.worked])
+
+    def rejected(self, plurals: Collection[str]) -> str:
+        """Returns a sentence about the first of these watches that the API server keeps rejecting, if there is one."""
+        for plural in plurals:
+            watch = self._watches.get(plural)
+            since = watch.rejected_since if watch is not None else None
+            if watch is not None and since is not None and self._monotonic() - since > REJECTED_SECONDS:
+                return (
+                    f"the API server rejects the watch of {plural} with status {watch.status}: "
+                    "check the operator's permissions and CustomResourceDefinitions"
+                )
+        return ""
+
+
+async def supervise(main: asyncio.Task[None], background: Collection[asyncio.Task[Any]]) -> None:
+    """Returns when `main` returns. Raises MustRestart if it fails, or if a background task ends before it."""
+    done, _ = await asyncio.wait({main, *background}, return_when=asyncio.FIRST_COMPLETED)
+    task = main if main in done else done.pop()
+    error = None if task.cancelled() else task.exception()
+    if isinstance(error, MustRestart):
+        raise error
+    if error is not None:
+        raise MustRestart(f"the task '{task.get_name()}' failed: {type(error).__name__}: {error}") from error
+    if task is not main or task.cancelled():
+        raise MustRestart(f"the task '{task.get_name()}' ended unexpectedly")

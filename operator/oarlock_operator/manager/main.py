@@ -1,0 +1,258 @@
+"""Composes everything that runs RaftClusters, and runs it until SIGTERM."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import signal
+import time
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from functools import partial
+from importlib.metadata import version
+
+import httpx
+import structlog
+
+from .. import names
+from ..admin_client import Members
+from ..backups.observe import ask_over_http
+from ..backups.reconcile import BackupPasses
+from ..controller.reconcile import Reconciler
+from ..controller.rollout_limiter import Turns
+from ..controller.unserved_users import WaitingUsers
+from ..k8s.client import Kube, KubeClient, KubeError, Manifest
+from ..k8s.leader_election import Lease
+from ..metrics import Metrics
+from ..planner.rules.rolling_update import ROLLING
+from ..settings import CannotStart, MustRestart, Settings
+from . import watches as handlers
+from .health_server import serve
+from .liveness import Watches, supervise
+from .loops import STALE_SECONDS, Loops
+from .readiness import Readiness
+
+log = structlog.get_logger(__name__)
+
+
+SERVED_SECONDS = 5
+ENDING_SECONDS = 10.0  # kopf needs up to 5 s after its cleanup handlers
+
+
+class Pulse:
+    """Is the event loop turning? Beaten once a second from within, read from the thread that answers the probe."""
+
+    def __init__(self) -> None:
+        self.beat = time.monotonic()
+
+    async def run(self) -> None:
+        while True:
+            self.beat = time.monotonic()
+            await asyncio.sleep(1)
+
+    def stale(self) -> bool:
+        return time.monotonic() - self.beat > STALE_SECONDS / 2
+
+
+async def until_served(kube: Kube, namespace: str) -> list[Manifest]:
+    """Wait for the custom resource: an operator that starts to watch before it exists stays blind for ever.
+
+    The RaftClusters of the namespace, or of all when it is empty.
+    """
+    said = ""
+    while True:
+        try:
+            if await kube.served():
+                return await kube.list(names.API_VERSION, names.KIND, namespace)
+            why = f"{names.PLURAL}.{names.GROUP} is not served yet"
+        except KubeError as error:
+            why = str(error)
+        if why != said:
+            log.info("start_delayed", why=why)
+            said = why
+        await asyncio.sleep(1)
+
+
+async def users_served(kube: Kube) -> bool:
+    """Are RaftUsers there to be watched? RaftClusters are managed without them, too."""
+    why = await _unserved(kube, names.USER_PLURAL, "changes of RaftUsers are not noticed at once")
+    if why:
+        log.warning("raftusers_not_watched", why=why)
+    return not why
+
+
+async def backups_served(kube: Kube) -> bool:
+    """Are RaftBackups and their schedules there? RaftClusters are managed without them, too."""
+    for plural in (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL):
+        if why := await _unserved(kube, plural, "no backups are made"):
+            log.warning("raftbackups_not_watched", why=why)
+            return False
+    return True
+
+
+async def _unserved(kube: Kube, plural: str, otherwise: str) -> str:
+    """Why the kind is not there; "" if it is. Whoever installs several definitions at once has the one served a moment
+    after the other."""
+    for _ in range(SERVED_SECONDS):
+        try:
+            if await kube.served(plural):
+                return ""
+        except KubeError:
+            return ""  # nobody knows
+        await asyncio.sleep(1)
+    return (
+        f"{plural}.{names.GROUP} is not served: install its CustomResourceDefinition. Until then "
+        f"RaftClusters are managed as ever, and {otherwise}."
+    )
+
+
+async def restart_when_served(kube: Kube, missing: Iterable[tuple[str, ...]]) -> None:
+    """Raises MustRestart once all resources of one of the `missing` groups are served. Watches are set up only once."""
+    while True:
+        await asyncio.sleep(SERVED_SECONDS)
+        for plurals in missing:
+            with contextlib.suppress(KubeError):  # the readiness probe reports an API server that is away
+                if all([await kube.served(plural) for plural in plurals]):
+                    raise MustRestart(f"{plurals[0]}.{names.GROUP} is served now, and must be watched")
+
+
+async def restart_when_hung(ended: asyncio.Event) -> None:
+    """Raises MustRestart if kopf does not return after its watches have ended, which happens after a failed watch."""
+    await ended.wait()
+    await asyncio.sleep(ENDING_SECONDS)
+    raise MustRestart("the watches have ended; the preceding log lines have the cause")
+
+
+def take_up(clusters: Iterable[Manifest], turns: Turns, loops: Loops) -> None:
+    """Clusters that an earlier operator left in a rolling update hold their turns before any other asks for one.
+
+    Their loops begin here, so that a turn is given back also where the object is gone by now.
+    """
+    for cluster in clusters:
+        meta, operation = cluster["metadata"], cluster.get("status", {}).get("operation") or {}
+        if operation.get("type") == ROLLING and not cluster.get("spec", {}).get("hibernated"):
+            turns.hold(meta["uid"])
+            loops.cluster_seen(meta["namespace"], meta["name"], meta["uid"], None)
+
+
+def end_on_signals() -> None:
+    """SIGTERM and SIGINT cancel this task. kopf puts its own handlers in their place when it begins to watch."""
+    task = asyncio.current_task()
+    assert task is not None
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+
+
+async def operate(settings: Settings) -> None:
+    """Until SIGTERM or SIGINT: then it returns, or is cancelled where it was still starting.
+
+    Raises CannotStart and MustRestart. After MustRestart, tasks of kopf may be left that cannot be cancelled.
+    """
+    end_on_signals()
+    kube = await KubeClient.connect()
+    http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_keepalive_connections=50))
+    members, metrics, pulse = Members(http), Metrics(), Pulse()
+    turns = Turns(settings.rolling_clusters)
+
+    def make(namespace: str, name: str, uid: str) -> Reconciler:
+        return Reconciler(
+            namespace,
+            name,
+            uid,
+            kube=kube,
+            members=members,
+            lease=Lease(kube, namespace, name, uid, settings.identity, time.monotonic),
+            metrics=metrics,
+            default_image=settings.node_image,
+            monotonic=time.monotonic,
+            wall=lambda: datetime.now(UTC),
+            operator_namespace=settings.namespace,
+            turns=turns,
+            watch_namespace=settings.watch_namespace,
+        )
+
+    loops = Loops(
+        make, monotonic=time.monotonic, rng=random.Random(), on_count=metrics.clusters.set, on_gone=metrics.forget
+    )
+
+    def make_backups(namespace: str, name: str, uid: str) -> BackupPasses:
+        return BackupPasses(
+            namespace,
+            kube=kube,
+            image=settings.image,
+            metrics=metrics,
+            wall=lambda: datetime.now(UTC),
+            ask=partial(ask_over_http, http),
+        )
+
+    backups = Loops(make_backups, monotonic=time.monotonic, rng=random.Random())
+
+    waiting = Loops(
+        lambda *_: WaitingUsers(kube, settings.watch_namespace, lambda: datetime.now(UTC)),
+        monotonic=time.monotonic,
+        rng=random.Random(),
+    )
+    watches, ended = Watches(time.monotonic), asyncio.Event()
+
+    async def stop_loops() -> None:
+        await asyncio.gather(loops.stop(), backups.stop(), waiting.stop())
+
+    async def on_exit() -> None:
+        try:
+            await stop_loops()
+        finally:
+            ended.set()
+
+    def sick() -> str:
+        if ended.is_set():
+            return "the watches have ended"
+        if why := watches.dead():
+            return why
+        if pulse.stale():
+            return "the event loop is blocked"
+        stale = [*loops.stale(), *backups.stale(), *waiting.stale()]
+        return f"no pass finished for too long: {', '.join(stale)}" if stale else ""
+
+    readiness = Readiness(time.monotonic)
+
+    def unready() -> str:
+        return readiness.unready() or watches.rejected(handlers.REQUIRED)
+
+    try:
+        _, stop_serving = serve(settings.host, settings.port, metrics.registry, sick, unready)
+    except OSError as error:
+        raise CannotStart(f"cannot listen on {settings.host}:{settings.port}: {error.strerror}") from None
+    ready = readiness.run(lambda: kube.unreadable(settings.watch_namespace))
+    beside = [
+        asyncio.create_task(pulse.run(), name="pulse"),
+        asyncio.create_task(ready, name="readiness"),
+        asyncio.create_task(restart_when_hung(ended), name="end of the watches"),
+    ]
+    try:
+        log.info(
+            "operator_started", version=version("oarlock"), identity=settings.identity, node_image=settings.node_image
+        )
+        take_up(await until_served(kube, settings.watch_namespace), turns, loops)
+        users = await users_served(kube)
+        served = backups if await backups_served(kube) else None
+        optional = {(names.USER_PLURAL,): users, (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL): served is not None}
+        missing = [plurals for plurals, watched in optional.items() if not watched]
+        beside.append(asyncio.create_task(restart_when_served(kube, missing), name="missing resources"))
+        watching = handlers.run(
+            loops,
+            on_exit,
+            settings.watch_namespace,
+            users=users,
+            backups=served,
+            watches=watches,
+            waiting=waiting if users else None,
+        )
+        await supervise(asyncio.create_task(watching, name="watches"), beside)
+    finally:
+        await stop_loops()  # where kopf has not done it: it was not watching yet
+        for task in beside:
+            task.cancel()
+        await members.close()
+        await kube.close()
+        stop_serving()

@@ -1,0 +1,1 @@
+"""Decides on the next action and on the child objects to apply. Pure."""

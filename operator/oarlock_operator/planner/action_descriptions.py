@@ -1,0 +1,91 @@
+"""Plain words for actions and operations, as they appear in conditions and Events. Pure."""
+
+from __future__ import annotations
+
+from ..api.status import OperationStatus
+from .actions import (
+    Action,
+    Bootstrap,
+    Configure,
+    Decision,
+    DeleteVolume,
+    KeepRights,
+    Note,
+    Recover,
+    RemovePod,
+    Reset,
+    TakeSnapshot,
+    TakeVolume,
+    Transfer,
+    Wake,
+    WriteLatch,
+    WriteOperation,
+    WriteRecovery,
+    WriteRollout,
+    WriteTokens,
+)
+
+_ACTIONS: dict[type, tuple[str, str]] = {  # the reason of the condition Progressing, and the activity
+    WriteLatch: ("Bootstrap", "Recording the cluster's identity"),
+    Bootstrap: ("Bootstrap", "Bootstrapping the cluster"),
+    Note: ("PreparingMember", "Preparing a new member"),
+    Reset: ("ResetMember", "Moving a member's old data to quarantine"),
+    Configure: ("ChangingMembers", "Changing the membership"),
+    Transfer: ("TransferringLeadership", "Transferring the leadership"),
+    DeleteVolume: ("DeleteVolume", "Deleting a volume claim"),
+    TakeVolume: ("AdoptingVolume", "Adopting a volume claim"),
+    RemovePod: ("RestartingPod", "Restarting a pod"),
+    WriteOperation: ("Reconciling", "Recording the current operation"),
+    WriteRollout: ("RollingUpdate", "Recording the state of the rolling update"),
+    WriteTokens: ("RotatingToken", "Replacing the admin token"),
+    WriteRecovery: ("Recovering", "Recording the state of the recovery"),
+    Recover: ("Recovering", "Recovering the quorum"),
+    Wake: ("Recovering", "Unfreezing the members"),
+    TakeSnapshot: ("Reconciling", "Requesting a snapshot"),
+    KeepRights: ("Reconciling", "Updating the client tokens"),
+}
+_OTHER = ("Reconciling", "Changing the cluster")
+
+_OPERATIONS = {
+    "Bootstrap": "Bootstrapping the cluster with {voters}",
+    "ScaleOut": "Scaling out to {voters}",
+    "ScaleIn": "Scaling in to {voters}",
+    "Replace": "Replacing member {target}",
+    "RollingUpdate": "Updating the pods",
+    "ResetMember": "Resetting member {target}",
+    "DeleteVolume": "Deleting volume claim {target}",
+    "ChangeURLs": "Changing the members' URLs to {target}",
+    "ChangeStorageClass": "Moving the volumes to storage class {target}",
+}
+
+
+def activity(decision: Decision) -> str:
+    """Returns what the operator does for this decision, as the subject of a sentence."""
+    return _ACTIONS.get(type(decision), _OTHER)[1]
+
+
+def operation(running: OperationStatus) -> str:
+    """Returns the operation as the subject of a sentence, such as "Scaling out to 5 voters"."""
+    voters = "1 voter" if running.target == "1" else f"{running.target} voters"
+    return _OPERATIONS.get(running.type, _OTHER[1]).format(voters=voters, target=running.target)
+
+
+def reason(action: Action) -> str:
+    """Returns the reason of the condition Progressing while no operation is recorded."""
+    if isinstance(action, WriteOperation) and action.operation is not None:
+        return action.operation.type
+    if isinstance(action, WriteLatch) and action.latch.recovered_from:
+        return "Recovering"
+    return _ACTIONS.get(type(action), _OTHER)[0]
+
+
+def sentence(action: Action) -> str:
+    """Returns what the operator is doing, and why."""
+    what, why = activity(action), getattr(action, "why", "")
+    if isinstance(action, WriteOperation) and action.operation is not None:
+        what = operation(action.operation)
+    elif isinstance(action, WriteOperation) and action.before is not None:
+        return f"{operation(action.before)} has finished."
+    elif isinstance(action, Note):
+        return f"Preparing {action.pod.name} to join the cluster."
+    return f"{what}: {why}." if why else f"{what}."

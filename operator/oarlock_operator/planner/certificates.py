@@ -1,0 +1,350 @@
+"""The certificate that all members of a cluster share, and who signs it. Pure; `controller/act.py` draws the keys.
+
+* It stands in a Secret of the operator's, whoever has issued it, so that what is trusted changes before what is shown.
+* A new authority is published beside the old one first. It signs once every member trusts it, and applications have
+  had a day to do so: they cannot say whom they trust. Then the old key is gone already; what it signed stays valid.
+* An old authority is trusted until the last certificate that it signed has expired.
+"""
+
+from __future__ import annotations
+
+import base64
+import ipaddress
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+
+from oarlock import pem as pem_files
+from oarlock.ca import Pair, chain_expiry
+from oarlock.tls import Shown, TlsError, TlsPem, is_for, loaded, shown_by
+from oarlock.tls_checks import chain_rejection, missing_usages
+
+from .. import names
+from ..diagnosis.tls_migration import needed, wanted
+from ..state.observed import Cluster, Manifest, World, pair_of
+from ..state.tls_stage import TlsStage
+
+AUTHORITY_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)
+DAYS, ENDS = 90, timedelta(days=30)  # how long one lasts, and how long before its end it is renewed
+MISSING = "CertificateMissing"
+SOON = timedelta(days=14)  # then something is wrong
+LAST_MOMENT = timedelta(days=2)  # For a short-lived certificate it is a sixth of its lifetime.
+NAMED_PODS = 9  # the largest `spec.replicas`
+CLOCK_SKEW = timedelta(minutes=5)  # An issuer's clock may be ahead by this much; members wait until the start.
+PUBLISHED = timedelta(hours=24)
+
+AUTHORITY_KEY = "ca.crt"
+SIGNED_BY, SINCE, OLD_UNTIL = names.SIGNED_BY_ANNOTATION, f"{names.GROUP}/since", f"{names.GROUP}/old-until"
+
+_CERTIFICATE = re.compile(b"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
+
+
+@dataclass(frozen=True, slots=True)
+class MakeAuthority:
+    """Draw a new authority of the operator's, in the place of `live`."""
+
+    live: Manifest | None = field(repr=False)
+    request: str  # the value of the annotation that it carries out
+
+
+@dataclass(frozen=True, slots=True)
+class WriteCertificate:
+    """In the place of `live`. `shown` is the certificate with its key; None: `signer` issues one for `hosts`."""
+
+    live: Manifest | None = field(repr=False)
+    shown: Pair | None
+    signer: Pair | None
+    hosts: tuple[str, ...]
+    authorities: bytes
+    annotations: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class _Issuer:
+    """Who signs from now on. `given`: a certificate that somebody else has issued."""
+
+    id: str
+    authorities: bytes
+    signer: Pair | None = None
+    given: Pair | None = None
+    since: datetime | None = None
+
+
+def next_step(world: World) -> MakeAuthority | WriteCertificate | None:
+    """What is to be written next; None where all is in order, or where nobody can issue one (`trouble`)."""
+    cluster, now = world.cluster, datetime.fromtimestamp(world.now, UTC)
+    if not needed(world):
+        return None
+    live, there = world.certificate, current(world)
+    if wanted(world) is TlsStage.PLAIN and there is not None and there.until - now > ENDS:
+        return None  # it is needed for a few minutes more
+    if (renewal := _authority_due(world, live, now)) is not None:
+        return renewal
+    issuer = _issuer(world)
+    if issuer is None:
+        return None
+    shown = pair_of(live)
+    signed_by, old_until = _annotation(live, SIGNED_BY), _time(_annotation(live, OLD_UNTIL))
+    if shown is None:
+        authorities = _together(issuer.authorities, _authorities(live), now)  # members may show the one from before
+        annotations = {SIGNED_BY: issuer.id}
+        if authorities != issuer.authorities:
+            annotations[OLD_UNTIL] = (now + timedelta(days=DAYS)).isoformat()
+        return WriteCertificate(live, issuer.given, issuer.signer, hosts(cluster), authorities, annotations)
+    before = _shown(shown.certificate)[0]
+    another = signed_by != issuer.id
+    waits = another and not _urgent(shown, _authorities(live), now) and not _trusted(world, issuer, now)
+    taken_up = another and not waits
+    if waits:
+        new, pair = False, shown
+    elif issuer.given is not None:
+        new, pair = issuer.given != shown, issuer.given
+    else:
+        lacks = not set(hosts(cluster)) <= set(before.names)
+        new = another or lacks or before.until - now < ENDS
+        pair = shown
+    if taken_up:
+        signed_by, old_until = issuer.id, before.until
+    # While it waits, what is shown is of an old one: a time that has passed was another's.
+    keeps = waits or old_until is None or now < old_until
+    authorities = _together(issuer.authorities, _authorities(live) if keeps else b"", now)
+    if not new and not taken_up and authorities == _authorities(live):
+        return None
+    annotations = {SIGNED_BY: signed_by} | ({OLD_UNTIL: old_until.isoformat()} if old_until and keeps else {})
+    issued = pair if issuer.given is not None or not new else None
+    return WriteCertificate(live, issued, issuer.signer, hosts(cluster), authorities, annotations)
+
+
+def hosts(cluster: Cluster) -> tuple[str, ...]:
+    """All names under which members are reached: by each other, by clients, and through `kubectl port-forward`."""
+    name, space, peers = cluster.name, cluster.namespace, f"*.{names.peers_service(cluster.name)}"
+    places = ("", f".{space}", f".{space}.svc", f".{space}.svc.cluster.local")
+    further = cluster.spec.tls.alternative_names if cluster.spec.tls is not None else ()
+    own = (f"{one}{place}" for one in (name, peers) for place in places)
+    # OpenSSL ignores a wildcard that has only one label after it, so these short names are listed one by one.
+    short = (peers.replace("*", names.pod(name, ordinal)) for ordinal in range(NAMED_PODS))
+    return tuple(dict.fromkeys((*own, *short, "localhost", "127.0.0.1", "::1", *map(_written, further))))
+
+
+def _written(host: str) -> str:
+    """As it stands in a certificate."""
+    try:
+        return str(ipaddress.ip_address(host))
+    except ValueError:
+        return host
+
+
+def next_authority(world: World) -> str:
+    """Id of an authority that is published, and does not sign yet; empty where there is none."""
+    issuer = _issuer(world)
+    return issuer.id if world.certificate is not None and issuer is not None and signed_by(world) != issuer.id else ""
+
+
+def current(world: World) -> Shown | None:
+    """The certificate that members show."""
+    pair = pair_of(world.certificate)
+    return _shown(pair.certificate)[0] if pair is not None else None
+
+
+def signed_by(world: World) -> str:
+    return _annotation(world.certificate, SIGNED_BY)
+
+
+def trouble(world: World) -> tuple[str, str] | None:
+    """A reason and a sentence, where a certificate is missing, unfit, or about to expire."""
+    tls, shown = world.cluster.spec.tls, current(world)
+    if wanted(world) is not TlsStage.PLAIN and tls is not None and tls.secret_name and (why := _unfit(world)):
+        more = f" The members show the one from before, valid until {shown.until:%Y-%m-%d %H:%M} UTC." if shown else ""
+        return MISSING, f"Secret {tls.secret_name} (spec.tls.secretName) {why}.{more}"
+    speaks = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
+    pair = pair_of(world.certificate)
+    if shown is None or pair is None or not speaks:
+        return None
+    until = _expiry(pair, _authorities(world.certificate)) or shown.until
+    if until.timestamp() - world.now > SOON.total_seconds():
+        return None
+    what = "certificate" if until == shown.until else "CA or intermediate CA"
+    why = f"renew Secret {tls.secret_name}" if tls is not None and tls.secret_name else "see Progressing for why"
+    return (
+        "CertificateExpires",
+        f"The members' {what} is valid until {until:%Y-%m-%d %H:%M} UTC, and was not renewed: {why}.",
+    )
+
+
+def _authority_due(world: World, live: Manifest | None, now: datetime) -> MakeAuthority | None:
+    """Never a next one while the last is not in use everywhere."""
+    cluster = world.cluster
+    if cluster.spec.tls is not None and cluster.spec.tls.secret_name:
+        return None
+    secret = world.children.get(f"Secret/{names.authority_secret(cluster.name)}")
+    asked = cluster.annotations.get(names.ROTATE_CA_ANNOTATION, "")
+    done = _annotation(secret, names.ROTATE_CA_ANNOTATION)
+    pair = world.authority
+    if pair is None:
+        return MakeAuthority(secret, asked)
+    shown = _shown(pair.certificate)[0]
+    if live is None:
+        return None
+    if _annotation(live, SIGNED_BY) != shown.id:
+        # One that signed long ago, and was forgotten since: applications need a day for it as for a new one.
+        since, forgotten = _time(_annotation(secret, SINCE)), shown.id not in _ids(_authorities(live))
+        return MakeAuthority(secret, asked) if forgotten and since and now - since >= PUBLISHED else None
+    return MakeAuthority(secret, asked) if asked not in ("", done) or shown.until - now < AUTHORITY_ENDS else None
+
+
+def _issuer(world: World) -> _Issuer | None:
+    cluster = world.cluster
+    if cluster.spec.tls is not None and cluster.spec.tls.secret_name:
+        given = pair_of(world.given_certificate)
+        if given is None or _unfit(world):
+            return None
+        authorities = _given_authorities(world)
+        return _Issuer(_ids(authorities), authorities, given=given)
+    secret = world.children.get(f"Secret/{names.authority_secret(cluster.name)}")
+    pair = world.authority
+    if pair is None:
+        return None
+    since = _time(_annotation(secret, SINCE))
+    return _Issuer(_ids(pair.certificate), pair.certificate, signer=pair, since=since)
+
+
+def _unfit(world: World) -> str:
+    """What is wrong with the Secret that the spec names, as half a sentence; empty where it is of use."""
+    secret, cluster = world.given_certificate, world.cluster
+    if secret is None:
+        return "does not exist yet: it needs tls.crt, tls.key and ca.crt"
+    pair = pair_of(secret)
+    if (why := _unreadable(secret, "tls.crt", "tls.key")) or pair is None:
+        why = why or "the key does not match the first certificate, or one of them is damaged"
+        return f"has no tls.crt and tls.key in PEM that belong together: {why}"
+    if _authorities(secret) and (why := _unreadable(secret, AUTHORITY_KEY)):
+        return f"has an unusable CA file: {why}"
+    if not (authorities := _given_authorities(world)):
+        if _authorities(secret):
+            return "has a ca.crt whose certificates have all expired or are damaged"
+        return "has no ca.crt, by which members know each other: issue it from an authority that cert-manager has"
+    shown = _shown(pair.certificate)[0]
+    needed = f"*.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
+    pods = {*(pod.name for pod in world.pods), *(names.pod(cluster.name, n) for n in range(cluster.spec.replicas))}
+    if not all(is_for(shown.names, needed.replace("*", pod)) for pod in pods):
+        return f"holds a certificate {shown}; members need {needed} in it"
+    if shown.until.timestamp() <= world.now:
+        return f"holds a certificate that has expired: it is {shown}"
+    start = loaded(pair.certificate)[0].not_valid_before_utc
+    if (start - CLOCK_SKEW).timestamp() > world.now:
+        return f"holds a certificate that is not yet valid: it starts at {start:%Y-%m-%d %H:%M} UTC"
+    missing = missing_usages(pair.certificate)
+    # A single member needs no clientAuth, but it does not reload a certificate that has lost that usage.
+    in_use = pair_of(world.certificate)
+    as_client = len(pods) > 1 or (in_use is not None and not missing_usages(in_use.certificate))
+    if "serverAuth" in missing or (missing and as_client):
+        return f"holds a certificate without the usage {' and '.join(missing)}; members need serverAuth and clientAuth"
+    return _unfit_chain(pair, authorities, world.now, as_client=as_client)
+
+
+def _unfit_chain(pair: Pair, authorities: bytes, now: float, *, as_client: bool) -> str:
+    """Returns why members would reject the chain from this certificate to these CAs, or an empty string."""
+    until = _expiry(pair, authorities)
+    if until is None:
+        return "has a ca.crt that has not signed its tls.crt, or a tls.crt that lacks an intermediate certificate"
+    if until.timestamp() <= now:
+        return f"has an intermediate certificate in tls.crt that expired at {until:%Y-%m-%d %H:%M} UTC"
+    files = pem_files.certificates(pair.certificate, "tls.crt"), pem_files.private_key(pair.key, "tls.key")
+    why = chain_rejection(TlsPem(*files, authorities), as_client=as_client)
+    return f"holds a certificate that members would reject: {why}" if why else ""
+
+
+def _expiry(pair: Pair, authorities: bytes) -> datetime | None:
+    """Returns until when these CAs can verify the certificate, or None if they cannot."""
+    try:
+        return chain_expiry(pair.certificate, authorities)
+    except ValueError:
+        return None
+
+
+def _unreadable(secret: Manifest, *keys: str) -> str:
+    """Returns why a member could not read one of these files of the Secret, or an empty string."""
+    try:
+        for key in keys:
+            (pem_files.private_key if key == "tls.key" else pem_files.certificates)(_data(secret, key), key)
+    except TlsError as e:
+        return str(e)
+    return ""
+
+
+def _given_authorities(world: World) -> bytes:
+    """Without those that have expired: no member ever says that it trusts them."""
+    now = datetime.fromtimestamp(world.now, UTC)
+    try:
+        return _together(pem_files.certificates(_authorities(world.given_certificate), AUTHORITY_KEY), b"", now)
+    except TlsError:
+        return b""
+
+
+def _urgent(shown: Pair, authorities: bytes, now: datetime) -> bool:
+    """Returns whether the certificate in use, or its CA, expires too soon to wait until a new CA is trusted."""
+    until = _expiry(shown, authorities)
+    if until is None:
+        return True
+    certificate = loaded(shown.certificate)[0]
+    lifetime = certificate.not_valid_after_utc - certificate.not_valid_before_utc
+    return until - now < min(LAST_MOMENT, lifetime / 6)
+
+
+def _trusted(world: World, issuer: _Issuer, now: datetime) -> bool:
+    """May a certificate of a new authority be shown? By members who say so, and by applications that had the time."""
+    ids = set(issuer.id.split(","))
+    for seen in world.seen:
+        if seen.pod.tls_stage is TlsStage.PLAIN:
+            continue
+        shows = seen.status.certificate if seen.status is not None else None
+        if shows is None or not ids <= set(shows.authorities):
+            return False
+    said = world.cluster.annotations.get(names.TRUSTED_ANNOTATION) == issuer.id
+    return issuer.given is not None or said or issuer.since is None or now - issuer.since >= PUBLISHED
+
+
+def _together(new: bytes, old: bytes, now: datetime) -> bytes:
+    """PEM of both, each certificate once, without those that have expired. The new ones first."""
+    found = {shown.id: text for pem in (new, old) for shown, text in _each(pem) if shown.until > now}
+    return b"".join(found.values())
+
+
+def _each(pem: bytes) -> Iterable[tuple[Shown, bytes]]:
+    return [(shown, text + b"\n") for text in _CERTIFICATE.findall(pem) for shown in _shown(text)]
+
+
+def _ids(pem: bytes) -> str:
+    return ",".join(sorted(shown.id for shown in _shown(pem)))
+
+
+def _shown(pem: bytes) -> tuple[Shown, ...]:
+    """Empty for what is no certificate."""
+    try:
+        return shown_by(pem)
+    except ValueError:
+        return ()
+
+
+def _authorities(secret: Manifest | None) -> bytes:
+    return _data(secret, AUTHORITY_KEY)
+
+
+def _data(secret: Manifest | None, key: str) -> bytes:
+    try:
+        return base64.b64decode((secret or {}).get("data", {}).get(key) or "")
+    except ValueError:
+        return b""
+
+
+def _annotation(secret: Manifest | None, key: str) -> str:
+    return str((secret or {"metadata": {}})["metadata"].get("annotations", {}).get(key, ""))
+
+
+def _time(text: str) -> datetime | None:
+    """None for what a person has made of it, too."""
+    try:
+        return datetime.fromisoformat(text).astimezone(UTC)
+    except ValueError:
+        return None

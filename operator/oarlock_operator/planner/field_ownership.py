@@ -1,0 +1,41 @@
+"""Takes over the fields of a child object that a backup tool created. Pure.
+
+Server-side apply removes a field only if nobody else manages it. The tool that restores a StatefulSet manages all of
+its fields, so the operator could never remove a variable or a mount from it. Labels and annotations are not taken over,
+because the operator would then remove those that other people added.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from .. import names
+from ..state.observed import Manifest
+
+SPEC = "f:spec"
+
+
+@dataclass(frozen=True, slots=True)
+class TakeFields:
+    """A merge patch of `metadata.managedFields`."""
+
+    manifest: Manifest
+
+
+def take_over(live: Manifest) -> TakeFields | None:
+    """Returns None if the operator has applied this object before, or if nobody manages its spec."""
+    meta = live["metadata"]
+    entries = meta.get("managedFields") or []
+    creators = [one for one in entries if SPEC in one.get("fieldsV1", {}) and not one.get("subresource")]
+    if not creators or any((one["manager"], one["operation"]) == (names.MANAGER, "Apply") for one in entries):
+        return None
+    creator = min(creators, key=lambda one: str(one.get("time", "")))
+    rest = {key: fields for key, fields in creator["fieldsV1"].items() if key != SPEC}
+    ours = {**creator, "manager": names.MANAGER, "operation": "Apply", "fieldsV1": {SPEC: creator["fieldsV1"][SPEC]}}
+    changed = [
+        ours,
+        *(one for one in entries if one is not creator),
+        *([{**creator, "fieldsV1": rest}] if rest else []),
+    ]
+    patch = {key: meta[key] for key in ("name", "namespace", "resourceVersion")} | {"managedFields": changed}
+    return TakeFields({"apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": patch})

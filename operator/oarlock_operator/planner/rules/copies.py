@@ -1,0 +1,40 @@
+"""Rule that leaves a copied or restored cluster alone until a person asks for a recovery (`quorum_recovery.py`).
+
+Volumes are copied at different moments, so a member may have forgotten a vote or an entry that the others remember. A
+recovery continues with one member's log under a new cluster id, and discards the other logs.
+"""
+
+from __future__ import annotations
+
+from ...diagnosis.copies import foreign_pods
+from ...diagnosis.diagnose import Diagnosis
+from ...state.observed import World
+from ..actions import Wait
+
+COPIED, RESTORED = "Copied", "VolumesRestored"
+
+
+def await_request(world: World, diagnosis: Diagnosis) -> Wait | None:
+    if diagnosis.copied_from:
+        return Wait(COPIED, copied_message(world, diagnosis), blocked=True)
+    return Wait(RESTORED, restored_message(world, diagnosis), blocked=True) if diagnosis.restored else None
+
+
+def copied_message(world: World, diagnosis: Diagnosis) -> str:
+    text = f"This cluster is a copy of {diagnosis.copied_from}. It serves no clients and does not join the original."
+    if pods := ", ".join(pod.name for pod in foreign_pods(world)):
+        return f"{text} The operator replaces the copied pods when their init containers have finished: {pods}."
+    cluster = world.cluster
+    return (
+        f"{text} To make it an independent cluster with the copied data, run: "
+        f"kubectl raft detach {cluster.name} -n {cluster.namespace}"
+    )
+
+
+def restored_message(world: World, diagnosis: Diagnosis) -> str:
+    cluster = world.cluster
+    return (
+        f"The volumes of {', '.join(sorted(diagnosis.restored))} were restored, possibly from different moments, so "
+        "the members may disagree. The operator does not scale, update or repair the cluster until you run: "
+        f"kubectl raft recover {cluster.name} -n {cluster.namespace}"
+    )

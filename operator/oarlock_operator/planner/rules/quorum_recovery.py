@@ -1,0 +1,206 @@
+"""Rule that recovers a lost quorum, on request alone (docs/rules.md, 37).
+
+    asked, and proven ──latch──> latched ──Recover──> one member leads a new cluster ──latch──> that is this cluster now
+                                    └── not asked any more: Wake                                  └── grown back: done
+
+The request is the annotation `oarlock.dev/recover` with the uid of this very object. It is carried out once: what came
+of it stands in `status.recovery` for as long as the annotation does. Nobody is frozen before every place is accounted
+for: the member in it answers, or its disk is gone for good.
+
+The same request detaches a copy from its original, and makes a cluster on restored volumes manageable (`copies.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from oarlock.wire.admin import State
+
+from ... import names
+from ...api.status import BootstrapStatus, RecoveryStatus
+from ...diagnosis.diagnose import Diagnosis, Verdict, answers, everybody, foreign
+from ...diagnosis.disk_loss import gone_for_good, stranded
+from ...diagnosis.pod_diagnostics import away
+from ...state.observed import Cluster, Seen, World, quorum, voters_of
+from ..actions import Decision, Recover, Wait, Wake, WriteLatch, WriteRecovery
+from .bootstrap import leaving, note_needed
+from .rolling_update import mend, stamp
+
+
+def recover(world: World, diagnosis: Diagnosis) -> Decision | None:
+    decision = _next(world, diagnosis)
+    # A pod whose template was corrected may bring back whom the recovery waits for.
+    return (mend(world, diagnosis) or decision) if isinstance(decision, Wait) else decision
+
+
+def _next(world: World, diagnosis: Diagnosis) -> Decision | None:
+    cluster, latch = world.cluster, world.cluster.status.recovery
+    if latch is None:
+        if asked(cluster):
+            return _begin(world, diagnosis)
+        return _wake(world, "a recovery was cancelled") if _frozen_by_us(world) else None
+    founded = cluster.status.bootstrap
+    settled = bool(latch.outcome) or (founded is not None and founded.recovered_from == latch.cluster_id)
+    if settled and not asked(cluster):
+        return WriteRecovery(None, cluster.resource_version, "the request to recover the cluster was taken back")
+    if latch.outcome:
+        return None
+    if settled:
+        whole = diagnosis.verdict is Verdict.HEALTHY and len(diagnosis.participating) >= diagnosis.target
+        return _end(world, latch, "Recovered", "every member is back") if whole else None
+    if found := successors(world, latch.cluster_id):
+        return _adopt(world, latch, found)
+    if not asked(cluster):
+        if _frozen_by_us(world):
+            return _wake(world, "nobody asks for a recovery any more")
+        return WriteRecovery(None, cluster.resource_version, "the recovery was cancelled")
+    if _has_quorum(world, diagnosis):
+        if _frozen_by_us(world):
+            return _wake(world, "enough members are back")
+        return _end(world, latch, "NotNeeded", "enough members are back") if diagnosis.leader is not None else None
+    return _blocked(world, diagnosis) or Recover(latch, f"the quorum of {latch.cluster_id} is lost")
+
+
+def asked(cluster: Cluster) -> bool:
+    return names.asks_to_recover(cluster.annotations, cluster.uid)
+
+
+def successors(world: World, lost: str) -> dict[str, Seen]:
+    """First members of clusters that began with this one's data, by cluster id."""
+    return {
+        status.cluster_id: seen
+        for seen, status in answers(world)
+        if status.cluster_id and status.recovered_from == lost and status.cluster_id != lost
+    }
+
+
+def accounts(world: World, diagnosis: Diagnosis) -> Iterator[str]:
+    """Who may still come back with data, and what to do about it: a sentence for each."""
+    replace, cluster = names.REPLACE_ANNOTATION, world.cluster
+    known = {member.id for member in everybody(diagnosis.configuration)} if diagnosis.configuration else set()
+    known |= {volume.member for volume in world.volumes if volume.member and _has_place(world, volume.ordinal)}
+    here = {status.node_id for _, status in answers(world)}
+    for id_ in sorted(known - here):
+        if not gone_for_good(world, id_):
+            ordinal = world.ordinal(id_)
+            why = away(world, ordinal) if ordinal is not None else "it has no pod"
+            yield (
+                f"{id_} may come back ({why}): start it, or if its disk is lost for good, say so: kubectl annotate "
+                f"-n {cluster.namespace} raft/{cluster.name} --overwrite {replace}={id_}."
+            )
+    placed = {world.ordinal(id_) for id_ in known}
+    for volume in world.volumes:
+        seen = world.at(volume.ordinal)
+        silent = seen is None or seen.status is None
+        unknown = silent and volume.ordinal not in placed and _has_place(world, volume.ordinal) and not volume.pending
+        if unknown and not stranded(world, seen.pod if seen is not None else None, volume):
+            pod = names.pod(cluster.name, volume.ordinal)
+            yield f"Nobody knows what {volume.name} holds ({away(world, volume.ordinal)}): start {pod}."
+
+
+def _begin(world: World, diagnosis: Diagnosis) -> Decision | None:
+    cluster, founded = world.cluster, world.cluster.status.bootstrap
+    lost = founded.cluster_id if founded is not None else ""
+    suspect = bool(diagnosis.copied_from or diagnosis.restored)
+    if not lost and foreign(world) and (suspect or diagnosis.leader is None):
+        return _take_over(world, diagnosis)
+    latch = RecoveryStatus(
+        request_id=f"{_prefix(world)}{cluster.resource_version}",
+        cluster_id=lost,
+        lost=tuple(sorted(id_ for id_ in diagnosis.losses if gone_for_good(world, id_))),
+        started_time=stamp(world.now),
+    )
+    if not lost or (diagnosis.leader is not None and not suspect):
+        return _end(world, latch, "NotNeeded", "the cluster has a quorum" if lost else "there is no cluster yet")
+    if successors(world, lost):
+        return WriteRecovery(latch, cluster.resource_version, f"{lost} was recovered by hand")
+    if diagnosis.verdict is Verdict.DATA_LOST:
+        return None
+    if suspect:
+        what = f"is a copy of {diagnosis.copied_from}" if diagnosis.copied_from else "runs on restored volumes"
+        why = f"{lost} {what}, and a person has asked to continue with its data"
+        return _blocked(world, diagnosis) or WriteRecovery(latch, cluster.resource_version, why)
+    if diagnosis.verdict is not Verdict.QUORUM_LOST:
+        return _blocked(world, diagnosis) or Wait("WaitingForLeader", "Enough members answer to elect a leader.")
+    return _blocked(world, diagnosis) or WriteRecovery(
+        latch, cluster.resource_version, f"the quorum of {lost} is lost, and a person has asked to recover it"
+    )
+
+
+def _take_over(world: World, diagnosis: Diagnosis) -> Decision | None:
+    """A re-created RaftCluster has no status. It must record the cluster on its volumes before a recovery."""
+    holders = [(seen, status) for seen, status in answers(world) if status.cluster_id == diagnosis.cluster_id]
+    if not holders or leaving(world):
+        return None
+    seen, status = holders[0]
+    latch = BootstrapStatus(seed=seen.pod.name, node_id=status.node_id, cluster_id=diagnosis.cluster_id, adopted=True)
+    why = f"the volumes hold cluster {diagnosis.cluster_id}, and a person has asked to recover it"
+    return WriteLatch(latch, world.cluster.resource_version, why)
+
+
+def _blocked(world: World, diagnosis: Diagnosis) -> Wait | None:
+    obstacles = " ".join(accounts(world, diagnosis))
+    return Wait("RecoveryBlocked", f"The cluster cannot be recovered yet. {obstacles}") if obstacles else None
+
+
+def _adopt(world: World, latch: RecoveryStatus, found: dict[str, Seen]) -> Decision:
+    founded = world.cluster.status.bootstrap
+    if len(found) > 1 or founded is None or founded.cluster_id != latch.cluster_id:
+        both = " and ".join(sorted(found))
+        return Wait(
+            "SplitIdentity", f"{latch.cluster_id} was recovered as {both}: decide which is right.", blocked=True
+        )
+    ((cluster_id, seen),) = found.items()
+    assert seen.status is not None
+    if (note := note_needed(world, seen)) is not None:
+        return note  # Its volume was restored. From now on it is the original.
+    volume = world.volume(seen.pod.ordinal)
+    changed = {
+        "adopted": founded.adopted or (volume is not None and volume.name in foreign(world)),
+        "cluster_id": cluster_id,
+        "recovered_from": latch.cluster_id,
+        "seed": seen.pod.name,
+        "node_id": seen.status.node_id,
+    }
+    why = f"{seen.pod.name} goes on with its data as the first member of {cluster_id}"
+    if latch.lost:
+        why += f"; writes that only {', '.join(latch.lost)} had are lost"
+    return WriteLatch(founded.model_copy(update=changed), world.cluster.resource_version, why)
+
+
+def _has_quorum(world: World, diagnosis: Diagnosis) -> bool:
+    """Do so many voters answer with their data that the cluster goes on by itself, once they are awake?"""
+    if diagnosis.configuration is None or diagnosis.copied_from:
+        return False
+    halves = [voters_of(diagnosis.configuration), frozenset(m.id for m in diagnosis.configuration.outgoing)]
+    sound = {status.node_id for _, status in answers(world) if status.storage.healthy and status.state in _SOUND}
+    sound -= {id_ for id_, loss in diagnosis.losses.items() if not loss.given_up}
+    return all(len(half & sound) >= quorum(len(half)) for half in halves if half)
+
+
+_SOUND = (State.FROZEN, State.PARTICIPATING, State.ISOLATED, State.LAGGING)
+
+
+def _end(world: World, latch: RecoveryStatus, outcome: str, why: str) -> WriteRecovery:
+    done = latch.model_copy(update={"outcome": outcome})
+    return WriteRecovery(done, world.cluster.resource_version, why)
+
+
+def _wake(world: World, why: str) -> Wake | None:
+    founded = world.cluster.status.bootstrap
+    return Wake(founded.cluster_id, f"{_prefix(world)}wake", why) if founded is not None else None
+
+
+def _frozen_by_us(world: World) -> bool:
+    """Members of this cluster that the operator froze. What a person froze by hand stays so."""
+    founded = world.cluster.status.bootstrap
+    ours = founded.cluster_id if founded is not None else ""
+    return any(s.cluster_id == ours and (s.frozen_by or "").startswith(_prefix(world)) for _, s in answers(world))
+
+
+def _prefix(world: World) -> str:
+    return f"recover.{world.cluster.uid}."
+
+
+def _has_place(world: World, ordinal: int) -> bool:
+    return ordinal < max(world.live_replicas or 0, *(pod.ordinal + 1 for pod in world.pods), 0)

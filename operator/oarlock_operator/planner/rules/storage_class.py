@@ -1,0 +1,54 @@
+"""Rule of another storage class: who leaves next, so that its place gets a new volume (`diagnosis/storage_class.py`).
+
+It comes after the rules that add members: the further one votes by then, and whoever left before is back. The rules of
+lost disks do the rest: they replace the volume of a place that no member holds, and fill the place.
+"""
+
+from __future__ import annotations
+
+from ...diagnosis.diagnose import Diagnosis, heir
+from ...diagnosis.storage_class import outlived, progress
+from ...state.observed import World, voters_of
+from ..actions import Configure, Decision, Transfer, Wait
+from .rolling_update import unsettled
+from .volumes import obstacle
+
+
+def move(world: World, diagnosis: Diagnosis) -> Decision | None:
+    configuration, leader = diagnosis.configuration, diagnosis.leader
+    if configuration is None or leader is None or leader.status is None:
+        return None
+    old = {
+        member.id: volume
+        for member in configuration.voters
+        if (ordinal := world.ordinal(member.id)) is not None
+        and (volume := world.volume(ordinal)) is not None
+        and outlived(world, volume)
+    }
+    if not old:
+        return None
+    if why := _not_now(world, diagnosis):
+        return Wait("WaitingForMembers", f"{progress(world)}. The next is replaced later: {why}.")
+    own = leader.status.node_id
+    victim = max(old, key=lambda id_: (id_ != own, old[id_].ordinal))
+    if why := obstacle(world, diagnosis, old[victim], victim):
+        return Wait("WaitingForMembers", f"{progress(world)}. {why}")
+    if victim == own:
+        return Transfer(leader.pod, heir(diagnosis, {own}), f"{own} leads, and its volume is replaced last")
+    return Configure(
+        leader=leader.pod,
+        voters=tuple(member for member in configuration.voters if member.id != victim),
+        learners=tuple(configuration.learners),
+        if_config=configuration.id,
+        why=f"{victim} gets a new volume; {progress(world)}",
+    )
+
+
+def _not_now(world: World, diagnosis: Diagnosis) -> str:
+    assert diagnosis.configuration is not None
+    voters = voters_of(diagnosis.configuration)
+    if len(voters) <= world.cluster.spec.replicas:
+        return "a further member must be a voter first"
+    if away := sorted(voters - diagnosis.participating):
+        return f"{', '.join(away)} must participate"
+    return unsettled(world, diagnosis) or ""

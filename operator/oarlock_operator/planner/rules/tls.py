@@ -1,0 +1,49 @@
+"""Rules of `spec.tls`: the members' new URLs, when they go over from plain HTTP to TLS or back (`diagnosis/tls_migration.py`), and
+what keeps them from it.
+
+URLs change only between two rolling updates: what a template is rolled back to must be able to follow the URLs.
+"""
+
+from __future__ import annotations
+
+from oarlock.wire.admin import MemberModel
+
+from ... import names
+from ...diagnosis.diagnose import Diagnosis
+from ...diagnosis.tls_migration import schemes, wanted
+from ...state.observed import World
+from ...state.tls_stage import TlsStage
+from ..actions import Configure, Decision, Wait
+from ..certificates import MISSING, trouble
+
+
+def uncertified(world: World, diagnosis: Diagnosis) -> Decision | None:
+    """Else all would seem to be as the spec asks."""
+    found = trouble(world)
+    return Wait(*found, blocked=True) if found is not None and found[0] == MISSING else None
+
+
+def readdress(world: World, diagnosis: Diagnosis) -> Decision | None:
+    configuration, leader, scheme = diagnosis.configuration, diagnosis.leader, wanted(world).scheme
+    if configuration is None or leader is None or schemes(configuration) == {scheme}:
+        return None
+    current = world.cluster.status.operation
+    if (current is not None and current.type != "ChangeURLs") or len(world.pods) != diagnosis.replicas:
+        return None
+    if any(pod.tls_stage is not TlsStage.BOTH for pod in world.pods):
+        return None
+
+    def moved(member: MemberModel) -> MemberModel:
+        pod = names.member_name(member.id)
+        if world.ordinal(member.id) is None:
+            return member  # not ours
+        peer, client = world.urls(pod, scheme)
+        return member.model_copy(update={"peer_url": peer, "client_url": client})
+
+    return Configure(
+        leader=leader.pod,
+        voters=tuple(map(moved, configuration.voters)),
+        learners=tuple(map(moved, configuration.learners)),
+        if_config=configuration.id,
+        why=f"members call each other by {scheme} from now on",
+    )

@@ -1,0 +1,64 @@
+"""Decides which of a cluster's Secrets are replaced because they were copied, and how long the others live. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+
+from .. import names
+from ..diagnosis import copies
+from ..diagnosis.diagnose import Diagnosis
+from ..resources.common import deletes_volumes, owned
+from ..state.observed import Manifest, World
+from .certificates import MakeAuthority, WriteCertificate, next_step
+
+
+@dataclass(frozen=True, slots=True)
+class ReplaceToken:
+    """Write a new random admin token to both of its Secrets. The members do not keep accepting the old one."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplaceSecret:
+    """Write a Secret as it was read, with other metadata. Unlike an apply, this removes fields of any manager."""
+
+    manifest: Manifest = field(repr=False)
+
+
+def uninherited(world: World, diagnosis: Diagnosis) -> list[ReplaceToken | MakeAuthority | WriteCertificate]:
+    """Returns the next steps that replace credentials of another cluster.
+
+    A cluster that has a leader is no copy. If somebody gave it another cluster's Secrets, they did so on purpose.
+    """
+    if diagnosis.leader is not None:
+        return []
+    is_copy = bool(diagnosis.copied_from)
+    steps: list[ReplaceToken | MakeAuthority | WriteCertificate] = []
+    if copies.inherits_token(world, is_copy=is_copy):
+        steps.append(ReplaceToken())
+    if copies.inherits_authority(world, is_copy=is_copy):
+        live = copies.our_secret(world, names.authority_secret(world.cluster.name))
+        steps.append(MakeAuthority(live, world.cluster.annotations.get(names.ROTATE_CA_ANNOTATION, "")))
+    elif copies.inherits_certificate(world, is_copy=is_copy):
+        key = f"Secret/{names.certificate_secret(world.cluster.name)}"
+        step = next_step(replace(world, children={k: one for k, one in world.children.items() if k != key}))
+        if step is not None:  # It was planned as a first certificate, so the original's CA is no longer trusted.
+            steps.append(replace(step, live=world.certificate) if isinstance(step, WriteCertificate) else step)
+    return steps
+
+
+def amended(world: World, diagnosis: Diagnosis, name: str, *, like_volumes: bool) -> Iterator[ReplaceSecret]:
+    """Records the scope on a Secret of a working cluster. `like_volumes`: it is deleted only when the volumes are."""
+    live, cluster = copies.our_secret(world, name), world.cluster
+    if live is None:
+        return
+    meta = dict(live["metadata"])
+    if diagnosis.confirmed:
+        meta["annotations"] = meta.get("annotations", {}) | {names.ORIGIN_ANNOTATION: cluster.scope}
+    if like_volumes:
+        meta["annotations"] = names.UNPRUNED | meta.get("annotations", {})
+    if like_volumes and owned(live, cluster) != deletes_volumes(cluster):
+        others = [one for one in meta.get("ownerReferences", []) if one["uid"] != cluster.uid]
+        meta["ownerReferences"] = others if owned(live, cluster) else [names.owner(cluster.name, cluster.uid)]
+    if meta != live["metadata"]:
+        yield ReplaceSecret({**live, "metadata": meta})

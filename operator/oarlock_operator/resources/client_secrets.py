@@ -1,0 +1,121 @@
+"""Secrets that clients mount: `<name>-client-admin`, and one of the name of each RaftUser. Pure.
+
+* `login` alone decides what is in them.
+* A token is drawn once. Whoever writes another into the Secret, of the same name, has that one registered.
+* A Secret is ours if it belongs to the object that it is for; or to nobody any more, and holds a token of that name.
+* A Secret that was copied from another namespace is ours too, but its token is not: the original cluster accepts it.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+
+from oarlock.wire.token import decode_token
+
+from .. import names
+from ..state.observed import Cluster, Manifest, World
+from ..state.tls_stage import TlsStage, of_spec
+from ..state.users import Key, User
+from .common import child, covers, marked
+
+TOKEN, ENDPOINT, AUTHORITY = "token", "endpoint", "ca.crt"
+SHORTEST_SECRET = 32  # characters
+
+
+def login(world: World, token: str) -> dict[str, str]:
+    """All that a client needs to know of the cluster, by key. The endpoint is one that every pod answers."""
+    cluster, stages = world.cluster, {pod.tls_stage for pod in world.pods}
+    comes, goes = of_spec(cluster.spec.tls) is not TlsStage.PLAIN, TlsStage.REQUIRED in stages
+    scheme = "https" if (comes or goes) and stages and TlsStage.PLAIN not in stages else "http"
+    found = {ENDPOINT: names.endpoint(cluster.name, cluster.namespace, scheme), TOKEN: token}
+    return found | ({AUTHORITY: world.authorities} if world.certified else {})
+
+
+def secret(world: World, user: User | None, token: str) -> Manifest:
+    """Of the administrator where there is no user."""
+    cluster = world.cluster
+    data = {key: base64.b64encode(text.encode()).decode() for key, text in login(world, token).items()}
+    if user is None:
+        return child(cluster, "v1", "Secret", names.client_admin(cluster.name), type="Opaque", data=data)
+    owner = names.owner(user.name, user.uid) | {"kind": names.USER_KIND}
+    meta = {
+        "name": user.name,
+        "namespace": user.namespace,
+        "labels": {"app.kubernetes.io/managed-by": names.MANAGER},
+        "ownerReferences": [owner],
+    }
+    return marked({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": "Opaque", "data": data})
+
+
+def token_name(user: User | None) -> str:
+    return names.ADMIN_TOKEN if user is None else user.token_name
+
+
+def token_in(live: Manifest | None, user: User | None) -> str:
+    """The token in a Secret; empty where there is none of use."""
+    try:
+        token = decode_token(base64.b64decode(((live or {}).get("data") or {}).get(TOKEN, "")))
+    except ValueError:
+        return ""
+    name, _, rest = token.rpartition(".")
+    return token if name == token_name(user) and len(rest) >= SHORTEST_SECRET else ""
+
+
+def is_copy(live: Manifest | None, user: User | None) -> bool:
+    """Returns True if the operator made this Secret in another namespace, and it was copied without its owner."""
+    meta = (live or {}).get("metadata", {})
+    if live is None or meta.get("ownerReferences") or names.DESIRED_ANNOTATION not in (meta.get("annotations") or {}):
+        return False
+    if user is None:  # its token has the same name in every cluster
+        found = re.fullmatch(r"https?://[^.]+\.([^.]+)\.svc:\d+", _text(live, ENDPOINT))
+        return found is not None and found[1] != meta["namespace"] and bool(token_in(live, None))
+    found = re.match(rf"{re.escape(names.USER_TOKENS)}([^.]+)\.{re.escape(user.name)}\.", _text(live, TOKEN))
+    return found is not None and found[1] != user.namespace
+
+
+def detached(live: Manifest, cluster: Key, token: str) -> Manifest:
+    """Returns a merge patch that points a copied Secret at `cluster`, with a new token."""
+    scheme = "https" if _text(live, ENDPOINT).startswith("https:") else "http"
+    texts = {ENDPOINT: names.endpoint(cluster[1], cluster[0], scheme), TOKEN: token}
+    meta = {key: live["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
+    data = {key: base64.b64encode(text.encode()).decode() for key, text in texts.items()}
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
+
+
+def kept_token(live: Manifest | None, user: User | None) -> str:
+    """Returns the token that a rewritten Secret keeps, or an empty string if it needs a new one."""
+    return "" if is_copy(live, user) else token_in(live, user)
+
+
+def _text(live: Manifest, key: str) -> str:
+    return base64.b64decode((live.get("data") or {}).get(key) or "").decode("ascii", "replace")
+
+
+def taken(cluster: Cluster, user: User | None, live: Manifest | None) -> bool:
+    """Does something else have this name?"""
+    if live is None:
+        return False
+    nobodys = not live["metadata"].get("ownerReferences")
+    return not (_owned(cluster, user, live) or (nobodys and token_in(live, user)) or is_copy(live, user))
+
+
+def is_right(world: World, user: User | None, live: Manifest | None) -> bool:
+    """Is in the Secret what shall be, so that only the members need to know it?"""
+    token = token_in(live, user)
+    if live is None or not token or not _owned(world.cluster, user, live):
+        return False
+    wanted = secret(world, user, token)
+    del wanted["metadata"]["ownerReferences"]  # it may have others besides
+    return covers(live, wanted)
+
+
+def _owned(cluster: Cluster, user: User | None, live: Manifest) -> bool:
+    uid = cluster.uid if user is None else user.uid
+    return any(owner["uid"] == uid for owner in live["metadata"].get("ownerReferences") or [])
+
+
+def digest(token: str) -> str:
+    """By which members know it."""
+    return hashlib.sha256(token.encode()).hexdigest()

@@ -1,0 +1,1 @@
+"""The observed state of one RaftCluster, as immutable values."""

@@ -1,0 +1,1 @@
+"""Computes the status and the conditions of the custom resources. Pure."""

@@ -1,0 +1,271 @@
+"""Status: what a user reads, as a pure function of what was seen. And the difference of two, as Events to post.
+
+Written by server-side apply under its own field manager, whole each time, and only when it changed. Latches are never
+in it: each has a manager of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+
+from oarlock.wire.admin import ConfigurationModel
+
+from .. import names
+from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
+from ..diagnosis import snapshots
+from ..diagnosis.diagnose import Diagnosis, Verdict
+from ..planner import certificates, rollout
+from ..planner.actions import Decision
+from ..resources.admin_secret import request_of
+from ..state.observed import Cluster, Seen, World
+from ..state.tls_stage import TlsStage
+from . import conditions, stall_detection
+from .conditions import Judgement
+
+LATCHES = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
+BEHIND_ENTRIES = 10_000  # as in the member's own state Lagging
+
+
+def status(
+    world: World,
+    diagnosis: Diagnosis,
+    decision: Decision,
+    error: str,
+    now: datetime,
+    stall: stall_detection.Stall | None = None,
+) -> Status:
+    """`error` is what went wrong in this pass, as a sentence, or empty."""
+    cluster = world.cluster
+    configuration, leader = diagnosis.configuration, diagnosis.leader
+    before_members = cluster.status.members
+    members = (
+        tuple(_members(world, diagnosis))
+        if configuration is not None
+        else tuple(_silent(one, diagnosis) for one in before_members)
+    )
+    versions = [member.version for member in members if member.suffrage == "Voter" and member.version]
+    judgements = (
+        conditions.available(world, diagnosis, decision),
+        stall_detection.judged(
+            conditions.progressing(world, diagnosis, decision, error),
+            world,
+            diagnosis,
+            stall or stall_detection.Stall(),
+        ),
+        conditions.degraded(world, diagnosis),
+    )
+    before = {condition.type: condition for condition in cluster.status.conditions}
+    leading = leader.status if leader is not None else None
+    return Status(
+        observed_generation=cluster.generation,
+        selector=",".join(f"{key}={value}" for key, value in names.selector(cluster.name).items()),
+        # Nobody who answers is no news about who is a member, and `kubectl scale` goes by this number.
+        replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
+        ready_replicas=sum(pod.ready for pod in world.pods),
+        version=min(versions, key=_version_key, default=cluster.status.version),
+        cluster_id=diagnosis.cluster_id,
+        leader=leader.pod.name if leader is not None else "",
+        term=leading.term if leading is not None else cluster.status.term,
+        snapshot_now=snapshots.carried_out(world, diagnosis),
+        rotate_token=request_of(world.children.get(f"Secret/{names.admin_secret(cluster.name)}")),
+        tls=_tls(world),
+        members=members,
+        conditions=tuple(condition(one, before.get(one.type), cluster.generation, now) for one in judgements),
+    )
+
+
+def served(wanted: Status, cluster: Cluster) -> bool | None:
+    """Are clients served, as the condition Available has it? None where nobody can tell, or where nobody expects it:
+    until the cluster has had all of its first voters, and while it hibernates, is paused or deleted."""
+    available = next(one for one in wanted.conditions if one.type == "Available")
+    silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
+    if cluster.status.bootstrap is None or silent or cluster.paused or cluster.deleting:
+        return None
+    return {"True": True, "False": False}.get(available.status)
+
+
+def _tls(world: World) -> TlsStatus | None:
+    shown = certificates.current(world)
+    if shown is None:
+        return None
+    modes = {pod.tls_stage for pod in world.pods}
+    mode = modes.pop() if len(modes) == 1 else TlsStage.BOTH
+    return TlsStatus(
+        mode={TlsStage.PLAIN: "Off", TlsStage.BOTH: "Changing"}.get(mode, mode.value),
+        expires_time=shown.until.strftime("%Y-%m-%dT%H:%M:%SZ"),
+        authority=certificates.signed_by(world),
+        next_authority=certificates.next_authority(world),
+    )
+
+
+def manifest(world: World, wanted: Status) -> dict[str, object]:
+    """What to apply to the status subresource."""
+    body = wanted.model_dump(mode="json", by_alias=True, exclude=set(LATCHES), exclude_none=True)
+    meta = {"name": world.cluster.name, "namespace": world.cluster.namespace, "uid": world.cluster.uid}
+    return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "status": body}
+
+
+def seen_part(whole: Status) -> Status:
+    """Without the latches: what `status` makes."""
+    return whole.model_copy(update=dict.fromkeys(LATCHES))
+
+
+def with_latches(wanted: Status, live: Status) -> Status:
+    """What stands in the object after `wanted` was written."""
+    return wanted.model_copy(update={latch: getattr(live, latch) for latch in LATCHES})
+
+
+def _members(world: World, diagnosis: Diagnosis) -> Iterator[MemberStatus]:
+    configuration = diagnosis.configuration
+    assert configuration is not None
+    last_snapshots = snapshots.records(world)
+    before = {member.node_id: member.updated for member in world.cluster.status.members}
+    for node_id, suffrage in _suffrages(configuration):
+        ordinal = world.ordinal(node_id)
+        seen = world.at(ordinal) if ordinal is not None else None
+        answer = (
+            seen.status if seen is not None and seen.status is not None and seen.status.node_id == node_id else None
+        )
+        pod = seen.pod if seen is not None else None
+        yield MemberStatus(
+            node_id=node_id,
+            pod=names.member_name(node_id),
+            suffrage=suffrage,
+            role=str(answer.role) if answer is not None else "",
+            state=_state(node_id, seen, diagnosis),
+            catch_up=_catch_up(node_id, diagnosis),
+            version=answer.version if answer is not None else "",
+            updated=_updated(world, seen, before.get(node_id, False)),
+            last_snapshot=last_snapshots.get(node_id),
+            restarts=pod.crash.restarts if pod is not None and pod.crash is not None else 0,
+            last_restart=conditions.restart(pod) if pod is not None else "",
+        )
+
+
+def _silent(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
+    state = "Hibernated" if diagnosis.verdict is Verdict.HIBERNATED else "Unreachable"
+    return before.model_copy(update={"role": "", "state": state, "catch_up": CatchUp.UNKNOWN})
+
+
+def _updated(world: World, seen: Seen | None, before: bool) -> bool:
+    """As before while the StatefulSet controller has not caught up: nobody can tell then."""
+    known = rollout.updated(world, seen.pod) if seen is not None else False
+    return before if known is None else known
+
+
+def _suffrages(configuration: ConfigurationModel) -> list[tuple[str, str]]:
+    """Each id once, sorted by name: a voter of the new half, a learner, or one that is leaving."""
+    suffrages: dict[str, str] = {member.id: "Outgoing" for member in configuration.outgoing}
+    suffrages |= {member.id: "Learner" for member in configuration.learners}
+    suffrages |= {member.id: "Voter" for member in configuration.voters}
+    return sorted(suffrages.items())
+
+
+def _state(node_id: str, seen: Seen | None, diagnosis: Diagnosis) -> str:
+    if diagnosis.verdict is Verdict.HIBERNATED:
+        return "Hibernated"
+    answers = seen is not None and seen.status is not None and seen.status.node_id == node_id
+    kept = answers and (bool(diagnosis.copied_from) or node_id in diagnosis.restored)  # A recovery can use its data.
+    if node_id in diagnosis.losses and not diagnosis.losses[node_id].given_up and not kept:
+        return "Lost"
+    if seen is None or seen.status is None or seen.status.node_id != node_id:
+        return "Unreachable"
+    return str(seen.status.state)
+
+
+def _catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
+    """As the leader sees it: a member cannot know how far behind it is."""
+    leading = diagnosis.leader.status if diagnosis.leader is not None else None
+    if leading is None:
+        return CatchUp.UNKNOWN
+    if leading.node_id == node_id:
+        return CatchUp.CAUGHT_UP
+    peer = leading.peers.get(node_id)
+    if peer is None or peer.contact_age_seconds is None:
+        return CatchUp.UNKNOWN
+    if peer.progress == "snapshot":
+        return CatchUp.SNAPSHOTTING
+    return CatchUp.BEHIND if leading.commit_index - peer.match_index > BEHIND_ENTRIES else CatchUp.CAUGHT_UP
+
+
+def condition(judgement: Judgement, before: Condition | None, generation: int, now: datetime) -> Condition:
+    """The transition time moves only when the status does."""
+    value = {True: "True", False: "False", None: "Unknown"}[judgement.status]
+    kept = before.last_transition_time if before is not None and before.status == value else None
+    return Condition.model_validate(
+        {
+            "type": judgement.type,
+            "status": value,
+            "reason": judgement.reason,
+            "message": judgement.message[:32768],
+            "observed_generation": generation,
+            "last_transition_time": kept or now.strftime("%Y-%m-%dT%H:%M:%SZ"),
+        }
+    )
+
+
+def _version_key(version: str) -> tuple[int, ...]:
+    return tuple(int(part) for part in version.split(".") if part.isdigit())
+
+
+def _hibernates(status: Status) -> bool:
+    return any(one.type == "Available" and one.reason == "Hibernated" for one in status.conditions)
+
+
+def _stuck(status: Status) -> Condition | None:
+    return next(
+        (one for one in status.conditions if one.reason in (stall_detection.STUCK, stall_detection.PODS_REFUSED)), None
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Happening:
+    """Something that changed between two statuses. `kind` is for the counter, None when it is no membership change."""
+
+    reason: str
+    message: str
+    kind: str | None = None
+    type: str = "Normal"
+
+
+def happenings(before: Status, after: Status) -> list[Happening]:
+    """Each membership change and each change of leader, whoever caused it."""
+    old = {member.node_id: member for member in before.members}
+    new = {member.node_id: member for member in after.members}
+    found = []
+    if new:  # nobody seen is no news about the membership
+        for node_id in sorted(new.keys() - old.keys()):
+            suffrage = new[node_id].suffrage.lower()
+            found.append(Happening("MemberAdded", f"{node_id} was added as a {suffrage}.", "added"))
+        for node_id in sorted(old.keys() & new.keys()):
+            if (old[node_id].suffrage, new[node_id].suffrage) == ("Learner", "Voter"):
+                found.append(Happening("MemberPromoted", f"{node_id} became a voter.", "promoted"))
+            if (old[node_id].suffrage, new[node_id].suffrage) == ("Voter", "Learner"):
+                found.append(Happening("MemberDemoted", f"{node_id} became a learner.", "demoted"))
+        for node_id in sorted(old.keys() - new.keys()):
+            found.append(Happening("MemberRemoved", f"{node_id} was removed.", "removed"))
+    for node_id in sorted(new):
+        if new[node_id].restarts > (old[node_id].restarts if node_id in old else 0):
+            message = f"{new[node_id].pod} was restarted after {new[node_id].last_restart}."
+            found.append(Happening("MemberRestarted", message, type="Warning"))
+        then = old[node_id].last_snapshot if node_id in old else None
+        if (last := new[node_id].last_snapshot) is not None and last.failure and (then is None or not then.failure):
+            found.append(
+                Happening("SnapshotFailed", f"{node_id} could not take a snapshot: {last.failure}.", type="Warning")
+            )
+    if after.snapshot_now != before.snapshot_now:
+        message = f"Every participating member has taken the snapshot that was asked for ({after.snapshot_now})."
+        found.append(Happening("SnapshotsTaken", message))
+    if after.rotate_token and after.rotate_token != before.rotate_token:
+        found.append(Happening("TokenReplaced", f"The admin token was replaced, as asked for ({after.rotate_token})."))
+    if (blocked := _stuck(after)) is not None and _stuck(before) is None:
+        found.append(Happening(blocked.reason, blocked.message, type="Warning"))
+    if _hibernates(after) and not _hibernates(before):
+        found.append(Happening("Hibernated", "All members stop, and their volumes are kept."))
+    if after.leader and after.leader != before.leader:
+        found.append(Happening("LeaderChanged", f"{after.leader} leads in term {after.term}."))
+    if after.cluster_id and before.cluster_id and after.cluster_id != before.cluster_id:
+        found.append(Happening("ClusterChanged", f"The cluster id is now {after.cluster_id}.", type="Warning"))
+    return found

@@ -1,0 +1,181 @@
+"""Notices that a cluster makes no progress, and reports it in the condition Progressing. No input or output.
+
+Progress is a state or a write that has not occurred since the cluster last had nothing to do. So a member that keeps
+crashing, or two steps that undo each other, are not progress. Being stuck changes only the status and the delay before
+the next reconcile: the operator keeps trying.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, replace
+
+from oarlock.wire.admin import State
+
+from .. import names
+from ..backoff import LONGEST_SECONDS
+from ..diagnosis.diagnose import Diagnosis, answers
+from ..planner import action_descriptions
+from ..planner.actions import Decision, Wait
+from ..state.observed import World
+from .conditions import Judgement, progressing
+
+STUCK, PODS_REFUSED = "Stuck", "PodsRefused"
+PATIENCE_SECONDS = 300.0
+COPYING_SECONDS = 3600.0  # for copying or replaying data, whose progress the operator cannot see
+REFUSED_SECONDS = 10.0  # a pod is briefly missing in every restart, and the Event may be an old one
+REPEATS = 6  # writes in a row that were all made before
+REMEMBERED = 1000  # states and writes
+SELF_EXPLANATORY = ("RestoreFailed", "FinalBackup", "Deleting")
+_REJECTION = re.compile(r"is forbidden|denied|is invalid|failed calling webhook")
+
+
+@dataclass(frozen=True, slots=True)
+class Stall:
+    """How long a cluster has made no progress, and the write that keeps being repeated, if there is one."""
+
+    seconds: float = 0.0
+    repeated: str = ""
+
+
+class Progress:
+    """Tracks one cluster. Times are monotonic seconds."""
+
+    def __init__(self) -> None:
+        self._known: dict[Hashable, None] = {}  # ordered by age
+        self._since: float | None = None
+        self._generation = 0
+        self._repeats = 0
+        self._last_write, self._written_at = "", 0.0
+
+    def observe(self, world: World, diagnosis: Diagnosis, decision: Decision, now: float) -> None:
+        """Records the state that a reconcile has found."""
+        found = progressing(world, diagnosis, decision, "")
+        if world.cluster.generation != self._generation:
+            self._generation, self._known, self._repeats = world.cluster.generation, {}, 0
+        restarted = self._since is None
+        if self._is_new(_state(world, diagnosis, found.reason)):
+            self._since, self._repeats = now, 0
+        elif not _busy(world, found):
+            self._since = now
+        if restarted:
+            self._since = now - _inherited_seconds(world, diagnosis, found)
+
+    def wrote(self, what: str, identity: Hashable, now: float) -> None:
+        """Records the writes of one reconcile. `identity` is equal for equal writes."""
+        if self._is_new(identity):
+            self._since, self._repeats = now, 0
+        else:
+            self._repeats, self._last_write, self._written_at = self._repeats + 1, what, now
+
+    def forget(self) -> None:
+        """Records a reconcile that had nothing to write and nothing to wait for."""
+        self._known, self._repeats = {}, 0
+
+    def stall(self, now: float) -> Stall:
+        seconds = 0.0 if self._since is None else now - self._since
+        repeating = self._repeats >= REPEATS and now - self._written_at < 2 * LONGEST_SECONDS
+        return Stall(seconds, self._last_write if repeating else "")
+
+    def delay_seconds(self) -> float:
+        """Returns the least delay after a write. It doubles while writes repeat, in whatever order."""
+        return min(LONGEST_SECONDS, 2.0 ** min(self._repeats - 2, 10)) if self._repeats >= 2 else 0.0
+
+    def _is_new(self, what: Hashable) -> bool:
+        new = what not in self._known
+        self._known[what] = None
+        if len(self._known) > REMEMBERED:
+            del self._known[next(iter(self._known))]
+        return new
+
+
+def judged(found: Judgement, world: World, diagnosis: Diagnosis, stall: Stall) -> Judgement:
+    """Returns the condition Progressing, replaced by False if the cluster is stuck."""
+    if found.reason == "ReconcileError":
+        return found
+    if stall.repeated:
+        message = (
+            f"The operator keeps repeating a step that has no lasting effect: {stall.repeated}. Check whether an "
+            "admission webhook or another controller undoes it, and look at the members' logs."
+        )
+        return replace(found, status=False, reason=STUCK, message=message)
+    if not _busy(world, found):
+        return found
+    if stall.seconds >= REFUSED_SECONDS and (refused := _refused(world)):
+        return replace(found, status=False, reason=PODS_REFUSED, message=refused)
+    patience = _patience_seconds(world, diagnosis, found)
+    if stall.seconds < patience:
+        return found
+    ending = [f"Pod {pod.name} is still terminating." for pod in world.pods if pod.terminating]
+    cause = [f"{found.reason}: {found.message}"] if found.status else []
+    since = f"{_subject(world)} has made no progress for more than {patience // 60:.0f} minutes."
+    return replace(found, status=False, reason=STUCK, message=" ".join((since, *cause, *ending)))
+
+
+def is_idle(world: World, diagnosis: Diagnosis, decision: Decision) -> bool:
+    """Returns True if the operator has nothing to do for the cluster, and waits for nothing."""
+    return isinstance(decision, Wait) and not _busy(world, progressing(world, diagnosis, decision, ""))
+
+
+def _busy(world: World, found: Judgement) -> bool:
+    unfinished = found.reason == "Idle" and world.cluster.status.operation is not None
+    return (bool(found.status) or unfinished) and found.reason not in SELF_EXPLANATORY
+
+
+def _state(world: World, diagnosis: Diagnosis, reason: str) -> Hashable:
+    configuration, leader = diagnosis.configuration, diagnosis.leader
+    peers = leader.status.peers if leader is not None and leader.status is not None else {}
+    learners = [one.id for one in configuration.learners] if configuration is not None else []
+    copied = tuple(peers[one].match_index for one in learners if one in peers and reason == "CatchingUp")
+    answering = frozenset(status.node_id for _, status in answers(world))
+    return reason, configuration.id if configuration else "", diagnosis.participating, answering, copied
+
+
+def _patience_seconds(world: World, diagnosis: Diagnosis, found: Judgement) -> float:
+    leader = diagnosis.leader
+    peers = leader.status.peers if leader is not None and leader.status is not None else {}
+    copying = any(
+        status.state is State.REPLAYING or (status.node_id in peers and peers[status.node_id].progress == "snapshot")
+        for _, status in answers(world)
+    )
+    if copying or found.reason == "Restoring":
+        return COPYING_SECONDS
+    return PATIENCE_SECONDS + (world.cluster.spec.min_ready_seconds if found.reason == "RollingUpdate" else 0)
+
+
+def _inherited_seconds(world: World, diagnosis: Diagnosis, found: Judgement) -> float:
+    """A cluster that the previous operator reported as stuck stays so, if it still waits for the same thing."""
+    for told in world.cluster.status.conditions:
+        if told.type != "Progressing" or told.observed_generation != world.cluster.generation:
+            continue
+        if told.reason == PODS_REFUSED:
+            return REFUSED_SECONDS
+        if told.reason == STUCK and (not found.status or f" {found.reason}: " in told.message):
+            return _patience_seconds(world, diagnosis, found)
+    return 0.0
+
+
+def _subject(world: World) -> str:
+    status = world.cluster.status
+    if status.recovery is not None and not status.recovery.outcome:
+        return "Recovering the quorum"
+    return action_descriptions.operation(status.operation) if status.operation is not None else "The cluster"
+
+
+def _refused(world: World) -> str:
+    """Returns why Kubernetes does not create a missing pod, according to the StatefulSet's last warning."""
+    name, there = world.cluster.name, {pod.ordinal for pod in world.pods}
+    warning = world.around.warnings.get(name, "") if world.around is not None else ""
+    missing = [names.pod(name, one) for one in range(world.live_replicas or 0) if one not in there]
+    if not rejects(warning, missing):
+        return ""
+    return (
+        f"Kubernetes rejects the creation of {', '.join(missing)}: {warning.rstrip('.')}. Change the quota, LimitRange "
+        "or admission policy, or change spec.resources, spec.pod or spec.storage to satisfy it."
+    )
+
+
+def rejects(warning: str, pods: Sequence[str]) -> bool:
+    """Returns True if this warning of a StatefulSet says that one of these pods, or its claim, was rejected."""
+    return _REJECTION.search(warning) is not None and any(f"Pod {pod} " in warning for pod in pods)
