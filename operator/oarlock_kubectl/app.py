@@ -19,18 +19,18 @@ from oarlock.cli.output import FAILED, USAGE, CommandError, Output, say, show, s
 from oarlock.cli.redaction import redacted
 from oarlock.stdio import printable
 from oarlock.version import __version__
-from oarlock_kubectl.backup import backup
-from oarlock_kubectl.backups import backups
-from oarlock_kubectl.doctor import examine
-from oarlock_kubectl.finding import Finding
+from oarlock_kubectl.create_backup import backup
+from oarlock_kubectl.doctor.finding import Finding
+from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.global_flags import HELP, RootWithGlobalFlags
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
+from oarlock_kubectl.list_backups import backups
+from oarlock_kubectl.observe import TOKEN_FILE, find, own_url, read
+from oarlock_kubectl.observed import Seen
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
-from oarlock_kubectl.picture import members, members_rows, summary, tree
-from oarlock_kubectl.read import TOKEN_FILE, find, own_url, read
 from oarlock_kubectl.recover import detach, recover
-from oarlock_kubectl.restore import restore
-from oarlock_kubectl.seen import Seen
+from oarlock_kubectl.render import members, members_rows, summary, tree
+from oarlock_kubectl.restore.command import restore
 from oarlock_operator import names
 
 TRANSFER_SECONDS = 15

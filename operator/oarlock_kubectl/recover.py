@@ -19,8 +19,8 @@ from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
 from oarlock.stdio import printable
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, Manifest
+from oarlock_kubectl.observe import find
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
-from oarlock_kubectl.read import find
 from oarlock_operator import names
 from oarlock_operator.api.status import RecoveryStatus, Status
 

@@ -10,10 +10,10 @@ import pytest
 from tests.operator.test_docs import RUNBOOK
 from tests.operator.test_kubectl_raft import STALE, changed, condition, dependent, drawn, having, stamp
 
-from oarlock_kubectl.doctor import examine
+from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import Done, Kubectl
-from oarlock_kubectl.read import DEPENDENTS, _dependents
-from oarlock_kubectl.seen import Seen
+from oarlock_kubectl.observe import DEPENDENTS, _dependents
+from oarlock_kubectl.observed import Seen
 from oarlock_operator import names
 
 HEALTHY_REASONS = {"Idle", "Paused", "Hibernated"}

@@ -11,7 +11,7 @@ from tests.operator.test_kubectl_user_data import kubectl  # noqa: F401
 from typer.testing import CliRunner
 
 from oarlock.cli.output import CommandError
-from oarlock_kubectl import backup
+from oarlock_kubectl import create_backup
 from oarlock_kubectl.app import app
 from oarlock_kubectl.complete import propose
 from oarlock_kubectl.global_flags import GIVEN, request_seconds, split
@@ -71,4 +71,4 @@ def test_a_manual_backup_has_the_identity_of_its_schedule(monkeypatch: pytest.Mo
     spec = {"cluster": {"name": "three"}, "destination": {"s3": {}}, "serviceAccountName": "a", "job": {"labels": {}}}
     schedule = {"metadata": {"name": "nightly"}, "spec": {**spec, "schedule": "@daily"}}
     monkeypatch.setattr(Kubectl, "get", lambda *_: Found((schedule,)))
-    assert backup._like_schedule(Kubectl(), "three", "")["spec"] == spec
+    assert create_backup._like_schedule(Kubectl(), "three", "")["spec"] == spec

@@ -19,12 +19,12 @@ from tests.operator.worlds import NAME, NAMESPACE, answer, configuration, node_i
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.wire.admin import CertificateModel, PeerModel, State, StatusAnswer, StorageModel
-from oarlock_kubectl.backup import destination, wait
-from oarlock_kubectl.doctor import examine
+from oarlock_kubectl.create_backup import destination, wait
+from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import Done, Found, denials, refusal, told
-from oarlock_kubectl.picture import summary, tree
-from oarlock_kubectl.read import chosen, own_url, understood
-from oarlock_kubectl.seen import EXEC, Around, Seen
+from oarlock_kubectl.observe import chosen, own_url, understood
+from oarlock_kubectl.observed import EXEC, Around, Seen
+from oarlock_kubectl.render import summary, tree
 from oarlock_operator import names
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]

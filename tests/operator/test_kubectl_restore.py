@@ -11,12 +11,13 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from oarlock.cli.output import CommandError
-from oarlock_kubectl import recover, restore
+from oarlock_kubectl import recover
 from oarlock_kubectl.app import app
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Found
-from oarlock_kubectl.lister import Lister, Listing
-from oarlock_kubectl.restore_source import stored
-from oarlock_kubectl.storage import located
+from oarlock_kubectl.listing_pod import Lister, Listing
+from oarlock_kubectl.restore import command
+from oarlock_kubectl.restore.source import stored
+from oarlock_kubectl.store_options import located
 from oarlock_operator import names
 
 S3 = {"bucket": "backups", "prefix": "raft", "endpoint": "https://minio.example.com", "credentialsSecretName": "s3"}
@@ -106,12 +107,12 @@ def kept() -> list[pathlib.Path]:
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    for module in (recover, restore):
+    for module in (recover, command):
         monkeypatch.setattr(module, "PAUSE_SECONDS", 0.0)
 
 
 def run(monkeypatch: pytest.MonkeyPatch, namespace: Namespace, *arguments: str) -> Result:
-    monkeypatch.setattr(restore, "connect", lambda *_: namespace)
+    monkeypatch.setattr(command, "connect", lambda *_: namespace)
     return CliRunner().invoke(app, ["restore", *arguments, "-o", "json"])
 
 
@@ -198,7 +199,7 @@ def test_a_backup_that_is_gone_meanwhile_costs_nothing(monkeypatch: pytest.Monke
 
 def test_somebody_else_deletes_the_old_cluster_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     there = Namespace("three")
-    monkeypatch.setattr(restore, "_confirm", lambda *_, **__: there.clusters.clear())
+    monkeypatch.setattr(command, "_confirm", lambda *_, **__: there.clusters.clear())
     assert run(monkeypatch, there, "three", "--from", "one", "--yes").exit_code == 0
     assert there.done == ["create three"]
 
@@ -230,7 +231,7 @@ def test_what_is_no_backup_is_refused() -> None:
 
 @pytest.mark.parametrize("observed", [1, 0], ids=["reconciled", "no-operator"])
 def test_a_restore_in_place_keeps_the_ca(monkeypatch: pytest.MonkeyPatch, observed: int) -> None:
-    monkeypatch.setattr(restore, "OPERATOR_SECONDS", 5.0 * observed)
+    monkeypatch.setattr(command, "OPERATOR_SECONDS", 5.0 * observed)
     there = Namespace("three", claims=("data-three-0",))
     old = there.clusters["three"]
     old["spec"] = {"tls": {}, "storage": {"retention": {"whenDeleted": "Delete"}}}

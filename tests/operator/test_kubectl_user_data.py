@@ -16,8 +16,8 @@ from typer.testing import CliRunner
 
 from oarlock.cli.output import FAILED, USAGE
 from oarlock_kubectl import app as commands
-from oarlock_kubectl.member_checks import twice
-from oarlock_kubectl.picture import volume
+from oarlock_kubectl.doctor.member_checks import twice
+from oarlock_kubectl.render import volume
 
 
 @pytest.fixture

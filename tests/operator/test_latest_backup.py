@@ -15,9 +15,9 @@ from tests.operator.test_stored_backups import PROD, order
 from tests.operator.test_taking import PLACE, Members
 
 from oarlock.cli.output import CommandError
-from oarlock_kubectl.latest import latest
-from oarlock_kubectl.lister import progress
-from oarlock_kubectl.restore_spec import manifest
+from oarlock_kubectl.listing_pod import progress
+from oarlock_kubectl.restore.latest_backup import latest
+from oarlock_kubectl.restore.spec import manifest
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import __main__ as program

@@ -14,9 +14,9 @@ from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin import StatusAnswer
-from oarlock_kubectl.dependent_checks import without_cluster
+from oarlock_kubectl.doctor.dependent_checks import without_cluster
 from oarlock_kubectl.kubectl import CLUSTERS, Found, Kubectl, Manifest, lacking
-from oarlock_kubectl.seen import EXEC, Around, Seen, is_ready, why_absent
+from oarlock_kubectl.observed import EXEC, Around, Seen, is_ready, why_absent
 from oarlock_operator import names
 from oarlock_operator.state.tls_stage import of_template
 

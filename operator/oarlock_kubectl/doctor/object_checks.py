@@ -7,8 +7,8 @@ import shlex
 from collections.abc import Iterator
 from datetime import datetime
 
-from oarlock_kubectl.finding import Finding, on
-from oarlock_kubectl.seen import Manifest, Seen, is_ready, why_absent
+from oarlock_kubectl.doctor.finding import Finding, on
+from oarlock_kubectl.observed import Manifest, Seen, is_ready, why_absent
 from oarlock_operator import names
 from oarlock_operator.label_selectors import selects
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from oarlock_kubectl.seen import Seen
+from oarlock_kubectl.observed import Seen
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from oarlock_kubectl.finding import Finding, raft
-from oarlock_kubectl.seen import Manifest, Seen, why_absent
+from oarlock_kubectl.doctor.finding import Finding, raft
+from oarlock_kubectl.observed import Manifest, Seen, why_absent
 from oarlock_operator import names
 
 VERSION_LABEL = "app.kubernetes.io/version"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
-from oarlock_kubectl.finding import Finding, on, raft
-from oarlock_kubectl.seen import Manifest, Seen
+from oarlock_kubectl.doctor.finding import Finding, on, raft
+from oarlock_kubectl.observed import Manifest, Seen
 from oarlock_operator import names
 
 GRACE = timedelta(minutes=1)  # a new or changed object is normally pending for a few seconds

@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 
 from oarlock.wire.admin import State
-from oarlock_kubectl.finding import Finding, on, raft
-from oarlock_kubectl.seen import EXEC, Seen, is_ready, why_absent
+from oarlock_kubectl.doctor.finding import Finding, on, raft
+from oarlock_kubectl.observed import EXEC, Seen, is_ready, why_absent
 from oarlock_operator import names
 
 CONTACT_SECONDS = 10.0  # a leader and its followers speak every 100 ms

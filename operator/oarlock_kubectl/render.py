@@ -11,7 +11,7 @@ from rich.tree import Tree
 
 from oarlock.stdio import printable
 from oarlock.wire.admin import Role
-from oarlock_kubectl.seen import EXEC, Manifest, Seen, lag, why_absent
+from oarlock_kubectl.observed import EXEC, Manifest, Seen, lag, why_absent
 from oarlock_operator import names
 
 COLOURS = {"Available": {"True": "green", "False": "bold red"}, "Degraded": {"True": "yellow"}}

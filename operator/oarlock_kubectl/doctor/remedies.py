@@ -7,8 +7,8 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from oarlock_kubectl.finding import on, raft
-from oarlock_kubectl.seen import Seen
+from oarlock_kubectl.doctor.finding import on, raft
+from oarlock_kubectl.observed import Seen
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition
 

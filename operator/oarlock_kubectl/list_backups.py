@@ -12,10 +12,10 @@ from oarlock.cli.formats import table
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import Output, say, show
-from oarlock_kubectl import storage
-from oarlock_kubectl.latest import is_of, origin
-from oarlock_kubectl.lister import Lister
+from oarlock_kubectl import store_options
+from oarlock_kubectl.listing_pod import Lister
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect
+from oarlock_kubectl.restore.latest_backup import is_of, origin
 from oarlock_operator.backups.catalog import Entry
 
 HEADINGS = ("TAKEN", "CLUSTER", "CLUSTER ID", "REVISION", "SIZE", "STATE", "LOCATION")
@@ -25,13 +25,13 @@ def backups(
     source: Annotated[str, typer.Option("--from", help="The store: s3://BUCKET/PREFIX or pvc://CLAIM/PATH.")],
     of: Annotated[str, typer.Option(help="List only the backups of this CLUSTER, or NAMESPACE/CLUSTER.")] = "",
     timeout: Annotated[float, typer.Option(help="How long to wait for the list, in seconds.", min=1.0)] = 600.0,
-    endpoint: storage.EndpointOption = "",
-    region: storage.RegionOption = "",
-    credentials: storage.CredentialsOption = "",
-    hosted: storage.HostedOption = False,
-    account: storage.AccountOption = "",
-    image: storage.ImageOption = "",
-    overrides: storage.OverridesOption = "",
+    endpoint: store_options.EndpointOption = "",
+    region: store_options.RegionOption = "",
+    credentials: store_options.CredentialsOption = "",
+    hosted: store_options.HostedOption = False,
+    account: store_options.AccountOption = "",
+    image: store_options.ImageOption = "",
+    overrides: store_options.OverridesOption = "",
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
@@ -48,7 +48,7 @@ def backups(
       kubectl raft backups --from pvc://backups --of prod/three
     """
     source = argument_text(source, "--from")
-    place = storage.located(source, storage.s3_settings(endpoint, region, credentials, hosted), root=True)
+    place = store_options.located(source, store_options.s3_settings(endpoint, region, credentials, hosted), root=True)
     lister = Lister(connect(namespace, context, kubeconfig), time.monotonic() + timeout, image, overrides)
     entries = [one for one in lister.list({**place, "serviceAccountName": account}).entries if not of or is_of(one, of)]
     entries.sort(key=lambda one: one.taken.taken_at if one.taken else "")
@@ -63,14 +63,14 @@ def backups(
 
 
 def _described(source: str, entry: Entry) -> dict[str, Any]:
-    known = {"location": storage.below(source, entry.directory), "state": entry.state, "problem": entry.problem}
+    known = {"location": store_options.below(source, entry.directory), "state": entry.state, "problem": entry.problem}
     if (taken := entry.taken) is None:
         return known
     return known | taken.model_copy(update={"owner": taken.owned_by}).model_dump(mode="json")
 
 
 def _row(source: str, entry: Entry) -> tuple[object, ...]:
-    taken, last = entry.taken, (entry.state, storage.below(source, entry.directory))
+    taken, last = entry.taken, (entry.state, store_options.below(source, entry.directory))
     if taken is None:
         return ("-", "-", "-", "-", "-", *last)
     return (taken.taken_at, origin(taken), taken.cluster_id, taken.revision, f"{taken.size_bytes / 2**20:.1f}Mi", *last)

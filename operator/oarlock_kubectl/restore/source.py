@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from oarlock.cli.output import CommandError, say
-from oarlock_kubectl import storage
-from oarlock_kubectl.backup import taking
+from oarlock_kubectl import store_options
+from oarlock_kubectl.create_backup import taking
 from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, lacking
-from oarlock_kubectl.latest import latest, origin
-from oarlock_kubectl.lister import Lister
+from oarlock_kubectl.listing_pod import Lister
+from oarlock_kubectl.restore.latest_backup import latest, origin
 from oarlock_operator.backups.job_protocol import Taken
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
@@ -60,8 +60,8 @@ def from_store(
     choice = latest(listing.entries, wanted, listing.namespace, cluster_id)
     for warning in choice.warnings:
         say(f"warning: {warning}")
-    location = storage.below(location, choice.directory)
-    place = {**store, **storage.at(store, storage.directory_of(location))}
+    location = store_options.below(location, choice.directory)
+    place = {**store, **store_options.at(store, store_options.directory_of(location))}
     return place, _verified(lister, location, place, choice.taken)
 
 
@@ -84,7 +84,7 @@ def stored(backup: Manifest) -> dict[str, Any]:
     if told is None or told["status"] != "True":
         why = f"{told['reason']}: {told['message']}" if told is not None else "it has not begun"
         raise CommandError(f"the RaftBackup {name} is no whole backup. {why}", reason="no_backup")
-    place = storage.at(backup["spec"]["destination"], storage.directory_of(status["location"]))
+    place = store_options.at(backup["spec"]["destination"], store_options.directory_of(status["location"]))
     account = backup["spec"].get("serviceAccountName")
     return {**place, **({"serviceAccountName": account} if account else {})}
 
@@ -118,10 +118,10 @@ def _verified(lister: Lister, location: str, place: Mapping[str, Any], taken: Ta
         if _manifest(lister, place).sha256 != taken.sha256:
             raise CommandError("the backup has been replaced meanwhile; nothing was deleted", reason="no_backup")
 
-    parent = storage.directory_of(location).split("/")[:-1]
+    parent = store_options.directory_of(location).split("/")[:-1]
     root = "/".join(parent[:-1] if parent[-1:] == [taken.cluster] else parent)  # the operator adds CLUSTER/TIME
     about = (
         f"{location}, taken of {origin(taken)} at {taken.taken_at}, revision {taken.revision}, "
         f"{taken.size_bytes / 2**20:.1f} MiB"
     )
-    return Verified(about, taken.cluster, taking({**place, "destination": storage.at(place, root)}), check, taken)
+    return Verified(about, taken.cluster, taking({**place, "destination": store_options.at(place, root)}), check, taken)

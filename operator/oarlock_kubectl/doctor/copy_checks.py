@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock_kubectl.finding import Finding, on, raft
-from oarlock_kubectl.seen import Seen
+from oarlock_kubectl.doctor.finding import Finding, on, raft
+from oarlock_kubectl.observed import Seen
 
 
 def copied(seen: Seen) -> Iterator[Finding]:

@@ -11,6 +11,7 @@ import typer
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
 from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, lacking
+from oarlock_kubectl.observe import find
 from oarlock_kubectl.options import (
     ContextOption,
     KubeconfigOption,
@@ -19,7 +20,6 @@ from oarlock_kubectl.options import (
     connect,
     optional_name,
 )
-from oarlock_kubectl.read import find
 from oarlock_operator import names
 
 SCHEDULES = f"{names.SCHEDULE_PLURAL}.{names.GROUP}"

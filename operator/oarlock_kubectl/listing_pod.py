@@ -15,7 +15,7 @@ from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError, say
 from oarlock_kubectl.kubectl import Kubectl, Manifest, lacking, refusal
-from oarlock_kubectl.read import OPERATOR
+from oarlock_kubectl.observe import OPERATOR
 from oarlock_operator.api.destination import Destination
 from oarlock_operator.backups import catalog, job_mounts
 from oarlock_operator.backups.catalog import Entry

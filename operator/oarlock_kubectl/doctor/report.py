@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from oarlock_kubectl import copy_checks, dependent_checks, member_checks, object_checks, operator_checks
-from oarlock_kubectl.finding import Finding
-from oarlock_kubectl.remedies import remedies
-from oarlock_kubectl.seen import Seen
+from oarlock_kubectl.doctor import copy_checks, dependent_checks, member_checks, object_checks, operator_checks
+from oarlock_kubectl.doctor.finding import Finding
+from oarlock_kubectl.doctor.remedies import remedies
+from oarlock_kubectl.observed import Seen
 from oarlock_operator.api.status import Condition
 
 Check = Callable[[Seen], Iterator[Finding]]

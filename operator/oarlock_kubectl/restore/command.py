@@ -20,15 +20,16 @@ from oarlock.cli.inputs import argument_text, stdin_is_terminal
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
 from oarlock.stdio import printable
-from oarlock_kubectl import restored, storage
-from oarlock_kubectl.backup import order, wait
+from oarlock_kubectl import store_options
+from oarlock_kubectl.create_backup import order, wait
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, Manifest, lacking
-from oarlock_kubectl.lister import Lister
+from oarlock_kubectl.listing_pod import Lister
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import Follower
-from oarlock_kubectl.restore_source import Verified, from_location, from_record, from_store, try_manifest
-from oarlock_kubectl.restore_spec import manifest
-from oarlock_kubectl.storage import located
+from oarlock_kubectl.restore import cleanup
+from oarlock_kubectl.restore.source import Verified, from_location, from_record, from_store, try_manifest
+from oarlock_kubectl.restore.spec import manifest
+from oarlock_kubectl.store_options import located
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
 
@@ -64,13 +65,13 @@ def restore(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the RaftCluster, and do not create it.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before something is deleted.")] = False,
     timeout: Annotated[float, typer.Option(help="Seconds to follow it, at most.", min=1.0)] = 1800.0,
-    endpoint: storage.EndpointOption = "",
-    region: storage.RegionOption = "",
-    credentials: storage.CredentialsOption = "",
-    hosted: storage.HostedOption = False,
-    account: storage.AccountOption = "",
-    image: storage.ImageOption = "",
-    overrides: storage.OverridesOption = "",
+    endpoint: store_options.EndpointOption = "",
+    region: store_options.RegionOption = "",
+    credentials: store_options.CredentialsOption = "",
+    hosted: store_options.HostedOption = False,
+    account: store_options.AccountOption = "",
+    image: store_options.ImageOption = "",
+    overrides: store_options.OverridesOption = "",
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
@@ -96,7 +97,9 @@ def restore(
     lister, backup = Lister(kubectl, end, image, overrides), None
     identity = {"serviceAccountName": account} if account else {}
     if "://" in source:
-        place = located(source, storage.s3_settings(endpoint, region, credentials, hosted), root=latest) | identity
+        place = (
+            located(source, store_options.s3_settings(endpoint, region, credentials, hosted), root=latest) | identity
+        )
         if latest:
             place, backup = from_store(lister, source, place, of or name, cluster_id)
     else:
@@ -128,12 +131,12 @@ def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> 
     try:
         done = Follower(kubectl, name, uid, end).until(lambda status: _ended(status, before))
     except (CommandError, KeyboardInterrupt):
-        say(f"if the restore finishes without this command, remove spec.bootstrap afterwards: {restored.by_hand(name)}")
+        say(f"if the restore finishes without this command, remove spec.bootstrap afterwards: {cleanup.by_hand(name)}")
         raise
     told = done.restore
     if told is not None and told.reason == "RestoreFailed":
         raise CommandError(told.message, reason="restore_failed")
-    restored.clean_up(kubectl, name, uid)
+    cleanup.clean_up(kubectl, name, uid)
     result = told.model_dump(include={"location", "keys", "revision"}) if told is not None else {}
     if told is not None and told.reason == "Restored":
         say(f"{name} serves, with {told.keys} keys of the backup")

@@ -1,0 +1,1 @@
+"""`kubectl raft doctor`: the checks, their findings, and the remedies. Pure."""

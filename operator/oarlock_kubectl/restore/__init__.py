@@ -1,0 +1,1 @@
+"""`kubectl raft restore`: chooses a backup, and creates a RaftCluster from it."""
