@@ -45,16 +45,16 @@ format: .venv/ready ## lay the sources out
 	$(BIN)/ruff check --fix-only --quiet . ; $(BIN)/ruff format .
 
 check: .venv/ready ## lint, format, types, walls, rendered manifests, lock files, age of evidence (under 2 min)
-	@$(BIN)/python tests/tools/check.py
+	@$(BIN)/python tools/check.py
 
 test: .venv/ready ## the quick tests (under 10 min); TIERS=all: every one, TIERS="unit property": some
-	@$(BIN)/python -m tests.run $(TIERS) $(if $(MUST),--must "$(MUST)")
+	@$(BIN)/python -m tools.ci.run $(TIERS) $(if $(MUST),--must "$(MUST)")
 
 rotation: ## print the seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
-	@$(PYTHON) -m tests.rotation
+	@$(PYTHON) -m tools.ci.rotation
 
 test-long: .venv/ready ## PART=e2e, chaos, alerts or mutants, or PART=soak HOURS=N: the longest tests; writes docs/evidence.md
-	@$(BIN)/python -m tests.long $(PART) $(HOURS) $(if $(FIXED),--fixed)
+	@$(BIN)/python -m tools.ci.long $(PART) $(HOURS) $(if $(FIXED),--fixed)
 
 SEEDS ?= 20
 HOURS ?=
@@ -71,21 +71,21 @@ demo: .venv/member ## three members on this machine in one terminal, with curl l
 	@$(BIN)/oarlock dev
 
 kube: kube-plan .venv/ready ## a real Kubernetes of three nodes with the operator installed, until Ctrl-C (root, Go)
-	@$(BIN)/python -m tests.e2e.play
+	@$(BIN)/python -m tools.kube.playground
 
 kube-plan:
-	@$(PYTHON) -m tests.kube.footprint plan
+	@$(PYTHON) -m tools.kube.footprint plan
 
 kube-clean: ## remove what `make kube` left on this machine
-	@$(PYTHON) -m tests.kube.footprint clean
+	@$(PYTHON) -m tools.kube.footprint clean
 
 bench: .venv/ready ## the figures of docs/performance.md, beside etcd on this machine (under an hour, with nothing beside it)
-	@$(BIN)/python -m tests.run --prepare bench
-	@$(BIN)/python -m tests.benchmarks
-	@$(BIN)/python -m tests.benchmarks.coordination --write docs/performance.md
+	@$(BIN)/python -m tools.ci.run --prepare bench
+	@$(BIN)/python -m benchmarks
+	@$(BIN)/python -m benchmarks.coordination --write docs/performance.md
 
 image: .venv/ready ## OCI archives of the two images, without a registry (root)
-	@for target in node operator; do $(BIN)/python tests/images/build.py $$target; done
+	@for target in node operator; do $(BIN)/python tools/images/build.py $$target; done
 
 clean: ## everything that was built in this directory
 	rm -rf build dist .venv .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

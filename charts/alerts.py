@@ -1,4 +1,4 @@
-"""The alerts, as one table. `tests/tools/render.py --write` makes the rule file, the chart's PrometheusRule and the
+"""The alerts, as one table. `tools/render.py --write` makes the rule file, the chart's PrometheusRule and the
 table of docs/runbook.md from it; that page has a section for each name, with what to do.
 
 * What is asked is what members and operator export, with the labels `namespace` and `pod`, or without them.

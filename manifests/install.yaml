@@ -1,4 +1,4 @@
-# Rendered from charts/oarlock-operator by tests/tools/render.py. Do not edit.
+# Rendered from charts/oarlock-operator by tools/render.py. Do not edit.
 #
 #   kubectl apply -f install.yaml
 #

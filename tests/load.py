@@ -161,7 +161,7 @@ class Load:
         return judge(self.history, final, self.disturbances, elected, failures)
 
     def record(self) -> None:
-        """For the figures of a long run, if this is one (tests/long.py)."""
+        """For the figures of a long run, if this is one (tools/ci/long.py)."""
         if path := os.environ.get("OARLOCK_LOADS"):
             pauses = [(d.gap_seconds, d.name) for d in self.disturbances]
             with open(path, "a") as file:

@@ -94,7 +94,7 @@ async def test_snapshots_fail(tmp_path: pathlib.Path) -> None:
 
 @pytest.fixture
 def server(tmp_path: pathlib.Path) -> Iterator[ApiServer]:
-    built = subprocess.run(["bash", ROOT / "tests/kube/build.sh"], check=True, stdout=subprocess.PIPE, text=True)
+    built = subprocess.run(["bash", ROOT / "tools/kube/build.sh"], check=True, stdout=subprocess.PIPE, text=True)
     running = ApiServer(pathlib.Path(built.stdout.strip()), tmp_path)
     try:
         running.start()

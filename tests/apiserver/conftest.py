@@ -33,7 +33,7 @@ class Port:
 
 @pytest.fixture(scope="session")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    built = subprocess.run(["bash", ROOT / "tests/kube/build.sh"], check=True, stdout=subprocess.PIPE, text=True)
+    built = subprocess.run(["bash", ROOT / "tools/kube/build.sh"], check=True, stdout=subprocess.PIPE, text=True)
     running = ApiServer(pathlib.Path(built.stdout.strip()), tmp_path_factory.mktemp("apiserver"))
     try:
         running.start()

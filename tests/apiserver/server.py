@@ -19,13 +19,13 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from tests.e2e.cluster import die_with_us
 from tests.integration.members import free_ports
-from tests.kube.prepare import CA, kubeconfig
+from tools.kube.prepare import CA, kubeconfig
 
 START_SECONDS = 60.0
 
 
 class ApiServer:
-    """`kubeconfig` is an administrator's. `binaries`: where tests/kube/build.sh put `kt`."""
+    """`kubeconfig` is an administrator's. `binaries`: where tools/kube/build.sh put `kt`."""
 
     def __init__(self, binaries: pathlib.Path, state: pathlib.Path) -> None:
         self.binaries, self.state = binaries, state

@@ -18,7 +18,7 @@ from tests.apiserver.test_rendered import assert_accepted
 from tests.charts.rendering import CLUSTER, OPERATOR, manifests, template
 from tests.e2e.cluster import until
 from tests.e2e.shell import Shell
-from tests.tools.render import NAMESPACE, UNINSTALL
+from tools.render import NAMESPACE, UNINSTALL
 
 from oarlock_operator import names
 from oarlock_operator.controller import observe

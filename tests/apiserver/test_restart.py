@@ -10,8 +10,8 @@ from typing import Any
 import httpx
 from tests.apiserver.server import ApiServer
 from tests.integration.members import free_ports
-from tests.kube.prepare import kubeconfig
 from tests.operator.test_ending import ends, operator
+from tools.kube.prepare import kubeconfig
 
 from oarlock_operator import crd, names
 

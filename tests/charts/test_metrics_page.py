@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.tools.metrics import Exported, Row, page
+from tools.metrics import Exported, Row, page
 
 FOUND = {"oarlock_a_seconds": Exported("histogram", ("route",))}
 ASKED = {"Topic": {"oarlock_a_seconds": Row("How long?")}}

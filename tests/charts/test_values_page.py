@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.tools import values
+from tools import values
 
 
 def test_a_value_is_its_comment_and_a_map_is_one_value_or_many() -> None:

@@ -1,6 +1,6 @@
 """What the API server's audit log says of the operator's rights: what it was refused, and what it never used.
 
-`tests/kube` writes the log (`audit.log` in its directory: metadata of every service account outside kube-system, and
+`tools/kube` writes the log (`audit.log` in its directory: metadata of every service account outside kube-system, and
 of whoever makes or deletes a binding). Server-side apply that makes an object is one request, `patch`, answered 201;
 the API server asks for `create` too. An operator that is uninstalled ends after its binding was deleted: what it is
 refused from then on, until the binding is made again, is no lack of rights.

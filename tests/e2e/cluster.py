@@ -1,8 +1,8 @@
 """The tests' own Kubernetes as an object: started once, images loaded, asked through kubectl as a person would.
 
 Rules of this module:
-* One Kubernetes per machine; whoever starts it ends it, by its process id (kube.py takes the lock).
-* Traffic stays inside: host, nodes and pods share namespaces and a bridge that kube.py made.
+* One Kubernetes per machine; whoever starts it ends it, by its process id (tools/kube/kube.py takes the lock).
+* Traffic stays inside: host, nodes and pods share namespaces and a bridge that tools/kube/kube.py made.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from typing import Any, TypeVar
 
 import httpx
 import yaml
-from tests.kube.progress import Progress
+from tools.kube.progress import Progress
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-KUBE = ROOT / "tests/kube/kube.py"
+KUBE = ROOT / "tools/kube/kube.py"
 STATE = pathlib.Path(os.environ.get("OARLOCK_CACHE") or pathlib.Path.home() / ".cache/oarlock") / "kube"
 IMAGES = {"node": "docker.io/oarlock/node:0.2.0", "operator": "docker.io/oarlock/operator:0.2.0"}
 NEXT = "0.2.1"  # what the programs of the second pair of images report; their tag too
@@ -46,7 +46,7 @@ def until(what: str, check: Callable[[], T], seconds: float, every: float = 0.5)
 
 
 def die_with_us() -> None:
-    """In a child, before it becomes kube.py: ask for SIGTERM when this process is gone, however it went."""
+    """In a child, before it becomes tools/kube/kube.py: ask for SIGTERM when this process is gone, however it went."""
     ctypes.CDLL(None, use_errno=True).prctl(1, signal.SIGTERM)
 
 
@@ -147,7 +147,7 @@ class Kubernetes:
 
 def next_images() -> list[pathlib.Path]:
     """Archives of both images whose programs report the version `NEXT`; cached by content."""
-    sys.path.insert(0, str(ROOT / "tests/images"))
+    sys.path.insert(0, str(ROOT / "tools/images"))
     import build
 
     return [build.reporting(target, NEXT) for target in IMAGES]
@@ -155,10 +155,10 @@ def next_images() -> list[pathlib.Path]:
 
 def prepared() -> tuple[pathlib.Path, list[pathlib.Path]]:
     """(directory of the compiled Kubernetes, archives of the images); both are cached by content."""
-    sys.path.insert(0, str(ROOT / "tests/images"))
+    sys.path.insert(0, str(ROOT / "tools/images"))
     import build
 
-    built = subprocess.run(["bash", ROOT / "tests/kube/build.sh"], check=True, stdout=subprocess.PIPE, text=True)
+    built = subprocess.run(["bash", ROOT / "tools/kube/build.sh"], check=True, stdout=subprocess.PIPE, text=True)
     archives = []
     for target, name in IMAGES.items():
         with Progress(f"image {name}"):

@@ -21,7 +21,7 @@ AUDIT = pathlib.Path(os.environ.get("OARLOCK_AUDIT") or ROOT / "build/audit.log"
 
 @pytest.fixture(scope="session")
 def ip_families() -> str:
-    """The value of `kube.py --ip-families`. A scenario overrides this fixture to get IPv6."""
+    """The value of `tools/kube/kube.py --ip-families`. A scenario overrides this fixture to get IPv6."""
     return "ipv4"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pathlib
 
 import pytest
-from tests.benchmarks.calls import calls_per_put
+from benchmarks.harness.call_profile import calls_per_put
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(180)]
 
@@ -19,5 +19,5 @@ async def test_a_put_costs_no_more_calls(tmp_path: pathlib.Path) -> None:
     print(found)
     for connections, calls in CALLS.items():
         assert found[connections] <= 1.1 * calls, (
-            f"{connections} connections: python -m tests.benchmarks.calls --top 40"
+            f"{connections} connections: python -m benchmarks.harness.call_profile --top 40"
         )

@@ -6,9 +6,9 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from tests import rotation
 from tests.mutants.planted import ROOT, SOURCES, Bug
-from tests.tools import evidence
+from tools import evidence
+from tools.ci import rotation
 
 # The tier has 3 minutes on two cores. A hunt takes 8 s of processor time, some take a minute: 22 have room, whichever
 # they are.

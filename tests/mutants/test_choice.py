@@ -6,10 +6,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests import rotation
 from tests.mutants.choice import NEAR, SHARE, chosen, history
 from tests.mutants.planted import SOURCES, Bug, Edit
-from tests.tools import evidence
+from tools import evidence
+from tools.ci import rotation
 
 
 def bug(number: int, *files: str) -> Bug:

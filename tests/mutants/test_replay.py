@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from tests import machine
 from tests.mutants.choice import chosen, history
 from tests.mutants.hunt import caught, operator
 from tests.mutants.planted import Bug, bugs
+from tools.ci import host_capabilities
 
 
 @pytest.mark.timeout(1200)  # one that survives is told 200 stories
@@ -15,8 +15,8 @@ def test_a_planted_bug_is_caught(bug: Bug) -> None:
     """By what it names, and not by an error of another kind."""
     if bug.test.startswith("tests/apiserver/"):
         try:
-            machine.go()
-        except machine.CannotRun as why:
+            host_capabilities.go()
+        except host_capabilities.CannotRun as why:
             pytest.skip(str(why))
     catch = caught(bug)
     assert catch.by, catch.said

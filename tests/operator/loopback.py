@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from aiohttp import web
-from tests.kube.network import host_port
+from tools.kube.network import host_port
 
 from oarlock_operator import names
 

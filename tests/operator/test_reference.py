@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.tools import reference
+from tools import reference
 
 from oarlock_operator import crd
 

@@ -25,7 +25,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT)]
 
-from tests.tools.conform import CACHE, made_once  # noqa: E402
+from tools.conform import CACHE, made_once  # noqa: E402
 
 SOURCES = Path(__file__).parent
 PACKAGE = "github.com/versity/versitygw/cmd/versitygw"

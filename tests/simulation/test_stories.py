@@ -13,11 +13,11 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from tests import rotation
 from tests.simulation import __main__, soak
 from tests.simulation.coverage import CRASHES, FIXED_SEEDS, FLOORS, POINTS, RESERVE_SEEDS
 from tests.simulation.runs import Shrunk, Told, run, run_all, shrink
 from tests.simulation.soak import KEPT
+from tools.ci import rotation
 
 ROOT = Path(__file__).resolve().parents[2]
 EVENTS = 20_000

@@ -6,12 +6,13 @@ import json
 from xml.etree import ElementTree
 
 import pytest
-from tests.benchmarks import function_calls, growth, page, puts
-from tests.benchmarks.dialects import EtcdDialect, OarlockDialect, key
-from tests.benchmarks.loads import Figure, LoadFailed, of_wrk
-from tests.benchmarks.report import Plot, Report, a_second, at_least, at_most, compare, paired, table
-from tests.benchmarks.scale import QUICK
-from tests.benchmarks.svg import svg
+from benchmarks import function_calls, growth, puts
+from benchmarks.harness.load_generators import Figure, LoadFailed, of_wrk
+from benchmarks.harness.requests import EtcdDialect, OarlockDialect, key
+from benchmarks.harness.scale import QUICK
+from benchmarks.report import page
+from benchmarks.report.svg import svg
+from benchmarks.report.table import Plot, Report, a_second, at_least, at_most, compare, paired, table
 
 WRK = """  Thread Stats   Avg      Stdev     Max   +/- Stdev
   Latency Distribution

@@ -6,9 +6,9 @@ import ast
 import pathlib
 
 import pytest
-from tests import long
 from tests.alerts.faults import ELSEWHERE
-from tests.tools import evidence, guarantees
+from tools import evidence, guarantees
+from tools.ci import long
 
 from charts import alerts
 

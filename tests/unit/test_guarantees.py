@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.tools import evidence, guarantees
+from tools import evidence, guarantees
 
 HERE = "tests/unit/test_guarantees.py::test_a_row_needs_a_test_that_runs"
 SELDOM = "tests/chaos/test_partitions.py::test_ring_of_majorities"  # marked `long`

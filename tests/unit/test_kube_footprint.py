@@ -6,8 +6,8 @@ import fcntl
 import pathlib
 
 import pytest
-from tests import machine
-from tests.kube import footprint
+from tools.ci import host_capabilities
+from tools.kube import footprint
 
 
 @pytest.fixture(autouse=True)
@@ -20,7 +20,7 @@ def home(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Pat
     monkeypatch.setattr(footprint, "CACHE", tmp_path / "oarlock")
     monkeypatch.setattr(footprint, "LOCKS", {tmp_path / "lock": "a Kubernetes runs"})
     monkeypatch.setattr(footprint.shutil, "which", lambda program: None)  # no network and no packages of this machine
-    monkeypatch.setattr(machine, "root", lambda: None)
+    monkeypatch.setattr(host_capabilities, "root", lambda: None)
     return tmp_path
 
 
@@ -29,7 +29,7 @@ def test_while_a_kubernetes_runs_nothing_is_removed(home: pathlib.Path) -> None:
     before = sorted(home.rglob("*"))
     with open(home / "lock") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        with pytest.raises(machine.CannotRun, match="a Kubernetes runs: nothing was removed"):
+        with pytest.raises(host_capabilities.CannotRun, match="a Kubernetes runs: nothing was removed"):
             footprint.clean()
     assert sorted(home.rglob("*")) == before
 

@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 
 import pytest
-from tests import long, machine, rotation, tiers
 from tests.simulation.coverage import FIXED_SEEDS
 from tests.simulation.soak import KEPT
+from tools.ci import host_capabilities, long, rotation, tiers
 
 TIERS = {tier.name: tier for tier in tiers.TIERS}
 
@@ -64,4 +64,4 @@ def test_only_the_whole_integration_tier_installs_proxies(monkeypatch: pytest.Mo
             tiers.prepare_tier(tier, whole=False)
     assert installed == []
     tiers.prepare_tier(TIERS["integration"])
-    assert {"nginx", "haproxy"} <= set(installed) & set(machine.STARTED), "their services are stopped again"
+    assert {"nginx", "haproxy"} <= set(installed) & set(host_capabilities.STARTED), "their services are stopped again"

@@ -9,10 +9,10 @@ import threading
 import time
 
 import pytest
-from tests import run, tiers
-from tests.machine import CannotRun
-from tests.run import Result
-from tests.tiers import NotPrepared, Tier
+from tools.ci import run, tiers
+from tools.ci.host_capabilities import CannotRun
+from tools.ci.run import Result
+from tools.ci.tiers import NotPrepared, Tier
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from tests.e2e.cluster import ROOT, Kubernetes, Object, until
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.trial import Trial, trial
-from tests.kube import cert_manager
+from tools.kube import cert_manager
 
 from oarlock.tls import id_of, shown_by
 

@@ -18,7 +18,7 @@ from tests.released import RELEASED, extract
 
 def load(kube: Kubernetes, commit: str, place: Path, *targets: str) -> str:
     """That release's images on every node; returns their tag. Its sources are in `place` then."""
-    sys.path.insert(0, str(ROOT / "tests/images"))
+    sys.path.insert(0, str(ROOT / "tools/images"))
     import build
 
     extract(commit, place)

@@ -16,7 +16,7 @@ from tests.charts.rendering import CLUSTER, OPERATOR
 from tests.e2e import operators
 from tests.e2e.cluster import NEXT, Kubernetes, Object, until
 from tests.e2e.raftcluster import RaftCluster
-from tests.tools.helm import path
+from tools.helm import path
 
 KEYS = "helm-keys"  # the namespace of the clusters, where Pod Security is restricted
 ELSEWHERE = "helm-elsewhere"  # a second namespace for the operator

@@ -15,8 +15,8 @@ from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.scenarios.backups import of, succeeded
 from tests.e2e.shell import Shell
 from tests.e2e.trial import trial
-from tests.kube.network import host_port
 from tests.lean import Lean
+from tools.kube.network import host_port
 
 
 @pytest.fixture(scope="session", params=["ipv6", "ipv4,ipv6"], ids=["single", "dual"])

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 from tests.e2e.cluster import ROOT, Kubernetes, until
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.images import build
+from tools.images import build
 
 from oarlock import Error
 from oarlock.client import AsyncClient

@@ -1,0 +1,132 @@
+"""Measures Oarlock beside etcd on this machine, and writes docs/performance.md and its plots.
+
+    python -m benchmarks                        all parts
+    python -m benchmarks --only puts failover   some; the others keep what this machine found last
+    python -m benchmarks --quick                all with tiny numbers, which mean nothing: is the code sound?
+
+Rules:
+* The page is written when every part has a result of this machine, and not before. A quick run writes its own one,
+  build/bench/quick/performance.md.
+* A part that fails is told and has no result; the others go on. All end within `LIMIT_MINUTES`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import pathlib
+import shutil
+import signal
+import sys
+import time
+import traceback
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
+
+import msgspec
+from benchmarks import cluster_size, failover, function_calls, growth, programs, puts, snapshots, user_machine
+from benchmarks.harness.clusters import DATA, compile_sources
+from benchmarks.harness.scale import FULL, QUICK, Scale
+from benchmarks.programs import Programs
+from benchmarks.report import page
+from benchmarks.report.table import Report, table
+from tools.ci import tiers
+
+LIMIT_MINUTES = 55
+PAGE = tiers.ROOT / "docs/performance.md"
+
+
+@dataclass(frozen=True)
+class Part:
+    measure: Callable[[Scale, Programs], Awaitable[Report]]
+    minutes: float  # of a full run on two cores
+
+
+PARTS = {  # the longest one last: if a machine is too slow for it, the others are done
+    "puts": Part(puts.measure, 8),
+    "machine": Part(user_machine.measure, 2),
+    "calls": Part(function_calls.measure, 0.5),
+    "members": Part(cluster_size.measure, 4),
+    "failover": Part(failover.measure, 2),
+    "snapshots": Part(snapshots.measure, 4),
+    "growth": Part(growth.measure, 27),
+}
+
+
+async def measure(names: Collection[str], scale: Scale, found: Programs, kept: Kept) -> list[str]:
+    """The names of those that failed."""
+    failed, end = [], time.monotonic() + LIMIT_MINUTES * 60
+    for number, name in enumerate(names, 1):
+        print(f"\n-- {name}, {number} of {len(names)}", flush=True)
+        began = time.monotonic()
+        try:
+            async with asyncio.timeout(end - began):
+                report = await PARTS[name].measure(scale, found)
+        except Exception:
+            traceback.print_exc()
+            failed.append(name)
+            continue
+        kept.add(name, report)
+        print(f"{table([report])}\n-- {name} took {(time.monotonic() - began) / 60:.1f} min", flush=True)
+    return failed
+
+
+class Kept:
+    """What this machine found last, in a file: a part that fails costs only itself."""
+
+    def __init__(self, file: pathlib.Path) -> None:
+        self._file = file
+
+    def read(self) -> dict[str, Report]:
+        """In the order of the parts."""
+        if not self._file.exists():
+            return {}
+        found = msgspec.json.decode(self._file.read_bytes(), type=dict[str, Report])
+        return {name: found[name] for name in PARTS if name in found}
+
+    def add(self, name: str, report: Report) -> None:
+        found = {**self.read(), name: report}
+        self._file.parent.mkdir(parents=True, exist_ok=True)
+        self._file.write_bytes(msgspec.json.encode(found))
+
+    def forget(self) -> None:
+        self._file.unlink(missing_ok=True)
+
+
+def write(file: pathlib.Path, about: str, scale: Scale, reports: dict[str, Report], found: Programs) -> None:
+    if file != PAGE:
+        shutil.copyfile(PAGE, file)
+    page.write_plots(file.with_suffix(""), reports)
+    page.replace_table(file, "bench", page.text(about, scale, reports, found.missing, file.stem))
+    print(f"\nwritten: {file.relative_to(tiers.ROOT)}")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", nargs="+", choices=PARTS, metavar="NAME", help=f"some of {', '.join(PARTS)}")
+    parser.add_argument("--quick", action="store_true", help="tiny numbers, to try the code")
+    arguments = parser.parse_args()
+    if not shutil.which("wrk"):
+        raise SystemExit("wrk is missing: install Debian's package wrk")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # or the members would live on
+    scale, folder = (QUICK, DATA / "quick") if arguments.quick else (FULL, DATA)
+    names, found, kept = arguments.only or list(PARTS), programs.find(), Kept(folder / "found.json")
+    if not arguments.only:
+        kept.forget()
+    for what in found.missing:
+        print(f"missing, so its rows are left out: {what}")
+    minutes = 3 if arguments.quick else sum(PARTS[name].minutes for name in names)
+    print(f"{len(names)} parts, about {minutes:g} minutes on two cores, {LIMIT_MINUTES} at most", flush=True)
+    compile_sources()
+    about = page.facts(found)
+    failed = asyncio.run(measure(names, scale, found, kept))
+    reports = kept.read()
+    if absent := [name for name in PARTS if name not in reports]:
+        print(f"\nThe page is not written: this machine has no result of {', '.join(absent)}")
+    else:
+        write(folder / PAGE.name if arguments.quick else PAGE, about, scale, reports, found)
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,354 @@
+"""What leases, watches and locks must bear, each beside its bound, on three members of this machine.
+
+    python -m benchmarks.coordination [NAME...] [--write docs/performance.md]
+
+A bound is a ratio within one run, or far above what a sound member needs. The clients share the cores with the members.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import datetime
+import os
+import pathlib
+import re
+import resource
+import statistics
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import httpx
+import msgspec
+from benchmarks.harness.clusters import DATA, NAMES
+from benchmarks.harness.connections import close, connect, watchers
+from benchmarks.harness.load_generators import wrk
+from benchmarks.harness.probes import own_memory
+from benchmarks.harness.requests import Case, OarlockDialect
+from benchmarks.report.page import replace_table
+from tests.integration.members import Cluster, MemberProcess, cluster
+from tools.ci import tiers
+
+from oarlock.cli.commands.dev_ca import Authority
+
+WATCHERS, LEASES, KEYS = 10_000, 10_000, 100_000
+PUTS = Case("put", 64)
+PAIRS = 21  # of loads of one second: a machine changes its speed by more than a token costs, but not that fast
+TICK = os.sysconf("SC_CLK_TCK")
+
+
+@dataclass
+class Row:
+    load: str
+    found: str
+    bound: str
+    holds: bool
+
+
+def pid_of(member: MemberProcess) -> int:
+    assert member.process is not None
+    return member.process.pid
+
+
+def processor_seconds(member: MemberProcess) -> float:
+    fields = pathlib.Path(f"/proc/{pid_of(member)}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / TICK
+
+
+async def puts_a_second(url: str, seconds: int = 4, authorization: str = "") -> float:
+    return (await asyncio.to_thread(wrk, url, OarlockDialect().script(PUTS, authorization), 64, seconds)).per_second
+
+
+async def idle_watchers(running: Cluster) -> AsyncIterator[Row]:
+    leader = running.members[await running.leader()]
+    await puts_a_second(leader.client_url)
+    before, memory = await puts_a_second(leader.client_url), own_memory(pid_of(leader))
+    made = await watchers([leader.client_url], WATCHERS, "key=idle{}", lambda _: None)
+    await asyncio.sleep(5)
+    grown = own_memory(pid_of(leader)) - memory
+    beside = await puts_a_second(leader.client_url)
+    assert not any(one.lost for one in made)
+    close(made)
+    await asyncio.sleep(2)
+    after = await puts_a_second(leader.client_url)
+    load = f"{WATCHERS:,} idle watchers on one member"
+    yield Row(load, f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
+    ratio = beside / statistics.mean((before, after))
+    yield Row("", f"puts at {ratio:.2f}x", "0.80x", ratio >= 0.8)
+
+
+async def one_write(running: Cluster) -> AsyncIterator[Row]:
+    urls = [member.client_url for member in running.members.values()]
+    heard, everyone = 0, asyncio.Event()
+
+    def told(data: bytes) -> None:
+        nonlocal heard
+        heard += data.count(b'"events"')
+        if heard >= 1000:
+            everyone.set()
+
+    made = await watchers(urls, 1000, "key=news", told)
+    await asyncio.sleep(1)
+    taken = []
+    async with httpx.AsyncClient(trust_env=False) as http:
+        for number in range(20):
+            heard = 0
+            everyone.clear()
+            began = time.perf_counter()
+            await http.put(f"{urls[0]}/v1/kv/news", content=str(number))
+            await asyncio.wait_for(everyone.wait(), 10)
+            taken.append((time.perf_counter() - began) * 1000)
+            await asyncio.sleep(0.1)
+    close(made)
+    median = statistics.median(taken)
+    yield Row("one write, 1,000 watchers on three members", f"{median:.0f} ms to the last", "100 ms", median < 100)
+
+
+async def leases(running: Cluster) -> AsyncIterator[Row]:
+    """Each of 300 connections makes its share, and keeps each of them alive every 3 seconds."""
+    connections, pause = 300, 3 * 300 / LEASES
+    refused, over, made = [0], asyncio.Event(), []
+    urls = [member.client_url for member in running.members.values()]
+
+    async def client(number: int) -> None:
+        mine: list[bytes] = []
+        connection = await connect(urls[number % 3], lambda data: mine.extend(re.findall(rb'"lease":"(\w+)"', data)))
+        for wanted in range(1, LEASES // connections + 1):
+            connection.transport.write(_post(b"/v1/leases", b'{"ttl_seconds":10}'))
+            while len(mine) < wanted:  # noqa: ASYNC110
+                await asyncio.sleep(0.005)
+        made.extend(mine)
+        connection.heard, at = _count(refused), number
+        while not over.is_set():
+            for name in mine[:]:
+                if connection.lost:  # another member goes on
+                    at += 1
+                    try:
+                        connection = await connect(urls[at % 3], _count(refused))
+                    except OSError:
+                        break
+                connection.transport.write(_post(b"/v1/leases/%s/keepalive" % name, b""))
+                await asyncio.sleep(pause)
+
+    async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
+        keeping = [asyncio.create_task(client(number)) for number in range(connections)]
+        while len(made) < LEASES // connections * connections:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(6)
+        leader = running.members[await running.leader()]
+        began, used = time.perf_counter(), processor_seconds(leader)
+        await asyncio.sleep(15)
+        share = (processor_seconds(leader) - used) / (time.perf_counter() - began)
+        assert not sum(refused), "leases ended before anything happened"
+        for _ in range(3):
+            name = await running.leader()
+            running.members[name].kill()
+            await asyncio.sleep(2)
+            running.members[name].start()
+            await running.participating(name)
+            await asyncio.sleep(3)
+        over.set()
+        await asyncio.gather(*keeping)
+        left, page = 0, "/v1/leases"
+        while page:
+            answer = (await http.get(f"{running.members[await running.leader()].client_url}{page}")).json()
+            left, page = left + len(answer["leases"]), answer.get("next", "")
+    load = f"{LEASES:,} leases, kept alive every 3 s"
+    yield Row(load, f"{share:.2f} of a core on the leader", "0.33", share < 1 / 3)
+    lost = len(made) - left + sum(refused)
+    yield Row("through three changes of leader", f"{lost} ended early", "0", lost == 0)
+
+
+def _post(path: bytes, body: bytes) -> bytes:
+    return b"POST %s HTTP/1.1\r\nhost: m\r\ncontent-length: %d\r\n\r\n%s" % (path, len(body), body)
+
+
+def _count(refused: list[int]) -> Callable[[bytes], None]:
+    return lambda data: refused.append(data.count(b" 404 "))
+
+
+async def fill(url: str, count: int, prefix: str, lease: str = "") -> None:
+    async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
+
+        async def some(start: int) -> None:
+            for at in range(start, count, 128 * 8):
+                puts = [{"put": f"{prefix}{n}", "value": "x"} for n in range(at, min(at + 128, count))]
+                for put in puts if lease else ():
+                    put["lease"] = lease
+                (await http.post(f"{url}/v1/txn", json={"then": puts})).raise_for_status()
+
+        await asyncio.gather(*[some(start) for start in range(0, 128 * 8, 128)])
+
+
+async def waits(running: Cluster, method: str, over: asyncio.Event) -> list[float]:
+    """How long each call took, ten a second and more, on a connection of its own."""
+    url, taken = running.members[await running.leader()].client_url, []
+    async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
+        while not over.is_set():
+            began = time.perf_counter()
+            (
+                await http.request(method, f"{url}/v1/kv/beside", content=b"x" if method == "PUT" else None)
+            ).raise_for_status()
+            taken.append(time.perf_counter() - began)
+            await asyncio.sleep(0.02)
+    return taken
+
+
+async def beside(running: Cluster, work: Callable[[], Awaitable[Any]]) -> tuple[float, float, int]:
+    """The longest write and read beside `work`, and how many elections there were."""
+    over = asyncio.Event()
+    term = (await running.status(await running.leader()))["term"]
+    async with httpx.AsyncClient(trust_env=False) as http:
+        await http.put(f"{running.members[await running.leader()].client_url}/v1/kv/beside", content=b"x")
+    calls = [asyncio.create_task(waits(running, method, over)) for method in ("PUT", "GET")]
+    await asyncio.sleep(1)
+    await work()
+    await asyncio.sleep(1)
+    over.set()
+    writes, reads = await asyncio.gather(*calls)
+    return max(writes), max(reads), (await running.status(await running.leader()))["term"] - term
+
+
+async def revoke(running: Cluster) -> AsyncIterator[Row]:
+    url = running.members[await running.leader()].client_url
+    async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
+        lease = (await http.post(f"{url}/v1/leases", json={"ttl_seconds": 3600})).json()["lease"]
+        await fill(url, KEYS, "leased", lease)
+        write, read, elections = await beside(running, lambda: http.delete(f"{url}/v1/leases/{lease}"))
+        left = (await http.get(f"{url}/v1/kv?prefix=leased&count_only=true")).json()["count"]
+    assert left == 0
+    yield Row(f"revoking a lease with {KEYS:,} keys", f"writes wait {write:.2f} s at most", "2 s", write < 2)
+    yield Row("", f"reads wait {read:.2f} s at most, {elections} elections", "2 s, 0", read < 2 and not elections)
+
+
+async def counting(running: Cluster) -> AsyncIterator[Row]:
+    url = running.members[await running.leader()].client_url
+    await fill(url, 2 * KEYS, "many")
+    async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
+
+        async def count() -> None:
+            answer = await http.get(f"{url}/v1/kv?prefix=many&count_only=true")
+            assert answer.json()["count"] == 2 * KEYS
+
+        write, _, _ = await beside(running, lambda: asyncio.gather(*[count() for _ in range(20)]))
+    load = f"20 concurrent count_only over {2 * KEYS:,} keys"
+    yield Row(load, f"puts wait {write * 1000:.0f} ms at most", "100 ms", write < 0.1)
+
+
+async def stalled(running: Cluster) -> AsyncIterator[Row]:
+    leader = running.members[await running.leader()]
+    ends: dict[int, bytes] = {}
+    made = await watchers([leader.client_url], 1000, "prefix=", lambda _: None)
+    for number, one in enumerate(made):
+        one.heard = lambda data, number=number: ends.__setitem__(number, (ends.get(number, b"") + data)[-4000:])
+    await asyncio.sleep(2)
+    memory = own_memory(pid_of(leader))
+    for one in made:
+        one.transport.pause_reading()
+    async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
+        for number in range(280):
+            (await http.put(f"{leader.client_url}/v1/kv/news{number}", content=b"x" * 16_000)).raise_for_status()
+            await asyncio.sleep(0.05)
+    grown = own_memory(pid_of(leader)) - memory
+    for one in made:
+        one.transport.resume_reading()
+    end = time.monotonic() + 30
+    while time.monotonic() < end and not all(one.lost for one in made):  # noqa: ASYNC110
+        await asyncio.sleep(0.1)
+    told = 0
+    for last in ends.values():
+        line = next((line for line in reversed(last.splitlines()) if line.startswith(b"{")), b"{}")
+        said = msgspec.json.decode(line)
+        told += said.get("code") == "too_slow" and said["from"] > 0
+    close(made)
+    yield Row("1,000 watchers that stop reading", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
+    yield Row("", f"{told:,} are told from where to go on", "1,000", told == 1000)
+
+
+async def tokens(running: Cluster) -> AsyncIterator[Row]:
+    """The same members with access rights, and without, in turn."""
+    leader = running.members[await running.leader()]
+    await puts_a_second(leader.client_url)
+    ratios = []
+    for _ in range(PAIRS):
+        without = await puts_a_second(leader.client_url, 1)
+        answer = await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": True})
+        ratios.append(await puts_a_second(leader.client_url, 1, f"Bearer {answer.json()['token']}") / without)
+        await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": False})
+    ratio = statistics.median(ratios)
+    yield Row("puts with a token, 64 connections", f"{ratio:.2f}x of those without", "0.95x", ratio >= 0.95)
+
+
+async def tls(running: Cluster) -> AsyncIterator[Row]:
+    """A cluster that speaks it on every port, and one that does not, in turn."""
+    plain = running.members[await running.leader()]
+    await puts_a_second(plain.client_url)
+    with tempfile.TemporaryDirectory(dir=DATA) as root:
+        files = Authority(pathlib.Path(root), datetime.datetime.now(datetime.UTC)).issue("all", ["127.0.0.1"])
+        options = ["--tls-cert", str(files.certificate), "--tls-key", str(files.key), "--tls-ca", str(files.authority)]
+        async with cluster(
+            pathlib.Path(root), *NAMES[:3], options=options, python=plain.python, ca_file=files.authority
+        ) as other:
+            url = other.members[await other.leader()].client_url
+            await puts_a_second(url)
+            # Loads of one second would measure the handshakes.
+            ratios = [await puts_a_second(url) / await puts_a_second(plain.client_url) for _ in range(7)]
+    ratio = statistics.median(ratios)
+    yield Row("puts over TLS, 64 connections", f"{ratio:.2f}x of plain ones", "0.75x", ratio >= 0.75)
+
+
+LOADS = {
+    "idle": idle_watchers,
+    "write": one_write,
+    "leases": leases,
+    "revoke": revoke,
+    "counting": counting,
+    "stalled": stalled,
+    "tokens": tokens,
+    "tls": tls,
+}
+
+
+@asynccontextmanager
+async def members(python: list[str]) -> AsyncIterator[Cluster]:
+    DATA.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=DATA) as root:
+        async with cluster(
+            pathlib.Path(root), *NAMES[:3], options=("--max-connections", "12000"), python=python
+        ) as running:
+            while (await running.status(await running.leader()))["cluster_version"] < 2:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+            yield running
+
+
+async def measure(names: Iterable[str], python: list[str]) -> list[Row]:
+    rows: list[Row] = []
+    for name in names:
+        async with members(python) as running:
+            async for row in LOADS[name](running):
+                rows.append(row)
+                print(f"{row.load:46} {row.found:38} (bound: {row.bound}){'' if row.holds else '  MISSED'}", flush=True)
+    return rows
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*", choices=[[], *LOADS], metavar="NAME", help=", ".join(LOADS))
+    parser.add_argument("--write", type=pathlib.Path, help="replace the table in this file")
+    arguments = parser.parse_args()
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    rows = asyncio.run(measure(arguments.names or LOADS, tiers.python_313()))
+    if arguments.write:
+        lines = ["| load | found | bound |", "|---|---|---|"]
+        lines += [f"| {row.load} | {'' if row.holds else '**missed:** '}{row.found} | {row.bound} |" for row in rows]
+        replace_table(arguments.write, "loads", "\n".join(lines))
+    return 0 if all(row.holds for row in rows) else 1
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,176 @@
+"""What becomes of the figures with more keys, and after kill -9 of all members.
+
+The stores are filled first. Then both systems start each of theirs in turn, take puts, and are killed. At last the
+stores of one size take turns at puts; the largest also with the smallest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import statistics
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from benchmarks.harness.clusters import System, makers, running
+from benchmarks.harness.load_generators import Figure, rates
+from benchmarks.harness.prefill import fill_singly
+from benchmarks.harness.probes import all_accept, own_memory, settled
+from benchmarks.harness.requests import Case
+from benchmarks.harness.rounds import in_turn, on_leader
+from benchmarks.harness.scale import Scale
+from benchmarks.programs import Programs
+from benchmarks.report.table import (
+    Plot,
+    Report,
+    Target,
+    a_second,
+    at_least,
+    at_most,
+    compare,
+    megabytes,
+    paired,
+    seconds,
+)
+
+from oarlock.storage.snapshots import META_FILE, decode_meta
+
+
+@dataclass
+class Store:
+    """Of one system, with one number of keys."""
+
+    disk: list[float] = field(default_factory=list)
+    plain: list[float] = field(default_factory=list)  # on the disk, if nothing were compressed
+    puts: list[float] = field(default_factory=list)  # by round; those of the smallest store are of the largest's rounds
+    memory: list[float] = field(default_factory=list)
+    again: list[float] = field(default_factory=list)  # seconds until all members accept writes
+
+
+LOADED_SECONDS = 5  # before each kill -9
+REST_SECONDS = 2.0  # without a new byte on the disk, before a load begins
+
+Found = dict[str, dict[int, Store]]  # by the system's name and the number of keys; the newest etcd comes last
+
+
+async def measure(scale: Scale, programs: Programs) -> Report:
+    """Beside the newest etcd; with most keys, beside an older one too: the target of the restart was set by that."""
+    systems = makers(programs.etcds)
+    older = [program.name for program in programs.etcds[:-1]]
+    sizes = {**dict.fromkeys(systems, scale.keys[1:]), **dict.fromkeys(older, scale.keys[-1:]), "Oarlock": scale.keys}
+    found: Found = {name: {keys: Store() for keys in sizes[name]} for name in systems}
+    async with contextlib.AsyncExitStack() as stack:
+        clusters: dict[tuple[int, str], System] = {}
+        for keys in scale.keys:
+            for name, make in systems.items():
+                if keys not in found[name]:
+                    continue
+                began = time.monotonic()
+                system = clusters[keys, name] = await stack.enter_async_context(running(make))
+                await fill_singly(system, keys)
+                filled = time.monotonic() - began
+                directory = system.directory(await system.leader())
+                disk = await settled(directory)
+                kill_all(system)
+                found[name][keys].disk.append(disk)
+                found[name][keys].plain.append(disk + saved_by_compression(directory))
+                print(f"filled   {name:12} {keys:9,} keys in {filled:.0f} s", flush=True)
+        for number in range(scale.rounds):
+            for (keys, name), system in clusters.items():
+                store = found[name][keys]
+                await once(system, store, Case("puts", 64, keys=keys), LOADED_SECONDS)
+                told = f"{store.again[-1]:.2f} s, {store.memory[-1] / 1e6:.0f} MB"
+                print(f"round {number + 1}  {name:12} {keys:9,} keys {told}", flush=True)
+        for keys in scale.keys[1:]:
+            some = [(keys, name) for name in systems if name not in older]
+            if keys == scale.most_keys:
+                some = [(scale.keys[0], "Oarlock"), *some]
+            for (size, name), puts in (await side_by_side({one: clusters[one] for one in some}, scale)).items():
+                found[name][size].puts = rates(puts)
+    return report(found)
+
+
+async def side_by_side(stores: dict[tuple[int, str], System], scale: Scale) -> dict[tuple[int, str], list[Figure]]:
+    """By the number of keys and the system's name."""
+    for system in stores.values():
+        await restart(system)
+    compared = {one: on_leader(system, Case("puts", 64, keys=one[0])) for one, system in stores.items()}
+    found = await in_turn("puts by keys", compared, scale)
+    for system in stores.values():
+        kill_all(system)
+    return found
+
+
+def saved_by_compression(directory: Path) -> int:
+    files = directory.glob("snapshots/*/*.zst")
+    return sum(decode_meta(file.with_name(META_FILE).read_bytes()).size_bytes - file.stat().st_size for file in files)
+
+
+def kill_all(system: System) -> None:
+    for name in system.names:
+        system.kill(name)
+
+
+async def restart(system: System) -> float:
+    """Seconds until all members accept writes. They are at rest when it returns."""
+    await asyncio.to_thread(os.sync)  # or this system would wait while the kernel writes the pages of the one before
+    began = time.monotonic()
+    for name in system.names:
+        system.start(name)
+    taken = await all_accept(system) - began
+    await settled(system.directory(await system.leader()), REST_SECONDS)  # snapshots have a row of their own
+    await asyncio.to_thread(os.sync)  # what the restart wrote is no cost of the puts
+    return taken
+
+
+async def once(system: System, store: Store, case: Case, lasting: int) -> None:
+    """From kill -9 to kill -9."""
+    store.again.append(await restart(system))
+    await on_leader(system, case)(lasting)
+    store.memory.append(own_memory(system.pid(await system.leader())))
+    kill_all(system)
+
+
+def report(found: Found) -> Report:
+    ours = found["Oarlock"]
+    etcds = {name: stores for name, stores in found.items() if name != "Oarlock"}
+    newest = list(etcds)[-1] if etcds else ""
+    theirs = etcds.get(newest)
+    few, most = min(ours), max(ours)
+    made = Report()
+
+    def beside(name: str, kind: str, told: Callable[[float], str], target: Target | None) -> None:
+        other = statistics.median(getattr(theirs[most], kind)) if theirs else None
+        made.rows.append(compare(name, statistics.median(getattr(ours[most], kind)), other, told, target))
+
+    name = f"puts with {most:,} keys (with {few:,} keys)"
+    made.rows.append(paired(name, ours[most].puts, ours[few].puts, a_second, at_least(1)))
+    beside(f"bytes on disk, {most:,} keys of 256 bytes", "disk", megabytes, at_most(1.2))
+    beside("the same without compression: these values compress better than real ones", "plain", megabytes, None)
+    beside(f"memory of the leader, {most:,} keys", "memory", megabytes, at_most(1))
+    name, again = f"until all members accept writes after kill -9 of all, {most:,} keys", ours[most].again
+    restarts = {f"{name} ({etcd})": statistics.median(stores[most].again) for etcd, stores in etcds.items()}
+    for number, (told, other) in enumerate((restarts or {name: None}).items()):
+        target = None if number else at_most(0.2)  # it was set by the oldest
+        made.rows.append(compare(told, statistics.median(again), other, seconds, target))
+    for keys in sorted(ours)[1:]:
+        name = f"puts, 64 connections, {keys:,} keys"
+        made.rows.append(paired(name, ours[keys].puts, theirs[keys].puts if theirs else (), a_second, None))
+    kinds = {
+        "puts": ("keys-puts", "Puts a second by the number of keys", 1, 0),
+        "memory": ("keys-memory", "Memory of the leader by the number of keys, MB", 1e6, 0),
+        "disk": ("keys-disk", "Bytes on the leader's disk by the number of keys, MB", 1e6, 0),
+        "again": ("keys-again", "Seconds until all accept writes after kill -9 of all", 1, 2),
+    }
+    for kind, (file, title, unit, digits) in kinds.items():
+        groups = {
+            f"{keys:,} keys": {
+                name: statistics.median(getattr(found[name][keys], kind)) / unit for name in ("Oarlock", newest) if name
+            }
+            for keys in sorted(ours)[1:]
+        }
+        made.plots.append(Plot(file, title, groups, digits))
+    return made

@@ -1,0 +1,160 @@
+"""Clusters of Oarlock and of etcd on loopback, which the benchmarks treat alike.
+
+Rules: both have the same timeouts, and their logs on the same disk with fsync on; what is started here ends with the
+body of `running`, by process id.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import pathlib
+import subprocess
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from typing import Protocol
+
+import httpx
+from benchmarks.harness.requests import EtcdDialect, OarlockDialect
+from benchmarks.programs import Program
+from tests.integration.members import Cluster, free_ports
+from tools.ci import tiers
+
+NAMES = ("a", "b", "c", "d", "e")
+DATA = tiers.ROOT / "build/bench"  # on one disk for all, and where the members' Python can see it
+HEARTBEAT_MS, ELECTION_MS = 100, 1000
+
+
+class System(Protocol):
+    names: tuple[str, ...]
+
+    @property
+    def dialect(self) -> OarlockDialect | EtcdDialect: ...
+    async def begin(self) -> None: ...  # a new cluster
+    def start(self, name: str) -> None: ...
+    def kill(self, name: str) -> None: ...  # -9; it is gone when this returns
+    async def leader(self) -> str: ...
+    def url(self, name: str) -> str: ...
+    def pid(self, name: str) -> int: ...
+    def directory(self, name: str) -> pathlib.Path: ...
+    async def close(self) -> None: ...
+
+
+Make = Callable[[pathlib.Path, int], System]
+
+
+class Oarlock:
+    dialect = OarlockDialect()
+
+    def __init__(self, root: pathlib.Path, members: int) -> None:
+        self.names = NAMES[:members]
+        options = ("--heartbeat-ms", str(HEARTBEAT_MS), "--election-timeout-ms", str(ELECTION_MS))
+        self.cluster = Cluster(root, options, tiers.python_313())
+
+    async def begin(self) -> None:
+        await self.cluster.begin(*self.names)
+
+    def start(self, name: str) -> None:
+        self.cluster.members[name].start()
+
+    def kill(self, name: str) -> None:
+        self.cluster.members[name].kill()
+
+    async def leader(self) -> str:
+        return await self.cluster.leader()
+
+    def url(self, name: str) -> str:
+        return self.cluster.members[name].client_url
+
+    def pid(self, name: str) -> int:
+        process = self.cluster.members[name].process
+        assert process is not None, "not started"
+        return process.pid
+
+    def directory(self, name: str) -> pathlib.Path:
+        return self.cluster.members[name].directory
+
+    async def close(self) -> None:
+        await self.cluster.close()
+
+
+class Etcd:
+    dialect = EtcdDialect()
+
+    def __init__(self, program: Program, root: pathlib.Path, members: int) -> None:
+        self.names = NAMES[:members]
+        self._program, self._root = program, root
+        ports = free_ports(2 * members)
+        self._clients = dict(zip(self.names, ports, strict=False))
+        self._peers = dict(zip(self.names, ports[members:], strict=True))
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    async def begin(self) -> None:
+        for name in self.names:
+            self.start(name)
+        await self.leader()
+
+    def start(self, name: str) -> None:
+        peer, client = f"http://127.0.0.1:{self._peers[name]}", self.url(name)
+        initial = ",".join(f"{other}=http://127.0.0.1:{port}" for other, port in self._peers.items())
+        command = [str(self._program.path), "--name", name, "--data-dir", str(self.directory(name))]
+        command += ["--initial-cluster", initial, "--quota-backend-bytes", str(8 << 30)]
+        command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+        command += ["--listen-client-urls", client, "--advertise-client-urls", client]
+        command += ["--heartbeat-interval", str(HEARTBEAT_MS), "--election-timeout", str(ELECTION_MS)]
+        with (self._root / f"{name}.log").open("ab") as log:
+            self._processes[name] = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+
+    def kill(self, name: str) -> None:
+        self._processes[name].kill()
+        self._processes[name].wait()
+
+    async def leader(self) -> str:
+        async with httpx.AsyncClient(trust_env=False) as http, asyncio.timeout(60):
+            while True:
+                for name in self.names:
+                    with contextlib.suppress(httpx.TransportError):
+                        status = (await http.post(f"{self.url(name)}/v3/maintenance/status", json={})).json()
+                        if status.get("leader") and status["leader"] == status["header"]["member_id"]:
+                            return name
+                await asyncio.sleep(0.1)
+
+    def url(self, name: str) -> str:
+        return f"http://127.0.0.1:{self._clients[name]}"
+
+    def pid(self, name: str) -> int:
+        return self._processes[name].pid
+
+    def directory(self, name: str) -> pathlib.Path:
+        return self._root / name
+
+    async def close(self) -> None:
+        for name in self._processes:
+            self.kill(name)
+
+
+def compile_sources() -> None:
+    """For the members' Python, as in the image: or each start of a member would compile them."""
+    subprocess.run([*tiers.python_313(), "-m", "compileall", "-q", str(tiers.ROOT / "node")], check=True)
+
+
+def makers(etcds: tuple[Program, ...]) -> dict[str, Make]:
+    """Oarlock first."""
+
+    def of(program: Program) -> Make:
+        return lambda root, members: Etcd(program, root, members)
+
+    return {"Oarlock": Oarlock, **{program.name: of(program) for program in etcds}}
+
+
+@contextlib.asynccontextmanager
+async def running(make: Make, members: int = 3) -> AsyncIterator[System]:
+    """A new cluster with an empty store."""
+    DATA.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=DATA) as root:
+        system = make(pathlib.Path(root), members)
+        try:
+            await system.begin()
+            yield system
+        finally:
+            await system.close()

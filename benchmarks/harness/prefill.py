@@ -1,0 +1,42 @@
+"""A store gets its keys, and a cluster its first load, before anything is measured."""
+
+from __future__ import annotations
+
+import asyncio
+
+from benchmarks.harness import load_generators
+from benchmarks.harness.clusters import System
+from benchmarks.harness.probes import client
+from benchmarks.harness.requests import Case, key
+
+AT_ONCE = 128  # puts in a transaction
+FILLERS = 8
+WARM = Case("warm", 16)
+
+
+async def warm(system: System) -> str:
+    """Its keys are there, and it has had some load; the leader's URL."""
+    await fill(system, WARM.keys)
+    url = system.url(await system.leader())
+    await load_generators.http(url, system.dialect.script(WARM), WARM, 1)
+    return url
+
+
+async def fill_singly(system: System, keys: int) -> None:
+    """One put for each key, scattered, as clients write. It is slow, and for figures that depend on the log's shape."""
+    case, url = Case("fill", 256, keys=keys), system.url(await system.leader())
+    await asyncio.to_thread(load_generators.wrk_until, url, system.dialect.script(case), case.connections, keys + 1)
+
+
+async def fill(system: System, keys: int) -> None:
+    """Each key is put once, in transactions."""
+    url = system.url(await system.leader())
+
+    async with client(60) as http:
+
+        async def some(first: int) -> None:
+            for at in range(first, keys, AT_ONCE * FILLERS):
+                put = system.dialect.put_all(key(n) for n in range(at, min(at + AT_ONCE, keys)))
+                (await http.request(put.method, f"{url}{put.path}", content=put.body)).raise_for_status()
+
+        await asyncio.gather(*[some(first) for first in range(0, AT_ONCE * FILLERS, AT_ONCE)])

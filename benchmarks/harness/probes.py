@@ -1,0 +1,101 @@
+"""What is seen of a running cluster from outside: when it accepts writes, its memory, its bytes on the disk."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pathlib
+import time
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from urllib.parse import urlsplit
+
+import httpx
+from benchmarks.harness.clusters import System
+
+EVERY_SECONDS = 0.05
+
+
+def client(timeout: float = 2) -> httpx.AsyncClient:
+    return httpx.AsyncClient(trust_env=False, timeout=timeout, limits=httpx.Limits(max_connections=None))
+
+
+async def accepts(system: System, name: str) -> float:
+    """When this member first answered a put that was sent from now on, in seconds of the monotonic clock.
+
+    One is sent every 50 ms, whatever became of the others: a member may hold one back for seconds."""
+    tries: set[asyncio.Task[float | None]] = set()
+    try:
+        while True:
+            tries.add(asyncio.create_task(_try(system, name)))
+            await asyncio.sleep(EVERY_SECONDS)
+            over = {one for one in tries if one.done()}
+            if good := [at for one in over if (at := one.result()) is not None]:
+                return min(good)
+            tries -= over
+    finally:
+        for one in tries:
+            one.cancel()
+        await asyncio.gather(*tries, return_exceptions=True)
+
+
+async def _try(system: System, name: str) -> float | None:
+    """Without httpx, which would take a third of a core from the members that start."""
+    put, url = system.dialect.put("beside"), urlsplit(system.url(name))
+    head = f"{put.method} {put.path} HTTP/1.1\r\nhost: {url.netloc}\r\ncontent-length: {len(put.body)}\r\n\r\n"
+    with suppress(OSError):  # a timeout is one
+        async with asyncio.timeout(2):
+            reader, writer = await asyncio.open_connection(url.hostname, url.port)
+            with closing(writer):
+                writer.write((head + put.body).encode())
+                if (await reader.readline()).startswith(b"HTTP/1.1 2"):
+                    return time.monotonic()
+    return None
+
+
+async def all_accept(system: System, seconds: float = 300) -> float:
+    """When the last member did."""
+    async with asyncio.timeout(seconds):
+        return max(await asyncio.gather(*[accepts(system, name) for name in system.names]))
+
+
+async def one_accepts(system: System, names: Iterable[str], seconds: float = 60) -> float:
+    """When the first of these members did."""
+    async with asyncio.timeout(seconds):
+        tasks = [asyncio.create_task(accepts(system, name)) for name in names]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            return min(one.result() for one in done)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def own_memory(pid: int) -> int:
+    """Bytes, without what is mapped of files: those pages the kernel takes back as it likes."""
+    lines = pathlib.Path(f"/proc/{pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon"))
+
+
+def on_disk(directory: pathlib.Path) -> int:
+    """Bytes that its files take; holes in them take none."""
+    total = 0
+    for folder, _, files in os.walk(directory):
+        for name in files:
+            try:
+                total += os.stat(os.path.join(folder, name)).st_blocks * 512
+            except FileNotFoundError:  # deleted meanwhile
+                continue
+    return total
+
+
+async def settled(directory: pathlib.Path, seconds: float = 10, longest: float = 60) -> int:
+    """Bytes on the disk, once they have not changed for `seconds`."""
+    end = time.monotonic() + longest
+    since, last = time.monotonic(), on_disk(directory)
+    while time.monotonic() < min(end, since + seconds):
+        await asyncio.sleep(0.5)
+        if (now := on_disk(directory)) != last:
+            since, last = time.monotonic(), now
+    return last

@@ -1,0 +1,45 @@
+"""How long writes take while the leader takes a snapshot of a large store: from the request to the answer."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+
+from benchmarks.harness import load_generators
+from benchmarks.harness.clusters import Oarlock, running
+from benchmarks.harness.prefill import fill
+from benchmarks.harness.probes import settled
+from benchmarks.harness.requests import Case
+from benchmarks.harness.scale import Scale
+from benchmarks.programs import Programs
+from benchmarks.report.table import Report, at_most, milliseconds, paired
+
+USUAL_SECONDS = 5  # about as long as a snapshot takes
+
+
+async def measure(scale: Scale, programs: Programs) -> Report:
+    case = Case("puts", 64, keys=scale.most_keys)
+    usual: list[float] = []
+    beside: list[float] = []
+    async with running(Oarlock) as system:
+        assert isinstance(system, Oarlock)
+        await fill(system, scale.most_keys)
+        leader = await system.leader()
+        url, script = system.url(leader), system.dialect.script(case)
+        for number in range(2 * scale.rounds - 1):
+            await asyncio.gather(*[take_snapshot(system, name) for name in system.names])  # so that none is due
+            await settled(system.directory(leader), 5)  # the one before it is compressed, then its plain file freed
+            await asyncio.to_thread(os.sync)  # neither load pays for the pages of the one before
+            usual.append((await load_generators.http(url, script, case, USUAL_SECONDS)).p99_ms)
+            await asyncio.to_thread(os.sync)
+            beside.append(
+                (await load_generators.http_during(url, script, case, lambda: take_snapshot(system, leader))).p99_ms
+            )
+            print(f"round {number + 1}  p99 {usual[-1]:.1f} ms, {beside[-1]:.1f} ms beside a snapshot", flush=True)
+    name = f"p99 of puts while a snapshot of {scale.most_keys:,} keys is taken (without)"
+    return Report([paired(name, beside, usual, milliseconds, at_most(2))])
+
+
+async def take_snapshot(system: Oarlock, name: str) -> None:
+    url = f"{system.cluster.members[name].peer_url}/admin/snapshot"
+    (await system.cluster.http.post(url, timeout=120)).raise_for_status()

@@ -1,0 +1,58 @@
+"""Commands of a user's machine (benchmarks/harness/sample_machine.py), on a small table and on a large one, beside the store's puts."""
+
+from __future__ import annotations
+
+import functools
+import pathlib
+import tempfile
+
+import httpx
+from benchmarks.harness import load_generators
+from benchmarks.harness.clusters import DATA, NAMES, Oarlock, running
+from benchmarks.harness.load_generators import rates
+from benchmarks.harness.prefill import warm
+from benchmarks.harness.requests import VALUE, Case
+from benchmarks.harness.rounds import in_turn, on_leader
+from benchmarks.harness.scale import Scale
+from benchmarks.programs import Programs
+from benchmarks.report.table import Report, a_second, paired
+from tests.integration.members import cluster
+from tools.ci import tiers
+
+OPTIONS = ("--machine", f"{pathlib.Path(__file__).with_name('benchmarks/harness/sample_machine.py')}:Rows")
+AT_ONCE = 500  # rows
+PUTS = Case("the store's puts", 64)
+
+
+def script(case: Case) -> str:
+    return f"""
+local n = 0
+request = function()
+  n = n + 1
+  return wrk.format("POST", "/v1/commands/put", nil, '{{"key":"row' .. n % {case.keys} .. '","value":"{VALUE}"}}')
+end
+"""
+
+
+async def measure(scale: Scale, programs: Programs) -> Report:
+    made = Report()
+    async with running(Oarlock) as store:
+        await warm(store)
+        with tempfile.TemporaryDirectory(dir=DATA) as root:
+            async with cluster(pathlib.Path(root), *NAMES[:3], options=OPTIONS, python=tiers.python_313()) as members:
+                url = members.members[await members.leader()].client_url
+                for rows in (scale.keys[0], scale.keys[-2]):
+                    case = Case(f"commands of an own machine, 64 connections, {rows:,} rows", 64)
+                    await fill_table(url, rows)
+                    commands = functools.partial(load_generators.http, url, script(case), case)
+                    found = await in_turn(case.name, {"commands": commands, "puts": on_leader(store, PUTS)}, scale)
+                    name = f"{case.name} ({PUTS.name})"
+                    made.rows.append(paired(name, rates(found["commands"]), rates(found["puts"]), a_second, None))
+    return made
+
+
+async def fill_table(url: str, rows: int) -> None:
+    async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
+        for start in range(0, rows, AT_ONCE):
+            body = {"start": start, "count": min(AT_ONCE, rows - start)}
+            (await http.post(f"{url}/v1/commands/fill", json=body)).raise_for_status()

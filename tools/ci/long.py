@@ -1,0 +1,235 @@
+"""Runs a part of the long tests, and writes what came of it to docs/evidence.md (`make test-long PART=... [HOURS=N]`).
+
+A part is a list of scenarios. When it was interrupted, the next run on the same commit goes on with the first scenario
+that has not ended. The page is written once all of them have. It names a commit, so uncommitted sources are refused.
+
+After a fix, FIXED=1 repeats only the scenarios that failed. The page then keeps the first commit, and names those
+scenarios and the commit on which they passed. A failure cannot be repeated on the same commit, which would hide it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import datetime
+import json
+import math
+import os
+import pathlib
+import re
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+import xml.etree.ElementTree as ElementTree
+from collections import Counter
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from tools import evidence
+from tools.ci import rotation, tiers
+
+Result = dict[str, Any]  # `passed`, `seconds`, `counts`; perhaps `tests` that passed, and `pauses` of clients
+Scenarios = Mapping[str, Callable[[], Result]]
+
+E2E = {  # a file, or some of its tests, on a Kubernetes of its own
+    "first road": ("tests/e2e/test_first_road.py",),
+    "kubectl raft": ("tests/e2e/test_kubectl_raft.py",),
+    **rotation.SCENARIOS,
+    "dual stack": ("tests/e2e/scenarios/ipv6.py", "-k", "dual"),
+    "cert-manager": ("tests/e2e/scenarios/cert_manager.py",),  # Its build takes too long for the rotation.
+}
+CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snapshots", "membership")
+PARTS = ("e2e", "chaos", "alerts", "mutants", "soak")
+
+
+def scenarios(part: str, hours: float) -> Scenarios:
+    if part == "e2e":
+        tested = {name: partial(pytest, part, name, *chosen, **rotation.SLOW_DNS) for name, chosen in E2E.items()}
+        return {**tested, "rights": rights}  # over all the others
+    if part == "chaos":
+        return {name: partial(pytest, part, name, f"tests/chaos/test_{name}.py") for name in CHAOS}
+    if part == "alerts":
+        return {"every alert": alerts}
+    if part == "mutants":
+        return {"every planted bug": hunt}
+    return {f"hour {n + 1}": partial(soak, min(1.0, hours - n)) for n in range(math.ceil(hours))}
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(usage=f"make test-long PART={'|'.join(PARTS)} [HOURS=N] [FIXED=1]")
+    parser.add_argument("part", choices=PARTS)
+    parser.add_argument("hours", nargs="?", type=float, default=0.0, help="how long the part soak runs")
+    parser.add_argument("--fixed", action="store_true", help="repeat the scenarios that failed on an earlier commit")
+    arguments = parser.parse_args()
+    part, hours = arguments.part, arguments.hours
+    if (part == "soak") != (hours > 0):
+        parser.error("soak needs HOURS=N, a number above 0; the other parts take none")
+    commit = evidence.head()
+    tiers.LOGS.mkdir(parents=True, exist_ok=True)
+    for tier in (*tiers.TIERS, tiers.ALERTS):
+        if tier.name == part:
+            tiers.prepare_tier(tier)
+            if part == "e2e":
+                tiers.next_images()
+                tiers.prepare(sys.executable, "-m", "tools.kube.cert_manager")
+    progress = tiers.ROOT / f"build/long-{part}.json"
+    results = run(scenarios(part, hours), commit, progress, fixed=arguments.fixed)
+    ended = evidence.Run(
+        part,
+        json.loads(progress.read_text())["commit"][:12],
+        datetime.datetime.now(datetime.UTC).date().isoformat(),
+        "passed" if all(result["passed"] for result in results.values()) else "failed",
+        summed(results),
+        tuple(test for result in results.values() for test in result.get("tests", ())),
+    )
+    evidence.write(ended)
+    if ended.outcome == "passed":
+        progress.unlink()
+    print(f"{part} {ended.outcome}: {ended.figures}\nwritten to {evidence.PAGE}")
+    return 0 if ended.outcome == "passed" else 1
+
+
+def run(chosen: Scenarios, commit: str, progress: pathlib.Path, *, fixed: bool = False) -> dict[str, Result]:
+    """Returns each scenario's result. Earlier results in `progress` are kept if they are of this commit, or `fixed`."""
+    kept = json.loads(progress.read_text()) if progress.exists() else {}
+    if fixed and not kept:
+        raise SystemExit(f"FIXED=1 needs the results of an earlier run, and {progress} does not exist")
+    first = kept["commit"] if fixed else commit
+    results: dict[str, Result] = kept["results"] if kept.get("commit") == first else {}
+    if results:
+        print(f"{len(results)} scenarios have a result already; delete {progress} to run all of them", flush=True)
+    for name, scenario in chosen.items():
+        earlier = results.get(name)
+        if earlier is None or (not earlier["passed"] and earlier.get("repeated_on", first) != commit):
+            results[name] = {**scenario(), **({"repeated_on": commit} if earlier else {})}
+            evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
+            progress.write_text(json.dumps({"commit": first, "results": results}))
+        print(f"{name}: {'passed' if results[name]['passed'] else 'FAILED'}", flush=True)
+    return results
+
+
+def summed(results: Mapping[str, Result]) -> str:
+    """The figures of all scenarios together, in words."""
+    counts: Counter[str] = Counter()
+    for result in results.values():
+        counts.update(result["counts"])
+    minutes = sum(result["seconds"] for result in results.values()) / 60
+    figures = ", ".join([*(f"{count:,} {what}" for what, count in counts.items()), f"{minutes:.0f} minutes"])
+    if pauses := [(seconds, name) for result in results.values() for seconds, name in result.get("pauses", ())]:
+        median, (longest, cause) = statistics.median(seconds for seconds, _ in pauses), max(pauses)
+        figures += f"; pause of clients: {median:.1f} s in the median, {longest:.1f} s at most ({cause})"
+    repeated: dict[str, list[str]] = {}
+    for name, result in results.items():
+        if result["passed"] and "repeated_on" in result:
+            repeated.setdefault(result["repeated_on"][:12], []).append(f'"{name}"')
+    for commit, names in repeated.items():
+        figures += f"; {', '.join(names)} failed at first, and passed on `{commit}` after a fix"
+    if failed := [name for name, result in results.items() if not result["passed"]]:
+        figures += f"; failed: {', '.join(failed)}"
+    return figures
+
+
+# -- kinds of scenarios ------------------------------------------------------------------------------------------------
+
+
+def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
+    """Its tests have to pass, all of them: one that was skipped has not."""
+    report, loads, audit = log_of(part, name, "xml"), log_of(part, name, "loads"), log_of(part, name, "audit")
+    for old in (report, loads, audit):
+        old.unlink(missing_ok=True)
+    kept = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit)}
+    command = [sys.executable, "-m", "pytest", "-q", "-s", f"--junitxml={report}", *arguments]
+    began = time.monotonic()
+    code = subprocess.run(command, env={**os.environ, **environment, **kept}, cwd=tiers.ROOT).returncode
+    seconds = time.monotonic() - began
+    if code and (dumped := tiers.LOGS / part).exists():  # the next scenario writes to the same place
+        shutil.copytree(dumped, log_of(part, name, "failed"), dirs_exist_ok=True)
+    passed = outcomes(report)
+    seen = [json.loads(line) for line in loads.read_text().splitlines()] if loads.exists() else []
+    pauses = [pause for load in seen for pause in load["pauses"]]
+    counts = {"scenarios": 1, "disturbances": len(pauses), "writes acknowledged": sum(s["acknowledged"] for s in seen)}
+    return {
+        "passed": code == 0 and all(passed.values()),
+        "seconds": seconds,
+        "tests": [test for test, well in passed.items() if well],
+        "counts": counts,
+        "pauses": pauses,
+    }
+
+
+def outcomes(report: pathlib.Path) -> dict[str, bool]:
+    """Of each test of a JUnit report, as path::name[id]: has it passed?"""
+    told: dict[str, bool] = {}
+    for case in ElementTree.parse(report).iter("testcase") if report.exists() else ():
+        name = f"{case.get('classname', '').replace('.', '/')}.py::{case.get('name')}"
+        bad = any(child.tag in ("failure", "error", "skipped") for child in case)
+        told[name] = told.get(name, True) and not bad
+    return told
+
+
+def log_of(part: str, name: str, kind: str) -> pathlib.Path:
+    return tiers.LOGS / f"long-{part}-{name.replace(', ', '-').replace(' ', '-')}.{kind}"
+
+
+def rights() -> Result:
+    """Over all scenarios together: was the operator refused anything, and does it have a right that it never used?"""
+    import yaml
+    from tests.e2e import audit
+
+    logs = [log for name in E2E if (log := log_of("e2e", name, "audit")).exists()]
+    whole = tiers.LOGS / "long-e2e.audit"
+    whole.write_text("".join(log.read_text() for log in logs))
+    manifests = list(yaml.safe_load_all((tiers.ROOT / "manifests/install.yaml").read_text()))
+    found = audit.report(whole, audit.rules_of(manifests))
+    print(
+        f"{found.requests} requests of the operator in {len(logs)} of {len(E2E)} scenarios", *found.refusals, sep="\n"
+    )
+    print(*(f"never used: {right}" for right in found.unused), sep="\n", flush=True)
+    passed = found.sound and len(logs) == len(E2E)
+    return {"passed": passed, "seconds": 0, "tests": ["tools/ci/long.py::rights"] * passed, "counts": {}}
+
+
+def alerts() -> Result:
+    """Several at a time: most of it is waiting."""
+    from tests.alerts.faults import ELSEWHERE
+
+    tests = ("tests/alerts/faults.py", *sorted(set(ELSEWHERE.values())))
+    result = pytest("alerts", "faults", "-n", "4", "--dist", "worksteal", *tests)
+    return {**result, "counts": {"faults": len(result["tests"])}}
+
+
+def hunt() -> Result:
+    """Its last line says how many bugs were planted, caught, and survived."""
+    began, last = time.monotonic(), ""
+    hunting = subprocess.Popen(
+        [sys.executable, "-m", "tests.mutants"], cwd=tiers.ROOT, stdout=subprocess.PIPE, text=True
+    )
+    assert hunting.stdout is not None
+    for last in hunting.stdout:
+        print(last, end="", flush=True)
+    counts = {what: int(count) for what, count in re.findall(r"(\w+) (\d+)", last)}
+    passed = hunting.wait() == 0 and counts.get("survived") == 0
+    return {"passed": passed, "seconds": time.monotonic() - began, "counts": counts}
+
+
+def soak(hours: float) -> Result:
+    """Stories of seeds that were never told, and beside them the recipes on members that are killed."""
+    from tests.simulation.soak import soak as tell
+
+    began = time.time()
+    longer = {**os.environ, "OARLOCK_RECIPES_SECONDS": str(hours * 3600)}
+    command = [sys.executable, "-m", "pytest", "-q", "-o", "timeout=0", "tests/integration/test_recipes.py"]
+    recipes = subprocess.Popen(command, env=longer, cwd=tiers.ROOT)
+    os.nice(10)  # the stories have no clock; the recipes' members must answer in time
+    try:
+        told = tell(hours, began)
+    finally:
+        code = recipes.wait()
+    counts = {"stories": told["seeds"], "failed": told["failed"], "writes acknowledged": told["acknowledged"]}
+    return {"passed": not told["failed"] and code == 0, "seconds": time.time() - began, "counts": counts}
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,90 @@
+"""Chooses the tests that change from one commit to the next. Standard library only.
+
+    make rotation [ROTATION=N]                          prints the choice
+    make test TIERS="simulation e2e-long" [ROTATION=N]  runs it
+
+The rotation number is the number of commits, unless ROTATION (the variable OARLOCK_ROTATION) sets it. It also chooses
+the long chaos scenario and a share of the mutants.
+"""
+
+from __future__ import annotations
+
+import os
+import pathlib
+import shutil
+import subprocess
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+
+ROTATING_SEEDS = 100
+FIRST_ROTATING_SEED = 1000  # lower seeds are left to the fixed set
+
+# Real clusters cache a failed DNS lookup for 30 s. The e2e tier uses 1 s to save time.
+SLOW_DNS = {"OARLOCK_DNS_SECONDS": "30"}
+# The arguments of pytest for each long Kubernetes scenario. Each scenario needs a Kubernetes of its own.
+SCENARIOS = {
+    "operations": ("tests/e2e/scenarios/operations.py",),
+    "founding": ("tests/e2e/scenarios/founding.py",),
+    "scaling": ("tests/e2e/scenarios/scaling.py", "-k", "plain or leftover"),
+    "scaling, operator killed": ("tests/e2e/scenarios/scaling.py", "-k", "killed"),
+    "rolling": ("tests/e2e/scenarios/rolling.py", "-k", "plain"),
+    "rolling, operator killed": ("tests/e2e/scenarios/rolling.py", "-k", "killed"),
+    "volumes": ("tests/e2e/scenarios/volumes.py", "-k", "not killed"),
+    "volumes, operator killed": ("tests/e2e/scenarios/volumes.py", "-k", "killed"),
+    "disks on purpose": ("tests/e2e/scenarios/storage.py",),
+    "nodes": ("tests/e2e/scenarios/nodes.py", "-k", "not killed"),
+    "nodes, operator killed": ("tests/e2e/scenarios/nodes.py", "-k", "killed"),
+    "recovery": ("tests/e2e/scenarios/recovery.py",),
+    "copies": ("tests/e2e/scenarios/copies.py", "-k", "today or deleted"),
+    "copies of a release": ("tests/e2e/scenarios/copies.py", "-k", "old"),
+    "rebirth": ("tests/e2e/scenarios/rebirth.py",),
+    "operators": ("tests/e2e/scenarios/operators_at_work.py",),
+    "helm": ("tests/e2e/scenarios/helm.py",),
+    "clouds": ("tests/e2e/scenarios/clouds.py",),
+    "machines": ("tests/e2e/scenarios/machines.py",),
+    "encryption": ("tests/e2e/scenarios/encryption.py",),
+    "IPv6": ("tests/e2e/scenarios/ipv6.py", "-k", "single"),
+    "access": ("tests/e2e/scenarios/access.py",),
+    "pods": ("tests/e2e/scenarios/pods.py",),
+    "restricted namespace": ("tests/e2e/scenarios/restricted.py",),
+    "backups": ("tests/e2e/scenarios/backups.py",),
+    "backup records": ("tests/e2e/scenarios/records.py",),
+    "bucket": ("tests/e2e/scenarios/bucket.py",),
+    "downgrades": ("tests/e2e/scenarios/downgrades.py",),
+    "upgrades": ("tests/e2e/scenarios/upgrades.py",),
+}
+
+
+def number() -> int:
+    """The rotation number. It is 0 if git cannot count the commits."""
+    if given := os.environ.get("OARLOCK_ROTATION"):
+        if not given.isdecimal():
+            raise SystemExit(f"ROTATION must be a whole number such as 900, not {given!r}")
+        return int(given)
+    if not shutil.which("git"):
+        return 0
+    counted = subprocess.run(["git", "rev-list", "--count", "HEAD"], cwd=ROOT, capture_output=True, text=True)
+    return int(counted.stdout.strip() or 0)
+
+
+def seeds(rotation: int) -> range:
+    """The simulation seeds of a rotation. No two rotations share a seed."""
+    first = FIRST_ROTATING_SEED + rotation * ROTATING_SEEDS
+    return range(first, first + ROTATING_SEEDS)
+
+
+def scenario(rotation: int) -> str:
+    """The name of the long Kubernetes scenario of a rotation."""
+    return list(SCENARIOS)[rotation % len(SCENARIOS)]
+
+
+def describe(rotation: int) -> str:
+    chosen, name = seeds(rotation), scenario(rotation)
+    return (
+        f"rotation {rotation}: simulation seeds {chosen[0]} to {chosen[-1]}, "
+        f'Kubernetes scenario "{name}" ({SCENARIOS[name][0]})'
+    )
+
+
+if __name__ == "__main__":
+    print(describe(number()))

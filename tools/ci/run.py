@@ -1,0 +1,302 @@
+"""Runs the tiers of tests, keeps their time, and says at the end which ran, which did not and why.
+
+    python -m tools.ci.run                   the quick tiers
+    python -m tools.ci.run all               every tier, whole
+    python -m tools.ci.run unit property     some
+    python -m tools.ci.run --prepare e2e     only what that tier needs
+
+Rules:
+* What this machine does not permit is found out first, and told: that tier does not run, and the run is still good.
+* `--must` names tiers that have to run whole: one that did not, or that skipped a test, is a failure. So CI cannot turn
+  green because a machine was judged wrongly.
+* A tier without a single test is a failure. One that hangs is ended, and has failed.
+* Tiers run one after another, as many measure how soon programs react. Those that only compute run beside them, and get
+  the processor time that they leave.
+
+Logs: build/test-logs/TIER.log.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import threading
+import time
+import xml.etree.ElementTree as ElementTree
+from collections.abc import Collection
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+
+from tools.ci import rotation
+from tools.ci.host_capabilities import CannotRun, obtainable
+from tools.ci.tiers import EXTRAS, LOGS, PYTHON, ROOT, TIERS, NotPrepared, Tier, install, prepare_tier
+
+FLOOR = "(at least "  # in a line of a log: how much happened, which is told also where all is well
+ENDING_SECONDS = 60  # for a tier to end what it started
+LOWEST = 19  # of priorities
+
+WAITS_MINUTES = 15  # for the processor, at the most, where it gives way; a single test may do so, too
+
+interrupted = threading.Event()  # Ctrl-C reaches the main thread alone
+
+
+@dataclass
+class Result:
+    tier: Tier
+    state: str = "ran"  # ran | failed | cannot
+    why: str = ""
+    seconds: float = 0.0
+    processor_seconds: float = 0.0  # of all cores
+    prepared_seconds: float = 0.0
+    passed: int = 0
+    failed: int = 0
+    skipped: int = 0
+    skips: list[str] = field(default_factory=list)
+    whole: bool = True
+
+    @property
+    def planned_minutes(self) -> float:
+        return self.tier.planned_minutes(whole=self.whole)
+
+
+def refusal(tier: Tier) -> str:
+    """Why this machine cannot run it; "" if nothing is known against it. Installs nothing."""
+    try:
+        for permit in tier.permits:
+            permit()
+        if tier.packages:
+            obtainable(tier.packages)
+    except CannotRun as why:
+        return str(why)
+    return ""
+
+
+def plan(tiers: Collection[Tier], refusals: dict[str, str], *, whole: bool) -> None:
+    """What will run, for how long, and what will not."""
+    minutes = {tier.name: tier.planned_minutes(whole=whole) for tier in tiers if not refusals[tier.name]}
+    computing = sum(minutes.get(tier.name, 0) for tier in tiers if tier.computes)
+    others = sum(minutes.values()) - computing
+    total = max(others, computing + others / 2)  # the others leave half of the processor time
+    print(f"{len(minutes)} tiers, about {total:.0f} minutes on two cores:")
+    for tier in tiers:
+        why = refusals[tier.name]
+        first = f"; the first time {tier.first_time}" if tier.first_time and not why else ""
+        beside = ", beside the others" if tier.computes and others else ""
+        print(f"    {tier.name:<12} {f'not run: {why}' if why else f'{minutes[tier.name]:g} min{beside}{first}'}")
+    print("A line follows when a tier has ended. Until then, its output is in build/test-logs/.\n", flush=True)
+
+
+def run(tier: Tier, *, whole: bool = True) -> Result:
+    result = Result(tier, whole=whole)
+    began = time.monotonic()
+    try:
+        prepare_tier(tier, whole=whole)
+    except CannotRun as why:
+        result.state, result.why = "cannot", str(why)
+        return result
+    except NotPrepared as why:
+        result.state, result.why = "failed", str(why)
+        return result
+    result.prepared_seconds = time.monotonic() - began
+
+    limit_minutes = tier.limit_minutes + (WAITS_MINUTES if tier.computes else 0)
+    report = LOGS / f"{tier.name}.xml"
+    report.unlink(missing_ok=True)
+    if tier.command:
+        command = tier.command(report)
+    else:
+        options = tier.options if whole else (*tier.options, *tier.quick_options)
+        if tier.computes:
+            options = (*options, f"--timeout={WAITS_MINUTES * 60}")
+        command = [PYTHON, "-m", "pytest", "-q", *options, f"--junitxml={report}", *tier.paths]
+    began = time.monotonic()
+    log = LOGS / f"{tier.name}.log"
+    code, result.processor_seconds = execute(command, log, limit_minutes * 60, gives_way=tier.computes)
+    result.seconds = time.monotonic() - began
+    count(result, report)
+    if code is None:
+        result.state, result.why = "failed", f"ended after {limit_minutes:g} minutes"
+    elif code or result.failed:
+        result.state, result.why = "failed", f"exit status {code}"
+    elif not result.passed:
+        result.state, result.why = "failed", "not one test ran"
+    return result
+
+
+def execute(command: list[str], log: pathlib.Path, seconds: float, *, gives_way: bool) -> tuple[int | None, float]:
+    """The exit status, or None if its time ran out; and the processor time of all that it ran."""
+    with open(log, "w") as out:
+        child = subprocess.Popen(command, cwd=ROOT, stdout=out, stderr=subprocess.STDOUT, start_new_session=True)
+    if gives_way:
+        os.setpriority(os.PRIO_PROCESS, child.pid, LOWEST)
+        with contextlib.suppress(OSError):  # many kernels divide the time among sessions first
+            pathlib.Path(f"/proc/{child.pid}/autogroup").write_text(str(LOWEST))
+    try:
+        used = wait(child, seconds)
+    except BaseException:
+        end(child)
+        raise
+    return (None, end(child)) if used is None else (child.returncode, used)
+
+
+def wait(child: subprocess.Popen[bytes], seconds: float) -> float | None:
+    """Its processor time, once it has ended; None if it has not by then."""
+    until = time.monotonic() + seconds
+    while (used := reap(child, os.WNOHANG)) is None and time.monotonic() < until:
+        if interrupted.wait(0.05):
+            raise KeyboardInterrupt
+    return used
+
+
+def end(child: subprocess.Popen[bytes]) -> float:
+    """It is asked first: what it started, it must end. Its processor time."""
+    os.killpg(child.pid, signal.SIGINT)
+    kill = threading.Timer(ENDING_SECONDS, os.killpg, (child.pid, signal.SIGKILL))
+    kill.start()
+    try:
+        return reap(child, 0) or 0.0
+    finally:
+        kill.cancel()
+
+
+def reap(child: subprocess.Popen[bytes], options: int) -> float | None:
+    """Its processor time if it has ended."""
+    ended, status, used = os.wait4(child.pid, options)
+    if not ended:
+        return None
+    child.returncode = os.waitstatus_to_exitcode(status)
+    return used.ru_utime + used.ru_stime
+
+
+def run_all(tiers: Collection[Tier], refusals: dict[str, str], *, whole: bool) -> list[Result]:
+    """Each is told once it has ended."""
+
+    def run_one(tier: Tier) -> Result:
+        why = refusals[tier.name]
+        result = Result(tier, "cannot", why) if why else run(tier, whole=whole)
+        tell(result)
+        return result
+
+    with ThreadPoolExecutor(1) as beside:
+        try:
+            computing = {tier.name: beside.submit(run_one, tier) for tier in tiers if tier.computes}
+            others = {tier.name: run_one(tier) for tier in tiers if not tier.computes}
+            return [others.get(tier.name) or computing[tier.name].result() for tier in tiers]
+        except BaseException:
+            interrupted.set()
+            beside.shutdown(cancel_futures=True)
+            raise
+
+
+def count(result: Result, report: pathlib.Path) -> None:
+    if not report.exists():
+        return
+    for case in ElementTree.parse(report).iter("testcase"):
+        kinds = {child.tag: child for child in case}
+        if "failure" in kinds or "error" in kinds:
+            result.failed += 1
+        elif "skipped" in kinds:
+            result.skipped += 1
+            result.skips.append(f"{case.get('name')}: {kinds['skipped'].get('message')}")
+        else:
+            result.passed += 1
+
+
+def tell(result: Result) -> None:
+    """One line now, and the end of the log where something is wrong."""
+    late = result.seconds > result.planned_minutes * 60 and not result.tier.computes
+    took = f"{result.seconds:.1f} s of {result.planned_minutes:g} min{', longer than planned' if late else ''}"
+    took += f", prepared in {result.prepared_seconds:.0f} s" if result.prepared_seconds >= 1 else ""
+    counts = f"{result.passed} passed, {result.failed} failed, {result.skipped} skipped"
+    said = [f"{result.tier.name:<12} {result.state:<7} {counts}; {took} {result.why}".rstrip()]
+    log = LOGS / f"{result.tier.name}.log"
+    told = log.read_text(errors="replace").splitlines() if log.exists() else []
+    if result.state == "ran":
+        said += [f"    {line}" for line in told if FLOOR in line]
+    if result.state == "failed":
+        said += [f"    {line}" for line in told[-80:]]
+    print("\n".join(said), flush=True)  # at once: another tier may end at the same time
+
+
+def summary(results: list[Result], must: Collection[str] = ()) -> int:
+    """The table, and the exit status. `must`: tiers that have to run whole."""
+    for r in results:
+        if r.tier.name in must and r.state != "failed" and (r.state == "cannot" or r.skipped):
+            r.state, r.why = "failed", f"it must run whole here: {r.why or f'{r.skipped} tests were skipped'}"
+    print(f"\n{'tier':<12} {'':<10} {'seconds':>8} {'planned':>7} {'of cores':>8}  passed  failed  skipped")
+    for r in results:
+        word = {"ran": "ran", "failed": "FAILED", "cannot": "not run"}[r.state]
+        times = f"{r.seconds:>8.1f} {r.planned_minutes * 60:>7.0f} {r.processor_seconds:>8.0f}"
+        numbers = f"{times} {r.passed:>7} {r.failed:>7} {r.skipped:>8}"
+        print(f"{r.tier.name:<12} {word:<10} {numbers}  {r.why}".rstrip())
+    for r in results:
+        for skip in r.skips:
+            print(f"skipped in {r.tier.name}: {skip}")
+    ran = [r.tier.name for r in results if r.state != "cannot"]
+    failed = [r.tier.name for r in results if r.state == "failed"]
+    if absent := [r.tier.name for r in results if r.state == "cannot"]:
+        print(f"tiers that this machine cannot run: {', '.join(absent)}")
+    print(f"tiers that ran: {', '.join(ran) or 'none'}; failed: {', '.join(failed) or 'none'}")
+    total = [sum(getattr(r, kind) for r in results) for kind in ("passed", "failed", "skipped")]
+    lost = sum(r.state == "failed" and not r.failed for r in results)  # a tier that broke counts as a failure
+    print(f"{total[0]} passed, {total[1] + lost} failed, {total[2]} skipped")
+    return 1 if failed or not ran else 0
+
+
+def prepare_only(name: str) -> int:
+    try:
+        if name in EXTRAS:
+            packages, need = EXTRAS[name]
+            install(packages)
+            need()
+        else:
+            prepare_tier(next(t for t in TIERS if t.name == name))
+    except (CannotRun, NotPrepared) as why:
+        print(why)
+        return 1
+    return 0
+
+
+def main() -> int:
+    names = [t.name for t in TIERS]
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("tiers", nargs="*", metavar="TIER", help=f"all, or some of {', '.join(names)}")
+    parser.add_argument("--must", default="", metavar="TIERS", help="these have to run whole, else the run has failed")
+    parser.add_argument("--prepare", choices=[*names, *EXTRAS], help="install and build what it needs, run nothing")
+    arguments = parser.parse_args()
+    must = arguments.must.split()
+    if unknown := {*arguments.tiers, *must} - {*names, "all"}:
+        parser.error(f"no such tier: {', '.join(sorted(unknown))}; there are {', '.join(names)}, and all")
+    LOGS.mkdir(parents=True, exist_ok=True)
+    if arguments.prepare:
+        return prepare_only(arguments.prepare)
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or hundreds of processes would each compile the same sources
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job inherits it ignored
+    whole = bool(arguments.tiers)
+    chosen = [t for t in TIERS if (t.name in arguments.tiers or "all" in arguments.tiers if whole else t.quick)]
+    if forgotten := set(must) - {t.name for t in chosen}:
+        parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")
+    refusals = {tier.name: refusal(tier) for tier in chosen}
+    if whole:
+        os.environ["OARLOCK_ROTATION"] = str(rotation.number())  # a commit during the run must not change the choice
+        print(rotation.describe(rotation.number()))
+    plan(chosen, refusals, whole=whole)
+    try:
+        results = run_all(chosen, refusals, whole=whole)
+    except KeyboardInterrupt:
+        print("\nInterrupted. Tiers without a line above have no result.")
+        return 130
+    if not whole:
+        others = ", ".join(tier.name for tier in TIERS if not tier.quick)
+        print(f"\nTIERS=all runs the others too ({others}), and what is slow of these.")
+    return summary(results, must)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,312 @@
+"""The tiers of tests: what each runs, how long that takes, and what it needs. Standard library only.
+
+Rules:
+* A quick tier is part of plain `make test`. It needs nothing but the Python environment, and installs nothing.
+* What a tier needs and a test run can give (Debian packages, a compiled Kubernetes, images) is made before its time
+  begins.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import pathlib
+import shutil
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tools.ci import host_capabilities, rotation
+from tools.ci.host_capabilities import CannotRun
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+LOGS = ROOT / "build/test-logs"
+CACHE = pathlib.Path(os.environ.get("OARLOCK_CACHE") or pathlib.Path.home() / ".cache/oarlock")
+PYTHON = sys.executable
+CORES = str(os.cpu_count())
+
+KUBERNETES = (
+    *("containerd", "runc", "containernetworking-plugins", "iptables", "nftables", "iproute2"),
+    *("xfsprogs", "util-linux", "procps", "curl", "gcc", "libc6-dev"),
+)
+IMAGES = ("debootstrap", "buildah")
+E2E = (*KUBERNETES, *IMAGES, "prometheus")
+PROXIES = ("nginx", "haproxy")
+CHAOS = ("iproute2", "nftables", "e2fsprogs", "xfsprogs", "util-linux", "strace", "gcc", "libc6-dev")
+
+
+class NotPrepared(Exception):
+    """Something could be had and was not: a failure of the tier."""
+
+
+@dataclass(frozen=True)
+class Tier:
+    name: str
+    minutes: float  # on two cores, once everything is prepared
+    paths: tuple[str, ...]
+    quick: float = 0  # minutes in plain `make test`; 0: it is no part of that
+    computes: bool = False  # and hardly waits for anything, so it runs beside the others
+    options: tuple[str, ...] = ()
+    quick_options: tuple[str, ...] = ()  # besides, in plain `make test`
+    command: Callable[[pathlib.Path], list[str]] | None = None  # in place of pytest; given where the JUnit report goes
+    first_time: str = ""  # what preparations add then
+    packages: tuple[str, ...] = ()  # of Debian; without them it cannot run
+    helpful: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
+    permits: tuple[Callable[[], None], ...] = ()  # raise CannotRun at once
+    prepares: tuple[Callable[[], None], ...] = ()  # may take long
+    whole_prepares: tuple[Callable[[], None], ...] = ()  # besides, where its slow tests run, too
+    limit_minutes: float = 25  # one that takes longer hangs, and is ended
+
+    def planned_minutes(self, *, whole: bool) -> float:
+        return self.minutes if whole else self.quick
+
+
+# -- preparations ------------------------------------------------------------------------------------------------------
+
+preparing = threading.Lock()  # tiers run side by side, and two cannot install packages at once
+
+
+def prepare(*command: object) -> str:
+    """Run a preparation; its last line of output."""
+    with preparing, open(LOGS / "prepare.log", "a") as log:
+        print("$", *command, file=log, flush=True)
+        done = subprocess.run([str(c) for c in command], stdout=subprocess.PIPE, stderr=log, text=True, cwd=ROOT)
+        log.write(done.stdout)
+    if done.returncode:
+        raise NotPrepared(f"{' '.join(map(str, command[:3]))} failed: see build/test-logs/prepare.log")
+    return done.stdout.strip().rsplit("\n", 1)[-1]
+
+
+def install(packages: tuple[str, ...]) -> None:
+    """Those Debian packages that are missing. Raises CannotRun, NotPrepared."""
+    if packages and (lacking := host_capabilities.obtainable(packages)):
+        os.environ["DEBIAN_FRONTEND"] = "noninteractive"
+        prepare("apt-get", "update", "-q")
+        prepare("apt-get", "install", "-q", "-y", "--no-install-recommends", *lacking)
+        host_capabilities.give_back(lacking)
+
+
+def prepare_tier(tier: Tier, *, whole: bool = True) -> None:
+    """Raises CannotRun or NotPrepared."""
+    prepares = (*tier.prepares, *(tier.whole_prepares if whole else ()))
+    for path in tier.paths:
+        if not (ROOT / path).exists():
+            raise NotPrepared(f"{path} is missing")
+    for permit in tier.permits:  # before anything is installed or built in vain
+        permit()
+    install(tier.packages)
+    with contextlib.suppress(CannotRun):  # the tests that need them say so
+        install(tier.helpful)
+    if prepares:
+        print(f"{tier.name:<12} is being prepared; build/test-logs/prepare.log says how far it is", flush=True)
+    for make in prepares:
+        make()
+
+
+def conformance() -> None:
+    if shutil.which("go"):  # without it the tests of conformance are skipped
+        prepare(PYTHON, "tools/conform.py")
+
+
+def helm() -> None:
+    prepare(PYTHON, "tools/helm.py", "version")
+
+
+def s3_server() -> None:
+    if shutil.which("go"):  # without it the test that needs one is skipped
+        prepare(PYTHON, "tests/s3/server.py")
+
+
+def proxies() -> None:
+    with contextlib.suppress(CannotRun):  # the tests that need them report that they were skipped
+        install(PROXIES)
+
+
+def kubernetes() -> None:
+    os.environ["KT_BIN"] = prepare("bash", "tools/kube/build.sh")
+
+
+def kubernetes_if_possible() -> None:
+    with contextlib.suppress(CannotRun):  # the tests that need it say so
+        host_capabilities.go()
+        kubernetes()
+
+
+def images() -> None:
+    for target in ("node", "operator"):
+        os.environ[f"OARLOCK_{target.upper()}_ARCHIVE"] = prepare(PYTHON, "tools/images/build.py", target)
+
+
+def next_images() -> None:
+    """What the long scenarios upgrade to."""
+    for target in ("node", "operator"):
+        prepare(PYTHON, "tools/images/build.py", target, "--version", "0.2.1")
+
+
+# -- Python 3.13, from this machine or from a Debian root file system --------------------------------------------------
+
+
+def debian_root() -> bool:
+    """Is there no Python 3.13 here, so that one in a Debian root file system must do?"""
+    found = shutil.which("python3.13")
+    return not found or bool(subprocess.run([found, "-c", "import venv, ensurepip"], capture_output=True).returncode)
+
+
+def python313_obtainable() -> None:
+    if debian_root():
+        try:
+            host_capabilities.isolation()
+            host_capabilities.obtainable(("debootstrap",))
+        except CannotRun as why:
+            raise CannotRun(f"there is no Python 3.13 with venv here, and to make one: {why}") from None
+
+
+def python313() -> None:
+    """A virtual environment of Python 3.13 with what the tests need, at `venv313()`."""
+    if debian_root():
+        install(("debootstrap",))
+        prepare(PYTHON, "tools/images/build.py", "base")
+    prepare(*in_313("bash", "tools/images/venv313.sh", venv313()))
+
+
+def venv313() -> pathlib.Path:
+    key = hashlib.sha256((ROOT / "requirements/dev.txt").read_bytes()).hexdigest()[:16]
+    return CACHE / f"venv313-{key}"
+
+
+def in_313(*command: object) -> list[str]:
+    """The command, where `python3` is Python 3.13."""
+    told = [str(c) for c in command]
+    if not debian_root():
+        return told
+    base = subprocess.run(
+        [PYTHON, "tools/images/build.py", "base"], cwd=ROOT, check=True, capture_output=True, text=True
+    )
+    return ["bash", "tools/images/in_base.sh", base.stdout.strip(), str(ROOT), str(CACHE), *told]
+
+
+def benchmarks() -> None:
+    """Python 3.13, and etcd: Debian's, and one of Go modules. An etcd that cannot be had costs its rows alone."""
+    python313()
+    for prepare_one in (lambda: install(("etcd-server",)), lambda: prepare(PYTHON, "-m", "benchmarks.programs")):
+        try:
+            prepare_one()
+        except (CannotRun, NotPrepared) as why:
+            print(why)
+
+
+def python_313() -> list[str]:
+    """The command that runs Python 3.13 on this checkout's sources. It sees the project and the cache, not /tmp."""
+    sources = f"PYTHONPATH={ROOT}/node:{ROOT}/operator"  # the environment serves every checkout: it holds none
+    return in_313("env", sources, venv313() / "bin/python")
+
+
+# -- the tiers ---------------------------------------------------------------------------------------------------------
+
+
+def chaos(report: pathlib.Path) -> list[str]:
+    """With one long scenario: another one with each commit."""
+    turn = str(rotation.number())
+    return [PYTHON, "-m", "pytest", "-q", "-s", "--turn", turn, f"--junitxml={report}", "tests/chaos"]
+
+
+def long_scenario(report: pathlib.Path) -> list[str]:
+    """Runs this rotation's Kubernetes scenario as `make test-long` would, without overwriting the e2e tier's logs."""
+    variables = {**rotation.SLOW_DNS, "OARLOCK_DUMP": LOGS / "e2e-long", "OARLOCK_AUDIT": LOGS / "e2e-long.audit"}
+    environment = ["env", *(f"{name}={value}" for name, value in variables.items())]
+    chosen = rotation.SCENARIOS[rotation.scenario(rotation.number())]
+    return [*environment, PYTHON, "-m", "pytest", "-q", "-s", f"--junitxml={report}", *chosen]
+
+
+def check(report: pathlib.Path) -> list[str]:
+    return [PYTHON, "tools/check.py", str(report)]
+
+
+def pytest_313(report: pathlib.Path) -> list[str]:
+    pytest = ["-m", "pytest", "-q", "-n", CORES, "-p", "no:cacheprovider", f"--junitxml={report}"]
+    return [*python_313(), *pytest, "tests/unit", "tests/golden"]
+
+
+BOTH = ("-n", CORES, "--dist", "worksteal")  # tests of one process each, on all cores
+WAITING = ("-n", str(int(CORES) * 3 // 2), "--dist", "worksteal")  # tests that wait for half of their time
+NOT_SLOW = ("-m", "not slow")
+COMPILED = "up to 25 min more, to compile a Kubernetes"
+ISOLATED = (host_capabilities.root, host_capabilities.isolation)
+TIERS = (
+    Tier("check", 1, ("tools/check.py",), quick=0.5, computes=True, command=check),
+    Tier("unit", 1, ("tests/unit", "tests/golden"), quick=1, options=BOTH),
+    Tier("property", 3, ("tests/property",), quick=1.5, computes=True, options=BOTH, quick_options=NOT_SLOW),
+    Tier(
+        *("simulation", 4, ("tests/simulation",)),
+        quick=1.5,
+        computes=True,
+        options=("-s",),
+        quick_options=("--quick",),
+    ),
+    Tier(
+        *("integration", 8, ("tests/integration",)),
+        quick=2.5,
+        options=WAITING,
+        quick_options=NOT_SLOW,
+        whole_prepares=(proxies, s3_server),
+    ),
+    Tier(
+        *("planner", 4, ("tests/operator",)),
+        quick=1.5,
+        computes=True,
+        options=BOTH,
+        quick_options=NOT_SLOW,
+    ),
+    Tier(
+        *("unit-3.13", 1.5, ("tests/unit", "tests/golden")),
+        command=pytest_313,
+        permits=(python313_obtainable,),
+        prepares=(python313,),
+    ),
+    Tier(
+        *("charts", 1, ("tests/charts",)),
+        computes=True,
+        options=BOTH,
+        helpful=("prometheus", "chromium"),
+        prepares=(conformance,),
+    ),
+    Tier(
+        *("apiserver", 3, ("tests/apiserver",)),
+        permits=(host_capabilities.go,),
+        prepares=(kubernetes, helm),
+        first_time=COMPILED,
+    ),
+    Tier(
+        *("mutants", 1, ("tests/mutants",)),
+        options=BOTH,
+        prepares=(kubernetes_if_possible,),
+    ),
+    Tier("chaos", 3, ("tests/chaos",), command=chaos, packages=CHAOS, permits=ISOLATED),
+    Tier(
+        *("e2e", 7, ("tests/e2e",)),
+        options=("-s",),
+        packages=E2E,
+        permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
+        prepares=(kubernetes, images),
+        first_time=COMPILED,
+    ),
+    Tier(
+        *("e2e-long", 5, ("tests/e2e/scenarios",)),
+        command=long_scenario,
+        packages=E2E,
+        permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
+        prepares=(kubernetes, images, next_images),
+        first_time=COMPILED,
+    ),
+)
+ALERTS = Tier(  # in the long tests alone
+    *("alerts", 15, ("tests/alerts",)),
+    packages=(*CHAOS, "prometheus"),
+    permits=(*ISOLATED, host_capabilities.go),
+    prepares=(kubernetes,),
+    first_time=COMPILED,
+)
+EXTRAS = {"bench": (("wrk",), benchmarks)}  # what verbs that are no tiers need
