@@ -30,7 +30,7 @@ from benchmarks.harness.load_generators import wrk
 from benchmarks.harness.probes import own_memory
 from benchmarks.harness.requests import Case, OarlockDialect
 from benchmarks.report.page import replace_table
-from tests.integration.members import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import Cluster, MemberProcess, cluster
 from tools.ci import tiers
 
 from oarlock.cli.commands.dev_ca import Authority

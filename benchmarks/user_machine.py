@@ -16,7 +16,7 @@ from benchmarks.harness.rounds import in_turn, on_leader
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
 from benchmarks.report.table import Report, a_second, paired
-from tests.integration.members import cluster
+from tests.support.process_cluster import cluster
 from tools.ci import tiers
 
 OPTIONS = ("--machine", f"{pathlib.Path(__file__).with_name('benchmarks/harness/sample_machine.py')}:Rows")

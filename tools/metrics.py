@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from prometheus_client import ProcessCollector
 from prometheus_client.core import Metric
-from tests.member import running_member
+from tests.support.in_process_member import running_member
 
 from oarlock import Machine, command
 from oarlock.api.metrics import MemberCollector

@@ -17,7 +17,7 @@ import tempfile
 import time
 from collections.abc import Awaitable
 
-from tests.integration.members import MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, cluster
 
 PUTS = {1: 500, 64: 12_800}
 """By connections."""

@@ -17,7 +17,7 @@ from typing import Protocol
 import httpx
 from benchmarks.harness.requests import EtcdDialect, OarlockDialect
 from benchmarks.programs import Program
-from tests.integration.members import Cluster, free_ports
+from tests.support.process_cluster import Cluster, free_ports
 from tools.ci import tiers
 
 NAMES = ("a", "b", "c", "d", "e")

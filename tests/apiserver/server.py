@@ -18,7 +18,7 @@ import httpx
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from tests.e2e.cluster import die_with_us
-from tests.integration.members import free_ports
+from tests.support.process_cluster import free_ports
 from tools.kube.prepare import CA, kubeconfig
 
 START_SECONDS = 60.0

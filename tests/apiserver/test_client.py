@@ -10,7 +10,7 @@ import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.apiserver.test_contract import cluster, live, manifest, pod, reference, refused
-from tests.integration.members import free_ports
+from tests.support.process_cluster import free_ports
 
 from oarlock_operator import names
 from oarlock_operator.controller import events, observe

@@ -12,7 +12,7 @@ import pytest
 from tests.apiserver.conftest import NUMBERS
 from tests.apiserver.server import ApiServer
 from tests.e2e.cluster import until
-from tests.e2e.scenarios.operations import SECTIONS, filled
+from tests.e2e.scenarios.operations_manual import SECTIONS, filled
 from tests.e2e.shell import Shell
 
 from oarlock_operator import names

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 import httpx
 import pytest
 import yaml
-from tests import openshift
 from tests.apiserver.conftest import ROOT, Port
 from tests.apiserver.server import ApiServer
 from tests.apiserver.test_namespace_limits import DEFAULT, MERGE, first_pod, requests
@@ -18,6 +17,7 @@ from tests.apiserver.test_rendered import assert_accepted
 from tests.charts.rendering import CLUSTER, OPERATOR, manifests, template
 from tests.e2e.cluster import until
 from tests.e2e.shell import Shell
+from tests.support import openshift
 from tools.render import NAMESPACE, UNINSTALL
 
 from oarlock_operator import names

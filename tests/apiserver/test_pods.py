@@ -11,7 +11,7 @@ import yaml
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.apiserver.test_contract import cluster, refused
-from tests.released import RELEASED, extract
+from tests.support.releases import RELEASED, extract
 
 from oarlock_operator import crd, names
 from oarlock_operator.controller import observe

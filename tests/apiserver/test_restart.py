@@ -9,8 +9,8 @@ from typing import Any
 
 import httpx
 from tests.apiserver.server import ApiServer
-from tests.integration.members import free_ports
 from tests.operator.test_ending import ends, operator
+from tests.support.process_cluster import free_ports
 from tools.kube.prepare import kubeconfig
 
 from oarlock_operator import crd, names

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.e2e.namespaces import without_identity
+from tests.e2e.velero_imitation import without_identity
 
 from oarlock_operator import names
 from oarlock_operator.controller import act, observe

@@ -1,4 +1,4 @@
-"""What must hold after a scenario, besides what the load's judge (tests/judge.py) and `Cluster.elected` look for.
+"""What must hold after a scenario, besides what the load's judge (tests/support/load/history_checker.py) and `Cluster.elected` look for.
 
 Rules of this module: pure functions of what was seen; each says what is wrong (nothing: all is well), or raises
 AssertionError. Each fires in test_oracles.py. A scenario in which the fault was not seen to strike proves nothing, and
@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from tests.judge import Outcome, Read, Write
-from tests.wgl import Answer, check_load
+from tests.support.load.history_checker import Outcome, Read, Write
+from tests.support.load.linearizability import Answer, check_load
 
 LEAST_OPERATIONS = 200  # answered for certain before the fault strikes
 WGL_SECONDS = 10.0  # for each key; what it cannot decide by then is a failure

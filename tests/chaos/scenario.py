@@ -26,9 +26,9 @@ import httpx
 from tests.chaos import oracles
 from tests.chaos.disks import Disk
 from tests.chaos.namespaces import Network
-from tests.integration.members import Cluster, MemberProcess
-from tests.judge import ABSENT, Read, Seen
-from tests.load import Load
+from tests.support.load.generator import Load
+from tests.support.load.history_checker import ABSENT, Read, Seen
+from tests.support.process_cluster import Cluster, MemberProcess
 
 ELECTION_SECONDS = 1.0  # each wait is random in [T, 2T)
 REQUEST_SECONDS = 2.0  # the members' patience; the clients' is a little longer

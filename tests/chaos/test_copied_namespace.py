@@ -17,8 +17,8 @@ from collections.abc import AsyncIterator, Sequence
 
 import pytest
 from tests.integration.copying import copy_directory, digests, events, eventually, keys_of, metric, writing
-from tests.integration.members import PROGRAM, Cluster, MemberProcess, free_ports
-from tests.released import python
+from tests.support.process_cluster import PROGRAM, Cluster, MemberProcess, free_ports
+from tests.support.releases import python
 
 from oarlock.cli.commands.dev_ca import Authority
 

@@ -18,9 +18,9 @@ from tests.chaos.disks import Disk
 from tests.chaos.namespaces import DROP, RESET, Network, between, deaf, mute, packets, ring, ruleset, some
 from tests.chaos.oracles import NotObserved, Observation
 from tests.chaos.scenario import ChaosCluster, ChaosMember, Trial
-from tests.judge import ABSENT, Outcome, Read, Seen, Write
-from tests.load import Load
-from tests.wgl import Answer
+from tests.support.load.generator import Load
+from tests.support.load.history_checker import ABSENT, Outcome, Read, Seen, Write
+from tests.support.load.linearizability import Answer
 
 from oarlock.raft.types import Entry, EntryKind, HardState
 from oarlock.storage.files import RealFiles

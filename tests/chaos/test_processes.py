@@ -8,7 +8,7 @@ import signal
 
 import pytest
 from tests.chaos.scenario import ELECTION_SECONDS, ChaosMember, read_late, trial
-from tests.integration.members import pause, resume
+from tests.support.process_cluster import pause, resume
 
 THREE = ("a", "b", "c")
 FIVE = ("a", "b", "c", "d", "e")

@@ -31,8 +31,8 @@ from tests.charts.alerting import (
 from tests.charts.rendering import OPERATOR as CHART
 from tests.charts.rendering import ROOT, manifests
 from tests.e2e.prometheus import scraping
-from tests.integration.members import cluster
-from tests.member import running_member
+from tests.support.in_process_member import running_member
+from tests.support.process_cluster import cluster
 
 from charts import alerts
 from oarlock.cli.commands.dev_ca import Authority

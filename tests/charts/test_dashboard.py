@@ -15,9 +15,9 @@ from charts.dashboards.oarlock import LEFT_OUT
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models import dashboard as model
 from grafana_foundation_sdk.models import units
-from tests import grafana
 from tests.charts.rendering import OPERATOR, manifests
-from tests.member import running_member
+from tests.support import grafana
+from tests.support.in_process_member import running_member
 
 from oarlock_operator.metrics import Metrics
 

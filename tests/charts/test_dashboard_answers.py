@@ -9,10 +9,10 @@ import shutil
 import time
 
 import pytest
-from tests import grafana
 from tests.e2e.prometheus import Prometheus, scraping
-from tests.integration.members import Cluster, cluster
-from tests.load import Load
+from tests.support import grafana
+from tests.support.load.generator import Load
+from tests.support.process_cluster import Cluster, cluster
 
 pytestmark = pytest.mark.skipif(not shutil.which("prometheus"), reason="needs Prometheus (Debian: prometheus)")
 NAMES = ("three-0", "three-1", "three-2")

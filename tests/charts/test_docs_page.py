@@ -8,7 +8,7 @@ import shutil
 import subprocess
 
 import pytest
-from tests.integration.members import cluster
+from tests.support.process_cluster import cluster
 
 BROWSER = shutil.which("chromium")
 QUIET = (

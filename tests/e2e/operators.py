@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 import yaml
 from tests.e2e.cluster import ROOT, Kubernetes, Object
-from tests.e2e.watch import Watch
+from tests.e2e.status_history import Watch
 
 NAMESPACE = "oarlock-system"
 LABEL = "app.kubernetes.io/name=oarlock-operator"

@@ -18,7 +18,7 @@ from pathlib import Path
 import httpx
 from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.logs import elected_by_wal
-from tests.load import Load
+from tests.support.load.generator import Load
 from tools.kube.network import host_port
 
 from oarlock.tls import client_context

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 
 import httpx
 import pytest
-from tests import grafana
 from tests.e2e.cluster import Kubernetes
 from tests.e2e.prometheus import Prometheus, scraping
 from tests.e2e.raftcluster import RaftCluster
+from tests.support import grafana
 
 OF_A_MEMBER = {
     *("oarlock_raft_term", "oarlock_raft_role", "oarlock_raft_leader_changes_total"),

@@ -27,7 +27,7 @@ import os
 from pathlib import Path
 
 import pytest
-from tests.raft_cluster import Cluster, Node, node_id, say_configuration, say_entry, short
+from tests.support.raft.cluster import Cluster, Node, node_id, say_configuration, say_entry, short
 
 from oarlock.raft.errors import ConfigurationRefused, LocalError
 

@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import IO, Any
 
-from tests.forking import Forked
-from tests.integration.members import Cluster, cluster
+from tests.support.fork_server import Forked
+from tests.support.process_cluster import Cluster, cluster
 
 Argument = str | bytes | pathlib.Path
 Result = subprocess.CompletedProcess[bytes]

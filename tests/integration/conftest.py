@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 import uvloop
-from tests.integration import members
+from tests.support import process_cluster
 
 
 def pytest_asyncio_loop_factories(config: Any, item: Any) -> Mapping[str, Callable[[], Any]]:
@@ -24,7 +24,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     """Tests share a lock, or hold it alone. The first lock keeps others from overtaking the one who waits for that."""
-    with open(__file__) as turn, open(members.__file__) as machine:
+    with open(__file__) as turn, open(process_cluster.__file__) as machine:
         fcntl.flock(turn, fcntl.LOCK_EX)
         fcntl.flock(machine, fcntl.LOCK_EX if is_alone(item) else fcntl.LOCK_SH)
         fcntl.flock(turn, fcntl.LOCK_UN)

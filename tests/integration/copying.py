@@ -11,7 +11,7 @@ import shutil
 from collections.abc import AsyncIterator, Callable
 
 import httpx
-from tests.integration.members import Cluster, MemberProcess, pause, resume
+from tests.support.process_cluster import Cluster, MemberProcess, pause, resume
 
 
 async def copy_directory(member: MemberProcess, to: pathlib.Path) -> None:

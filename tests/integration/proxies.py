@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
-from tests.integration.members import free_ports
+from tests.support.process_cluster import free_ports
 
 PROXIES = ("nginx", "haproxy")
 PREFIX = "/some/prefix"

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from tests.integration.members import Cluster, MemberProcess, pause, resume
+from tests.support.process_cluster import Cluster, MemberProcess, pause, resume
 
 
 @dataclass

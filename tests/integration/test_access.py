@@ -11,8 +11,8 @@ from contextlib import asynccontextmanager
 
 import httpx
 import pytest
-from tests import forking
-from tests.integration.members import Cluster, cluster
+from tests.support import fork_server
+from tests.support.process_cluster import Cluster, cluster
 
 KEYS = 3000
 
@@ -27,7 +27,7 @@ async def oarlock(running: Cluster, *arguments: str, token: str = "") -> tuple[i
         "OARLOCK_ENDPOINTS": ",".join(member.client_url for member in running.members.values()),
         "OARLOCK_CLIENT_TOKEN": token,
     }
-    done = await asyncio.to_thread(forking.run, *arguments, env=environment)
+    done = await asyncio.to_thread(fork_server.run, *arguments, env=environment)
     return done.returncode, done.stdout, done.stderr
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import httpx
 import pytest
-from tests.integration.members import MemberProcess
+from tests.support.process_cluster import MemberProcess
 
 TOKEN = "a-token-that-nobody-may-see"
 PATIENCE_SECONDS = 30.0

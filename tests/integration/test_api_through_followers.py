@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import httpx
 import pytest
 import pytest_asyncio
-from tests.integration.members import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import Cluster, MemberProcess, cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

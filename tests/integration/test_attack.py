@@ -17,8 +17,8 @@ from functools import partial
 
 import httpx
 import pytest
-from tests.flood import NUMBER_BYTES, Writer
-from tests.integration.members import Cluster, MemberProcess, cluster, pause, resume
+from tests.support.load.flood import NUMBER_BYTES, Writer
+from tests.support.process_cluster import Cluster, MemberProcess, cluster, pause, resume
 
 from oarlock.api.http.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind

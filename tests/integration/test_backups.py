@@ -10,9 +10,9 @@ from datetime import UTC, datetime
 
 import httpx
 import pytest
-from tests.integration.members import Cluster, MemberProcess, free_ports
 from tests.integration.town import PORTS, free_network
 from tests.s3 import server
+from tests.support.process_cluster import Cluster, MemberProcess, free_ports
 
 from oarlock_operator.admin_client import MemberError, Members
 from oarlock_operator.api.backup import Destination

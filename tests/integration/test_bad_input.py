@@ -12,8 +12,8 @@ import pytest
 import pytest_asyncio
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from tests.integration.members import Cluster, cluster
 from tests.property.test_parsers import bends, bent
+from tests.support.process_cluster import Cluster, cluster
 
 GARBAGE = bytes(range(256)) * 16
 HEADERS_TOO_LARGE = b"GET / HTTP/1.1\r\nHost: x\r\nX: " + b"a" * (1 << 20) + b"\r\n\r\n"

@@ -13,10 +13,10 @@ import obstore
 import pytest
 from aiohttp import web
 from tests.e2e.cluster import until
-from tests.integration.members import free_ports
 from tests.operator.test_taking import Members
 from tests.s3 import server
 from tests.s3.proxy import Rule, proxying
+from tests.support.process_cluster import free_ports
 
 from oarlock_operator.api.destination import Destination, S3Place
 from oarlock_operator.backups.job_protocol import MANIFEST, Order, Owner, Taken

@@ -14,8 +14,8 @@ from contextlib import contextmanager, suppress
 
 import httpx
 import pytest
-from tests import forking
-from tests.integration.members import OARLOCK, MemberProcess, free_ports
+from tests.support import fork_server
+from tests.support.process_cluster import OARLOCK, MemberProcess, free_ports
 
 PATIENCE_SECONDS = 60.0
 BOOTSTRAP = "`oarlock cluster bootstrap` makes one; --peer names a member of another"
@@ -34,11 +34,11 @@ class Shell:
         }
 
     def fails(self, *arguments: str) -> tuple[int, str]:
-        done = forking.run(*arguments, env=self.environment)
+        done = fork_server.run(*arguments, env=self.environment)
         return done.returncode, done.stderr
 
     def __call__(self, *arguments: str, stdin: str = "") -> str:
-        done = forking.run(*arguments, env=self.environment, stdin=stdin)
+        done = fork_server.run(*arguments, env=self.environment, stdin=stdin)
         assert done.returncode == 0, f"oarlock {' '.join(arguments)}: {done.stderr}"
         return done.stdout.strip()
 

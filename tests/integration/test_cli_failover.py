@@ -7,7 +7,7 @@ import pathlib
 
 import pytest
 from tests.integration.commands import Shell, running
-from tests.integration.members import pause
+from tests.support.process_cluster import pause
 
 
 @pytest.mark.slow

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 from tests.integration.commands import Shell, running
-from tests.integration.members import Cluster, free_ports
 from tests.integration.proxies import PREFIX, PROXIES, proxy
 from tests.integration.test_cli_user_data import AWKWARD, pairs_of_json
+from tests.support.process_cluster import Cluster, free_ports
 
 from oarlock.cli.output import FAILED, UNKNOWN
 

@@ -8,8 +8,8 @@ import shutil
 
 import httpx
 import pytest
-from tests.integration.members import MemberProcess
 from tests.integration.test_cli_cluster import Shell, _until_answers, running
+from tests.support.process_cluster import MemberProcess
 
 TOKEN = {"authorization": "Bearer secret"}
 

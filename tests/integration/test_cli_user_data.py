@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 import typer
 from tests.integration.commands import Shell, running
-from tests.integration.members import OARLOCK
+from tests.support.process_cluster import OARLOCK
 from tests.unit.test_cli_formats import bytes_of_field
 
 from oarlock.cli.app import make

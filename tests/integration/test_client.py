@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.integration.members import cluster, pause, resume
+from tests.support.process_cluster import cluster, pause, resume
 
 from oarlock import Error, Rejected
 from oarlock.client import AsyncClient, Client

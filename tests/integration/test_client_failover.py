@@ -10,9 +10,9 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.integration.members import free_ports
 from tests.integration.shared import eventually, frozen, shared_cluster
-from tests.released import NEWEST, python
+from tests.support.process_cluster import free_ports
+from tests.support.releases import NEWEST, python
 
 from oarlock.client import AsyncClient, Client, Compacted, Error, Held
 

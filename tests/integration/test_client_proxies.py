@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import pytest
-from tests.integration.members import free_ports
 from tests.integration.proxies import IDLE_SECONDS, PREFIX, PROXIES, proxy
 from tests.integration.shared import shared_cluster
+from tests.support.process_cluster import free_ports
 
 from oarlock.client import Client, Conflict, Error, Held
 

@@ -10,10 +10,10 @@ import shutil
 from collections.abc import AsyncIterator
 
 import pytest
-from tests import forking
 from tests.integration.copying import copy_directory, events, eventually, keys_of, metric, writing
-from tests.integration.members import Cluster, MemberProcess, cluster
-from tests.released import python
+from tests.support import fork_server
+from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.releases import python
 
 NAMES = ("a", "b", "c")
 pytestmark = pytest.mark.slow
@@ -47,7 +47,7 @@ def urls_of(*clusters: Cluster) -> str:
 async def oarlock(running: Cluster, *arguments: str, peers: str = "") -> tuple[int, str]:
     """Returns the exit code, and the output followed by the messages."""
     options = "--token-file", str(running.token_file), "--peer", peers or urls_of(running)
-    done = await asyncio.to_thread(forking.run, *arguments, *options)
+    done = await asyncio.to_thread(fork_server.run, *arguments, *options)
     return done.returncode, f"{done.stdout}\n{done.stderr}"
 
 

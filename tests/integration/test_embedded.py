@@ -21,7 +21,7 @@ import pytest
 import structlog
 from examples.bank import Bank
 from examples.counter import Counter
-from tests.integration.members import OARLOCK, free_ports
+from tests.support.process_cluster import OARLOCK, free_ports
 
 import oarlock
 from oarlock import Member

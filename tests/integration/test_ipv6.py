@@ -7,7 +7,7 @@ import pathlib
 import socket
 
 import pytest
-from tests.integration.members import Cluster
+from tests.support.process_cluster import Cluster
 
 from oarlock.cli.commands.dev_ca import Authority
 from oarlock.client import AsyncClient

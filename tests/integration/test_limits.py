@@ -13,7 +13,7 @@ import threading
 
 import httpx
 import pytest
-from tests.integration.members import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import Cluster, MemberProcess, cluster
 
 from oarlock.api.server import bind
 from oarlock.cli.output import CommandError

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 import uvicorn
-from tests.load import STEADY_RATE, STEADY_WINDOW_SECONDS, Load, NotSteady
+from tests.support.load.generator import STEADY_RATE, STEADY_WINDOW_SECONDS, Load, NotSteady
 
 Answer = tuple[int, list[tuple[bytes, bytes]], bytes]
 

@@ -12,7 +12,6 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.integration.members import OARLOCK
 from tests.integration.wrapping import (  # noqa: F401
     PATIENCE_SECONDS,
     Bench,
@@ -26,6 +25,7 @@ from tests.integration.wrapping import (  # noqa: F401
     stat_of,
     until,
 )
+from tests.support.process_cluster import OARLOCK
 
 MACOS_SITE = Path(__file__).parents[1] / "macos/site"  # removes the Linux-only calls and /proc
 MACOS = {"PYTHONPATH": os.pathsep.join([str(MACOS_SITE), *filter(None, [os.environ.get("PYTHONPATH")])])}

@@ -20,7 +20,7 @@ import time
 
 import httpx
 import pytest
-from tests.integration.members import OARLOCK, cluster, free_ports
+from tests.support.process_cluster import OARLOCK, cluster, free_ports
 
 from oarlock.cli.output import USAGE
 

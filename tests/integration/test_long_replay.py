@@ -14,8 +14,8 @@ from collections.abc import AsyncIterator
 
 import httpx
 import pytest
-from tests.integration.members import MemberProcess, cluster, pause, resume
 from tests.operator.worlds import world
+from tests.support.process_cluster import MemberProcess, cluster, pause, resume
 
 from oarlock_operator.resources.statefulset import template
 

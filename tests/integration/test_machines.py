@@ -10,7 +10,7 @@ import time
 
 import httpx
 import pytest
-from tests.integration.members import OARLOCK, Cluster, cluster, free_ports
+from tests.support.process_cluster import OARLOCK, Cluster, cluster, free_ports
 
 HERE = pathlib.Path(__file__).parent
 PATIENCE_SECONDS = 60.0

@@ -14,7 +14,7 @@ from pathlib import Path
 import httpx
 import pytest
 from tests import macos
-from tests.integration.members import PROGRAM, Cluster, cluster, free_ports
+from tests.support.process_cluster import PROGRAM, Cluster, cluster, free_ports
 
 ROOT = Path(__file__).parents[2]
 NAMES = ("m1", "m2", "m3")

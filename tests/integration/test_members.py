@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.integration.members import Cluster, MemberProcess
+from tests.support.process_cluster import Cluster, MemberProcess
 
 LOGGING = """
 import structlog

@@ -8,8 +8,8 @@ import pathlib
 
 import httpx
 import pytest
-from tests import forking
-from tests.integration.members import Cluster, cluster, free_ports
+from tests.support import fork_server
+from tests.support.process_cluster import Cluster, cluster, free_ports
 
 
 async def move(running: Cluster, *names: str) -> None:
@@ -47,7 +47,7 @@ async def test_two_of_three_members_move_at_once(tmp_path: pathlib.Path) -> None
         for url in urls:
             command = ["member", "move", url, "--token-file", str(running.token_file), "-p", ",".join(urls)]
             command[-1] += f",{running.members['a'].peer_url}"
-            done = await asyncio.to_thread(forking.run, *command)
+            done = await asyncio.to_thread(fork_server.run, *command)
             assert done.returncode == 0, done.stderr
         assert await stored(running) == {member.peer_url for member in running.members.values()}
 

@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.integration.members import cluster
+from tests.support.process_cluster import cluster
 
 STREAMS = "watch|observe|snapshot"  # which have no end, or are not JSON
 WAITS = ("wait_revision", "wait_seconds", "min_revision")  # parameters that make a member wait, for whatever number

@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 from msgspec.structs import replace
-from tests.peer_members import FAST, TestMember, ask, meet, open_raw, running, until
+from tests.support.transport_harness import FAST, TestMember, ask, meet, open_raw, running, until
 
 from oarlock.peers.client import OpeningRefused
 from oarlock.peers.handshake import HelloKind

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.peer_members import FAST, TestMember, ask, meet, open_raw, running, until
+from tests.support.transport_harness import FAST, TestMember, ask, meet, open_raw, running, until
 
 from oarlock.peers.handshake import HelloKind, Verdict
 from oarlock.peers.messages import encode_message

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import msgspec
 import pytest
-from tests.integration.members import free_ports
-from tests.peer_members import FAST, TestMember, ask, meet, open_raw, running, until
+from tests.support.process_cluster import free_ports
+from tests.support.transport_harness import FAST, TestMember, ask, meet, open_raw, running, until
 
 from oarlock.peers.client import OpeningRefused, PeerUnreachable
 from oarlock.peers.frames import HEADER, MAX_FRAME_BYTES, encode_frame

@@ -8,7 +8,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
-from tests.peer_members import TestMember, open_raw, running, until
+from tests.support.transport_harness import TestMember, open_raw, running, until
 
 from oarlock.peers.client import PeerUnreachable
 from oarlock.peers.handshake import HelloKind

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 
 import httpx
 import pytest
-from tests import released
-from tests.integration.members import PROGRAM, free_ports
 from tests.operator.test_pods import cluster
+from tests.support import releases
+from tests.support.process_cluster import PROGRAM, free_ports
 
 from oarlock_operator import names
 from oarlock_operator.resources.statefulset import template
@@ -32,7 +32,7 @@ class Pod:
 
     def __init__(self, root: pathlib.Path, version: str, namespace: str):
         self.root, self.secret = root, root / "secret"
-        python = [sys.executable] if version == CURRENT else released.python(version, root / "sources")
+        python = [sys.executable] if version == CURRENT else releases.python(version, root / "sources")
         # A user's variable with the customary name must have no effect on the check of the namespace.
         spec = cluster(pod={"env": [{"name": "POD_NAMESPACE", "value": "default"}]})
         (container,) = template(spec, "image").body["spec"]["containers"]
@@ -82,7 +82,7 @@ def eventually(condition: Callable[[], bool]) -> None:
         time.sleep(0.1)
 
 
-VERSIONS = [released.RELEASED[0], released.NEWEST, CURRENT]
+VERSIONS = [releases.RELEASED[0], releases.NEWEST, CURRENT]
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -6,8 +6,8 @@ import asyncio
 import pathlib
 
 import pytest
-from tests.integration.members import Cluster, cluster
-from tests.load import Load
+from tests.support.load.generator import Load
+from tests.support.process_cluster import Cluster, cluster
 
 
 def load_of(running: Cluster, *names: str) -> Load:

@@ -18,7 +18,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from tests.integration.members import Cluster, cluster
+from tests.support.process_cluster import Cluster, cluster
 
 from oarlock.client import Client, uuid7
 

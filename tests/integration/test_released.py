@@ -9,9 +9,9 @@ import sys
 
 import httpx
 import pytest
-from tests.integration.members import Cluster, cluster
-from tests.load import Load
-from tests.released import RELEASED, python
+from tests.support.load.generator import Load
+from tests.support.process_cluster import Cluster, cluster
+from tests.support.releases import RELEASED, python
 
 from oarlock.kv import KvMachine
 

@@ -6,8 +6,8 @@ import pathlib
 
 import httpx
 import pytest
-from tests.integration.members import MemberProcess
 from tests.integration.test_cli_cluster import Shell, _until_answers, running
+from tests.support.process_cluster import MemberProcess
 
 
 def begin_anew(members: list[MemberProcess]) -> None:

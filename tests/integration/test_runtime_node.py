@@ -14,7 +14,7 @@ from time import monotonic, sleep
 
 import msgspec
 import pytest
-from tests.counter_machine import CounterMachine
+from tests.support.counter_machine import CounterMachine
 
 from oarlock.peers.handshake import Hello, HelloKind, Verdict
 from oarlock.peers.messages import Diverged

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 
 import httpx
 import pytest
-from tests.integration.members import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import Cluster, MemberProcess, cluster
 
 from oarlock.cli.commands.dev_ca import Authority
 from oarlock.client import AsyncClient

@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import httpx
-from tests.integration.members import PROGRAM, Cluster
-from tests.openssl_files import NAMES, plain_ca, signed
+from tests.support.openssl_certificates import NAMES, plain_ca, signed
+from tests.support.process_cluster import PROGRAM, Cluster
 
 from oarlock.tls import TlsFiles, trusting
 

@@ -6,7 +6,7 @@ import json
 import pathlib
 from contextlib import AsyncExitStack
 
-from tests.integration.members import cluster
+from tests.support.process_cluster import cluster
 
 from oarlock.api.http.response_writer import KERNEL_BUFFER_BYTES
 

@@ -20,9 +20,9 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.integration.members import MemberProcess
 from tests.operator import simkube
 from tests.operator.sim import NAME, NAMESPACE, Sim
+from tests.support.process_cluster import MemberProcess
 
 from oarlock.wire.admin import StatusAnswer
 from oarlock_operator import names

@@ -24,7 +24,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.integration.members import OARLOCK, cluster
+from tests.support.process_cluster import OARLOCK, cluster
 
 PATIENCE_SECONDS = 40.0
 PROBE = Path(__file__).with_name("wrapped_probe.py")

@@ -12,8 +12,8 @@ from collections import Counter
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.mutants.hunt import Catch, caught, operator
-from tests.mutants.planted import ROOMS, Bug, bugs, bugs_of, edited
+from tests.mutants.catalog import ROOMS, Bug, bugs, bugs_of, edited
+from tests.mutants.runner import Catch, caught, operator
 from tests.mutants.verdicts import OWN_ASSERTION
 
 EXHAUSTIVE = "tests/property/"

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from tests.mutants.choice import chosen, history
-from tests.mutants.hunt import caught, operator
-from tests.mutants.planted import Bug, bugs
+from tests.mutants.catalog import Bug, bugs
+from tests.mutants.runner import caught, operator
+from tests.mutants.selection import chosen, history
 from tools.ci import host_capabilities
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.mutants.hunt import hunt
+from tests.mutants.runner import hunt
 from tests.mutants.verdicts import CRASH, GAVE_UP, ORACLE, OWN_ASSERTION, of_story, of_test
 
 
@@ -43,7 +43,7 @@ def failed(*places: str) -> str:
 
 
 CORE = "../../tmp/oarlock-mutant-x/node/oarlock/raft/core.py:12"
-CHECKS = "tests/raft_invariants.py:34"
+CHECKS = "tests/support/raft/invariants.py:34"
 HERE = "tests/unit/test_it.py:7"
 GROUP = """F
 === FAILURES ===

@@ -1,5 +1,5 @@
 """What members do for the recovery of a lost quorum (rule 37), over a `Sim`. The real ones are told other stories in
-tests/simulation/recoveries.py."""
+tests/simulation/scenarios/recoveries.py."""
 
 from __future__ import annotations
 

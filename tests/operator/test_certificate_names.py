@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 import pytest
 from tests.operator.sim import FakeKube, Sim
 from tests.operator.test_issued_elsewhere import FILES, world
-from tests.x509_files import certificate
+from tests.support.x509_certificates import certificate
 
 from oarlock.ca import issue, new_authority
 from oarlock.tls import TlsPem, client_context, credentials_of

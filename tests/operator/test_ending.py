@@ -16,8 +16,8 @@ from typing import Any
 import httpx
 import pytest
 from aiohttp import web
-from tests.integration.members import free_ports
 from tests.operator.loopback import Clusters, api_server, kubeconfig, running
+from tests.support.process_cluster import free_ports
 
 from oarlock_operator import names
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from tests.openssl_files import openssl, plain_ca, signed
 from tests.operator.sim import Sim
 from tests.operator.test_access import kubeconfig
 from tests.operator.test_certificates import HOSTS, authority, give, said, shown
+from tests.support.openssl_certificates import openssl, plain_ca, signed
 
 from oarlock.ca import issue
 from oarlock_operator.k8s import kubeconfig as access

@@ -15,7 +15,7 @@ from tests.operator import oracles
 from tests.operator.sim import NAME, NAMESPACE, FakeKube, FakeMembers, Sim
 from tests.operator.storm import quiet_logs
 from tests.operator.test_certificates import DAY, HOSTS, authority, give, said, shown
-from tests.x509_files import certificate
+from tests.support.x509_certificates import certificate
 
 from oarlock.ca import Pair, new_authority
 from oarlock.tls import TlsFiles, TlsPem, credentials_of, shown_by

@@ -8,10 +8,10 @@ import subprocess
 from typing import Any
 
 import pytest
-from tests import released
 from tests.operator.sim import NAME, Sim
 from tests.operator.test_pods import pods
 from tests.operator.test_rolling import disruptions, progressing
+from tests.support import releases
 
 from oarlock_operator import names
 from oarlock_operator.controller import reconcile
@@ -34,7 +34,7 @@ print(json.dumps([made.hash, made.body]))
 @pytest.fixture(scope="module")
 def released_template(tmp_path_factory: pytest.TempPathFactory) -> Template:
     place: pathlib.Path = tmp_path_factory.mktemp("released")
-    command = [*released.python(released.NEWEST, place), "-c", RENDER]
+    command = [*releases.python(releases.NEWEST, place), "-c", RENDER]
     return Template(*json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout))
 
 

@@ -15,7 +15,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
-from tests.mutants.planted import bugs_of
+from tests.mutants.catalog import bugs_of
 from tests.operator import storm
 from tests.operator.sim import Oracle
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import released
 from tests.operator.test_taking import PLACE, Members
+from tests.support import releases
 
 from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, Order, Outcome, Owner, Taken
 from oarlock_operator.backups.worker import stored_backups
@@ -106,6 +106,6 @@ async def test_the_last_release_reads_a_manifest_with_an_owner(tmp_path: Path) -
     code = (
         "import sys, oarlock_operator.backups.job_protocol as o; print(o.Taken.model_validate_json(sys.argv[1]).file)"
     )
-    command = [*released.python(released.NEWEST, tmp_path / "old"), "-c", code]
+    command = [*releases.python(releases.NEWEST, tmp_path / "old"), "-c", code]
     read = await asyncio.to_thread(subprocess.check_output, [*command, (tmp_path / "demo/1" / MANIFEST).read_text()])
     assert read.decode().strip() == taken.file

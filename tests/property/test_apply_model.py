@@ -27,7 +27,7 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
-from tests.state_driver import TickingClock, apply, publish
+from tests.support.state_machine_driver import TickingClock, apply, publish
 
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, list_page
 from oarlock.machine import Batch, Command, Environment, encode_batch

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.member_cluster import Cluster
+from tests.support.replica_cluster import Cluster
 
 from oarlock.runtime.errors import Refused
 

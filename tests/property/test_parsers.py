@@ -23,7 +23,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel
-from tests.state_driver import Driver
+from tests.support.state_machine_driver import Driver
 from tests.unit.test_peers_messages import EXAMPLE_IDS, EXAMPLES
 
 from oarlock import Machine, Value, command
@@ -363,7 +363,7 @@ def test_what_is_bent_was_sound_before(name: str) -> None:
 
 
 def test_every_parameter_of_a_query_is_bent() -> None:
-    """What the routes of keys know; those of the framework's routes are asked in test_queries.py."""
+    """What the routes of keys know; those of the framework's routes are asked in api/test_queries.py."""
     known = keys.GET_PARAMETERS | keys.PUT_PARAMETERS | keys.DELETE_PARAMETERS | listing.PARAMETERS
     assert set(QUERY_READERS) == set(parsing.parse_query(QUERY, known)) == known
 

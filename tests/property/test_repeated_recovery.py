@@ -12,9 +12,9 @@ from operator import methodcaller
 from pathlib import Path
 
 import pytest
-from tests.member import RunningMember, running_member, until
 from tests.simulation.scripted import running_cluster
-from tests.state_driver import Driver
+from tests.support.in_process_member import RunningMember, running_member, until
+from tests.support.state_machine_driver import Driver
 
 from oarlock.api.admin.snapshot_download import CHUNK_BYTES
 from oarlock.api.admin.tokens import Tokens

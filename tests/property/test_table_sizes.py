@@ -7,8 +7,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.member import running_member
-from tests.state_driver import Driver
+from tests.support.in_process_member import running_member
+from tests.support.state_machine_driver import Driver
 
 from oarlock.api.http import header_cache
 from oarlock.api.kv import locks, preconditions

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.state_driver import TickingClock, never
+from tests.support.state_machine_driver import TickingClock, never
 
 from oarlock import Machine, Rejected, Table, Value, command
 from oarlock.machine import Batch, Command, Environment, encode_batch

@@ -10,8 +10,8 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
-from tests.simulation.process import Process
-from tests.simulation.scheduler import Violated, World
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.scheduler import Violated, World
 
 from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Member

@@ -13,19 +13,19 @@ from collections import deque
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from tests.simulation import blackbox, coverage
-from tests.simulation.exchange import Answer, Exchange
-from tests.simulation.ledger import Ledger
+from tests.simulation.checks import coverage, linearizability
+from tests.simulation.checks.ledger import Ledger
+from tests.simulation.checks.oracles import ROUNDED_MS, violated
+from tests.simulation.infrastructure.http_exchange import Answer, Exchange
+from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.simulation.operations import LISTS, WRITES, Operation, Refusal, hear, request_of
-from tests.simulation.oracles import ROUNDED_MS, violated
-from tests.simulation.scheduler import Loop, World
-from tests.wgl import Answer as Found
+from tests.support.load.linearizability import Answer as Found
 
 from oarlock.kv.commands import encode_delete, encode_put
 from oarlock.kv.query import KeyValue
 
 if TYPE_CHECKING:
-    from tests.simulation.process import Process
+    from tests.simulation.infrastructure.process import Process
 
 PATIENCE_SECONDS = (0.3, 4.0, 4.0, 4.0, 4.0)  # a member's is in between
 SHARES = {"put": 58, "delete": 8, "read": 26, "list": 3, "stream": 2, "count": 3}
@@ -268,7 +268,7 @@ class Clients:
                     raise violated("doubled", f"{op} was applied twice while its key was to be remembered: {fates}")
             if op.outcome == "acknowledged" and op.kind in WRITES and not fates:
                 raise violated("lost", f"{op} was acknowledged, and is not in the log")
-        for key, answer in blackbox.judge(op for op in self.done if op.key not in outlived).items():
+        for key, answer in linearizability.judge(op for op in self.done if op.key not in outlived).items():
             if answer is not Found.YES:
                 history = "\n".join(str(op) for op in self.done if op.key == key)
                 raise violated("search", f"is the history of {key!r} linearizable? {answer}\n{history}")

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 import msgspec
-from tests.simdisk import crash_at, failing, healthy
 from tests.simulation.admin import Admin
-from tests.simulation.disk import Disk
-from tests.simulation.network import Connection, Network
-from tests.simulation.process import Process
-from tests.simulation.scheduler import Loop, World
+from tests.simulation.infrastructure.disk import Disk
+from tests.simulation.infrastructure.network import Connection, Network
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.scheduler import Loop, World
+from tests.support.disk.fake_filesystem import crash_at, failing, healthy
 
 from oarlock.kv.metadata import read_head, write_head
 from oarlock.machine.protocol import Trees

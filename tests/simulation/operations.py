@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 import msgspec
-from tests.simulation.exchange import Answer, Request
-from tests.simulation.oracles import violated
+from tests.simulation.checks.oracles import violated
+from tests.simulation.infrastructure.http_exchange import Answer, Request
 
 from oarlock.kv.commands import Put, decode_operation, pack_number
 from oarlock.kv.query import KeyValue

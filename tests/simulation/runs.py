@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from multiprocessing import get_context
 from typing import NamedTuple
 
-from tests.simulation.story import MEMORY, Story, tell
+from tests.simulation.scenario import MEMORY, Story, tell
 
 SHORTEST = 500  # events
 _ORACLE = re.compile(r"Violated: \[([a-z ]+)\]")

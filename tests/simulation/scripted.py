@@ -15,13 +15,14 @@ from typing import Any, TypeVar
 from unittest.mock import patch
 
 import msgspec
-from tests.simulation import coverage, process
 from tests.simulation.admin import Admin
-from tests.simulation.exchange import Answer, Exchange, Request
-from tests.simulation.network import Network
-from tests.simulation.process import ForgetfulKv, Process
-from tests.simulation.scheduler import World
-from tests.simulation.story import MEMORY
+from tests.simulation.checks import coverage
+from tests.simulation.infrastructure import process
+from tests.simulation.infrastructure.http_exchange import Answer, Exchange, Request
+from tests.simulation.infrastructure.network import Network
+from tests.simulation.infrastructure.process import ForgetfulKv, Process
+from tests.simulation.infrastructure.scheduler import World
+from tests.simulation.scenario import MEMORY
 
 from oarlock.kv import KvMachine, get
 from oarlock.runtime.node import Node

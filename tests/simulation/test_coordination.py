@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
-from tests.simulation.coordination import CoordinationStory, Mover
-from tests.simulation.scheduler import Violated
-from tests.simulation.story import opened, tell
+from tests.simulation.infrastructure.scheduler import Violated
+from tests.simulation.scenario import opened, tell
+from tests.simulation.scenarios.coordination import CoordinationStory, Mover
 
 EVENTS = 8_000
 POINTS = (

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from tests.simulation.copies import ORIGINAL, STAGING, Copies, amend_identity, copy_of, identity_on
-from tests.simulation.process import Process
-from tests.simulation.scheduler import Violated
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.scheduler import Violated
+from tests.simulation.scenario import tell
+from tests.simulation.scenarios.copies import ORIGINAL, STAGING, Copies, amend_identity, copy_of, identity_on
 from tests.simulation.scripted import Cluster, running_cluster
-from tests.simulation.story import tell
 
 from oarlock.kv.commands import encode_put
 from oarlock.runtime.errors import Refused

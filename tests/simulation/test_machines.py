@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from tests.simulation.machines import Account, DriftingStory, Movers, SavingsStory
-from tests.simulation.scheduler import Violated
-from tests.simulation.story import opened, tell
+from tests.simulation.infrastructure.scheduler import Violated
+from tests.simulation.scenario import opened, tell
+from tests.simulation.scenarios.machines import Account, DriftingStory, Movers, SavingsStory
 
 EVENTS = 8_000
 

@@ -7,14 +7,15 @@ from dataclasses import replace
 
 import msgspec
 import pytest
-from tests.simulation import blackbox, clients, runs, story
-from tests.simulation.exchange import Answer
-from tests.simulation.ledger import Fate
+from tests.simulation import clients, runs, scenario
+from tests.simulation.checks import linearizability
+from tests.simulation.checks.ledger import Fate
+from tests.simulation.checks.oracles import participants
+from tests.simulation.infrastructure.http_exchange import Answer
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.scheduler import Loop, Violated, World
 from tests.simulation.operations import Operation, Refusal, hear
-from tests.simulation.oracles import participants
-from tests.simulation.process import Process
-from tests.simulation.scheduler import Loop, Violated, World
-from tests.simulation.story import Story, opened
+from tests.simulation.scenario import Story, opened
 
 from oarlock.kv import KeyValue
 from oarlock.machine.command import Result
@@ -279,7 +280,7 @@ def test_an_exception_that_nobody_expected(quiet: Story) -> None:
 
 
 def test_a_cluster_that_never_heals(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(story, "HEALING_SECONDS", 15.0)
+    monkeypatch.setattr(scenario, "HEALING_SECONDS", 15.0)
     monkeypatch.setattr(quiet.faults, "heal", lambda: None)
     for process in quiet.processes:
         process.kill()
@@ -288,7 +289,7 @@ def test_a_cluster_that_never_heals(quiet: Story, monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_cluster_that_is_never_whole(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(story, "HEALING_SECONDS", 15.0)
+    monkeypatch.setattr(scenario, "HEALING_SECONDS", 15.0)
     monkeypatch.setattr(quiet, "whole", lambda: False)
     with found_by("convergence"):
         quiet.run(2000)
@@ -396,7 +397,7 @@ def searched(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> Story:
     assert quiet.world.run(60_000, until=lambda: two_reads(quiet) is not None)
     quiet.clients.stopped = True
     assert quiet.world.run(60_000, until=lambda: not quiet.clients.open)
-    monkeypatch.setattr(blackbox, "SHORT", 10_000)
+    monkeypatch.setattr(linearizability, "SHORT", 10_000)
     quiet.clients.judge_at_end()
     return quiet
 
@@ -411,7 +412,7 @@ def test_a_history_that_no_order_explains(searched: Story) -> None:
 
 
 def test_a_history_that_the_search_cannot_decide(searched: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(blackbox, "MOST_STEPS", 3)
+    monkeypatch.setattr(linearizability, "MOST_STEPS", 3)
     with found_by("search"):
         searched.clients.judge_at_end()
 

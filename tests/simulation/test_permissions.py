@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from tests.simulation.story import Story, opened
+from tests.simulation.scenario import Story, opened
 
 from oarlock.kv import commands
 from oarlock.machine.auth import Change, Issue, Revoke, Switch, digest_of, encode_change

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from tests.simulation.recoveries import Acknowledged, Recoveries, check_kept
-from tests.simulation.scheduler import Violated
-from tests.simulation.story import tell
+from tests.simulation.infrastructure.scheduler import Violated
+from tests.simulation.scenario import tell
+from tests.simulation.scenarios.recoveries import Acknowledged, Recoveries, check_kept
 
 EVENTS = 15_000
 

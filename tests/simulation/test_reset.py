@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.story import opened
+from tests.simulation.scenario import opened
 
 from oarlock.runtime.admin.reset import _why_unneeded
 from oarlock.runtime.errors import Refused

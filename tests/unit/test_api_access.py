@@ -13,7 +13,7 @@ from unittest.mock import patch
 import httpx
 import pytest
 import pytest_asyncio
-from tests.member import RunningMember, running_member, until
+from tests.support.in_process_member import RunningMember, running_member, until
 
 from oarlock.api.http.auth import Caller
 from oarlock.api.http.counters import HttpCounts

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.member import TOKEN, RunningMember, running_member, until
+from tests.support.in_process_member import TOKEN, RunningMember, running_member, until
 from tests.unit.test_api_protocol import Port
 
 from oarlock.api.peer_port import PeerApp

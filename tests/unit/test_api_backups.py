@@ -11,7 +11,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.member import TOKEN, RunningMember, running_member, until
+from tests.support.in_process_member import TOKEN, RunningMember, running_member, until
 from tests.unit.test_api_admin import code, status
 from tests.unit.test_api_protocol import Port
 from tests.unit.test_restoring import OLD

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import httpx
 import pytest
 import pytest_asyncio
-from tests.member import TOKEN, RunningMember, running_member
+from tests.support.in_process_member import TOKEN, RunningMember, running_member
 
 from oarlock.api.http.asgi import LINGER_BYTES
 from oarlock.wire.problem import Problem

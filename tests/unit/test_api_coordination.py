@@ -9,7 +9,7 @@ from typing import Any
 import httpx
 import pytest
 import pytest_asyncio
-from tests.member import RunningMember, running_member, until
+from tests.support.in_process_member import RunningMember, running_member, until
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
-from tests.member import RunningMember, running_member
+from tests.support.in_process_member import RunningMember, running_member
 from tests.unit.test_api_protocol import Port, Transport
 
 from oarlock.api.client_port import ClientApp

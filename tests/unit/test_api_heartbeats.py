@@ -6,7 +6,7 @@ import base64
 import dataclasses
 
 import pytest
-from tests.member import running_member, until
+from tests.support.in_process_member import running_member, until
 from tests.unit.test_api_watching import watch, write
 
 from oarlock.api.http.auth import Caller

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 import pytest_asyncio
-from tests.member import RunningMember, running_member, until
+from tests.support.in_process_member import RunningMember, running_member, until
 
 from oarlock.api.http.errors import ApiError
 from oarlock.runtime.errors import Refused

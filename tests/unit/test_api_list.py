@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 import pytest_asyncio
-from tests.member import RunningMember, running_member
+from tests.support.in_process_member import RunningMember, running_member
 
 from oarlock.api.kv import responses
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.member import RunningMember, running_member
+from tests.support.in_process_member import RunningMember, running_member
 
 from oarlock import Machine, Rejected, Table, command, query
 from oarlock.api.http.base_app import PlainApp

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.member import RunningMember, install, running_member
+from tests.support.in_process_member import RunningMember, install, running_member
 
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.asgi import CLIENT_CLOSED, Message

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.member import running_member
+from tests.support.in_process_member import running_member
 
 from oarlock.api.kv import routes
 from oarlock.api.kv.keys import DELETE_PARAMETERS, GET_PARAMETERS, PUT_PARAMETERS

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from tests.member import PATIENCE_SECONDS, RunningMember, running_member
+from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember, running_member
 
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.limits import Limits

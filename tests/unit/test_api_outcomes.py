@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.member import TOKEN, RunningMember, running_member
-from tests.raw_http import DATE, Connection, Port
+from tests.support.in_process_member import TOKEN, RunningMember, running_member
+from tests.support.raw_http import DATE, Connection, Port
 
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.base_app import PlainApp

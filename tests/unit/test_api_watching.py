@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.member import RunningMember, install, running_member
+from tests.support.in_process_member import RunningMember, install, running_member
 
 from oarlock.api.http.errors import ApiError
 from oarlock.api.kv import watch_encoding, watch_hub

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from structlog.testing import capture_logs
-from tests.member import running_member
+from tests.support.in_process_member import running_member
 
 from oarlock.cli.process.preflight import check_directory
 

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from tests.peer_members import until
+from tests.support.transport_harness import until
 
 from oarlock.cli.process import token_reload
 from oarlock.cli.process.token_reload import follow, read_tokens

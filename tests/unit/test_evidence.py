@@ -6,13 +6,13 @@ import ast
 import pathlib
 
 import pytest
-from tests.alerts.faults import ELSEWHERE
+from tests.alerts.scenarios import ELSEWHERE
 from tools import evidence, guarantees
 from tools.ci import long
 
 from charts import alerts
 
-FAULTS = pathlib.Path(long.__file__).parent / "alerts/faults.py"
+FAULTS = pathlib.Path(long.__file__).parent / "alerts/scenarios.py"
 SOAK = evidence.Run("soak", "0123456789ab", "2026-01-02", "passed", "7 stories, 0 failed")
 CHAOS = evidence.Run(
     "chaos", "ba9876543210", "2026-01-03", "failed", "1 scenario", ("tests/chaos/test_a.py::test_b[c-d e]",)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.member import RunningMember, running_member, until
+from tests.support.in_process_member import RunningMember, running_member, until
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import Revoke, encode

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import lmdb
 import pytest
-from tests.state_driver import Driver, TickingClock, apply, never
+from tests.support.state_machine_driver import Driver, TickingClock, apply, never
 
 from oarlock.kv import (
     Compacted,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.state_driver import Driver, TickingClock
+from tests.support.state_machine_driver import Driver, TickingClock
 
 from oarlock.kv import KvMachine, encode_delete, encode_put
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target, Txn, encode, numbers_of

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.state_driver import Driver
+from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import Enter, Grant, Hold, Remain, Revoke, decode_operation, encode, numbers_of

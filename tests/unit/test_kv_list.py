@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.state_driver import Driver
+from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import Compacted, KvMachine, Page, encode_compact, encode_delete, encode_put, list_page, query
 from oarlock.kv.encoding import MAX_VALUE_BYTES

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.state_driver import Driver
+from tests.support.state_machine_driver import Driver
 
 from oarlock import kv as store
 from oarlock.kv import (

@@ -1,10 +1,11 @@
-"""Every oracle of tests/judge.py fires on a history with its fault, and only then."""
+"""Every oracle of tests/support/load/history_checker.py fires on a history with its fault, and only then."""
 
 from __future__ import annotations
 
 import httpx
 import pytest
-from tests.judge import (
+from tests.support.load.generator import read_answer
+from tests.support.load.history_checker import (
     ABSENT,
     Outcome,
     Read,
@@ -17,7 +18,6 @@ from tests.judge import (
     judge_revisions,
     longest_gap,
 )
-from tests.load import read_answer
 
 K = "k"
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.state_driver import WALL_MS, Driver
+from tests.support.state_machine_driver import WALL_MS, Driver
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import Enter, Grant, PutKey, Txn, encode

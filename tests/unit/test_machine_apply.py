@@ -11,8 +11,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.counter_machine import CounterMachine
-from tests.state_driver import Driver, TickingClock, apply, never, replay
+from tests.support.counter_machine import CounterMachine
+from tests.support.state_machine_driver import Driver, TickingClock, apply, never, replay
 
 from oarlock.kv import KvMachine, encode_put, get
 from oarlock.machine import Applied, Environment, Status, UnknownEntry
@@ -244,7 +244,7 @@ def test_apply_deterministic_under_hash_seeds(tmp_path: Path) -> None:
     """Another process with another hash seed gets the same results and the same state hash."""
     script = (
         "import sys; from pathlib import Path; from oarlock.kv import *; from oarlock.machine import Command\n"
-        "from tests.state_driver import Driver\n"
+        "from tests.support.state_machine_driver import Driver\n"
         "d = Driver(Path(sys.argv[1]), KvMachine()); out = []\n"
         "for n in range(40):\n"
         "    d.time_ms += 9000\n"

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import lmdb
 import pytest
-from tests.counter_machine import CounterMachine
-from tests.state_driver import Driver, apply, never
+from tests.support.counter_machine import CounterMachine
+from tests.support.state_machine_driver import Driver, apply, never
 
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get, list_page
 from oarlock.machine import Applied, ApplyJob, Command, Content, Environment, OutOfSpace, Status, WrongState, state

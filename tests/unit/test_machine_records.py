@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.counter_machine import CounterMachine, CounterSession
-from tests.state_driver import WALL_MS, Driver, apply
+from tests.support.counter_machine import CounterMachine, CounterSession
+from tests.support.state_machine_driver import WALL_MS, Driver, apply
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import ApplyContext, Command, Environment, Result, Status, Trees, idempotency

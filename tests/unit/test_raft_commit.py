@@ -7,8 +7,8 @@ import random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.raft_cluster import Cluster, configuration, first_entry, node_id
-from tests.raft_solo import Solo, change_entry, command, only, snapshot_meta
+from tests.support.raft.cluster import Cluster, configuration, first_entry, node_id
+from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft import quorum
 from oarlock.raft.core import Core

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.raft_cluster import Cluster, configuration, node_id
-from tests.raft_solo import Solo, change_entry, only, snapshot_meta
+from tests.support.raft.cluster import Cluster, configuration, node_id
+from tests.support.raft.single_node import Solo, change_entry, only, snapshot_meta
 
 from oarlock.raft.messages import (
     Append,

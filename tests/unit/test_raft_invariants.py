@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from tests.raft_cluster import Cluster, configuration, node_id
-from tests.raft_invariants import Witness, check_basic, check_delta, glimpse
-from tests.raft_solo import Solo, command, snapshot_meta
+from tests.support.raft.cluster import Cluster, configuration, node_id
+from tests.support.raft.invariants import Witness, check_basic, check_delta, glimpse
+from tests.support.raft.single_node import Solo, command, snapshot_meta
 
 from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.quorum import halves

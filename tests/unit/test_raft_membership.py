@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from tests.raft_cluster import Cluster, configuration, member, members, node_id, say_configuration
-from tests.raft_solo import Solo, change_entry, command, only, snapshot_meta
+from tests.support.raft.cluster import Cluster, configuration, member, members, node_id, say_configuration
+from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft import membership
 from oarlock.raft.errors import ConfigurationRefused, NotLeader

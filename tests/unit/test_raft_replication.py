@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.raft_cluster import Cluster, configuration, first_entry, node_id
-from tests.raft_invariants import check_basic, check_delta, glimpse
-from tests.raft_solo import Solo, change_entry, command, only, snapshot_meta
+from tests.support.raft.cluster import Cluster, configuration, first_entry, node_id
+from tests.support.raft.invariants import check_basic, check_delta, glimpse
+from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft.errors import Busy, InvariantViolated, LocalError
 from oarlock.raft.log import Log

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from tests.raft_cluster import Cluster, configuration, node_id, say_configuration
-from tests.raft_solo import Solo, change_entry, command, only, snapshot_meta
+from tests.support.raft.cluster import Cluster, configuration, node_id, say_configuration
+from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft.errors import LocalError
 from oarlock.raft.messages import Append, AppendReply, Heartbeat, SnapshotOffer, SnapshotRefusal

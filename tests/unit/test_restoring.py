@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.counter_machine import CounterMachine
-from tests.state_driver import Driver
+from tests.support.counter_machine import CounterMachine
+from tests.support.state_machine_driver import Driver
 
 from oarlock import Machine, Table, command
 from oarlock.kv import KvMachine, encode_put

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.simulation.coverage import FIXED_SEEDS
+from tests.simulation.checks.coverage import FIXED_SEEDS
 from tests.simulation.soak import KEPT
 from tools.ci import host_capabilities, long, rotation, tiers
 

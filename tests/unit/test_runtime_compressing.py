@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 
 import pytest
-from tests.member import running_member, until
+from tests.support.in_process_member import running_member, until
 from tests.unit.test_runtime_snapshotting import rot
 
 from oarlock.kv import KvMachine

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.member_cluster import Cluster
-from tests.raft_cluster import node_id
+from tests.support.raft.cluster import node_id
+from tests.support.replica_cluster import Cluster
 
 from oarlock.peers.messages import Compared, Diverged, Report
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta

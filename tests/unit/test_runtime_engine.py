@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from tests.raft_cluster import first_entry, node_id
+from tests.support.raft.cluster import first_entry, node_id
 
 from oarlock.raft.core import Core
 from oarlock.raft.types import Entry, HardState

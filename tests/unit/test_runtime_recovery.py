@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.counter_machine import CounterMachine
-from tests.state_driver import publish
+from tests.support.counter_machine import CounterMachine
+from tests.support.state_machine_driver import publish
 from tests.unit.test_storage_compressed import compress
 
 from oarlock.machine.command import Batch, Command, encode_batch

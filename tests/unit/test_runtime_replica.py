@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from tests.member_cluster import Cluster
-from tests.raft_cluster import node_id
+from tests.support.raft.cluster import node_id
+from tests.support.replica_cluster import Cluster
 
 from oarlock.machine.command import Command, Result, decode_batch
 from oarlock.peers.messages import Forward, ForwardedCommand, ForwardReply, ForwardResult, Report

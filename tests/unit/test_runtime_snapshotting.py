@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.counter_machine import CounterMachine
+from tests.support.counter_machine import CounterMachine
 from tests.unit.test_runtime_recovery import apply, entries
 
 from oarlock.machine.environment import Environment

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from tests.raft_solo import snapshot_meta
+from tests.support.raft.single_node import snapshot_meta
 
 from oarlock.peers.messages import TakeState
 from oarlock.runtime.snapshots.state_repair import StateTransfer

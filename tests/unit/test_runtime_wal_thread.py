@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.simdisk import SimulatedFiles
+from tests.support.disk.fake_filesystem import SimulatedFiles
 
 from oarlock.raft.effects import PersistToken
 from oarlock.raft.log import size_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.crashes import every_crash
-from tests.simdisk import SimulatedFiles, failing, healthy
+from tests.support.disk.crash_states import every_crash
+from tests.support.disk.fake_filesystem import SimulatedFiles, failing, healthy
 from tests.unit.test_storage_snapshots import DIRECTORY, contents, meta_of, publish
 
 from oarlock.storage import compressed

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.simdisk import Crash, SimulatedFiles, crash_at, healthy
+from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
 
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, DirectoryInUse, IdentityMismatch, NewerFormat

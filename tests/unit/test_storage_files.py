@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from structlog.testing import capture_logs
-from tests.simdisk import SECTOR, Crash, SimulatedFiles, crash_at, failing, healthy
+from tests.support.disk.fake_filesystem import SECTOR, Crash, SimulatedFiles, crash_at, failing, healthy
 
 from oarlock.storage.files import FREE_BYTES, RealFiles, read_file, remove_tree, replace_file, write_file
 

@@ -7,7 +7,7 @@ import random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.wal_model import entries, entry, frame, meta
+from tests.support.models.wal_model import entries, entry, frame, meta
 
 from oarlock.raft.types import HardState
 from oarlock.storage.frame import (

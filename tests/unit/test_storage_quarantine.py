@@ -6,7 +6,7 @@ import random
 
 import msgspec
 import pytest
-from tests.simdisk import Crash, SimulatedFiles, crash_at, failing, healthy
+from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, failing, healthy
 from tests.unit.test_storage_directory import PATH, open_directory, put
 
 from oarlock.storage.directory import DataDirectory

@@ -7,8 +7,8 @@ import random
 from pathlib import Path
 
 import pytest
-from tests.simdisk import Crash, SimulatedFiles, crash_at, failing, healthy
-from tests.wal_model import meta
+from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, failing, healthy
+from tests.support.models.wal_model import meta
 
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from tests.simdisk import Crash, SimulatedFiles, crash_at, failing, healthy
-from tests.wal_model import DIRECTORY, entries, entry, frame, meta, open_wal, state_after, state_of
+from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, failing, healthy
+from tests.support.models.wal_model import DIRECTORY, entries, entry, frame, meta, open_wal, state_after, state_of
 
 from oarlock.raft.types import HardState
 from oarlock.storage import inspect

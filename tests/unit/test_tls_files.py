@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.openssl_files import NAMES, NEW_KEY, openssl, plain_ca, signed
+from tests.support.openssl_certificates import NAMES, NEW_KEY, openssl, plain_ca, signed
 
 from oarlock import pem, tls
 from oarlock.ca import issue, new_authority

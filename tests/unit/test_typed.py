@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 import pytest
-from tests.state_driver import Driver
+from tests.support.state_machine_driver import Driver
 
 import oarlock
 from oarlock import Machine, MachineError, Rejected, Table, Value, command, query

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from tests import wgl
-from tests.judge import ABSENT, Outcome, Read, Seen, Write
-from tests.wgl import ILLEGAL, Answer, Known, Operation, check_load, linearizable
+from tests.support.load import linearizability
+from tests.support.load.history_checker import ABSENT, Outcome, Read, Seen, Write
+from tests.support.load.linearizability import ILLEGAL, Answer, Known, Operation, check_load, linearizable
 
 K = "k"
 ONE, TWO, THREE = Seen(1, 1, 10), Seen(2, 2, 20), Seen(3, 3, 30)
@@ -262,7 +262,7 @@ def test_it_agrees_with_brute_force_about_loads() -> None:
 @pytest.mark.parametrize("broken", ["412", "version", "lost answers"])
 def test_the_comparison_notices_a_wrong_model(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The comparison fires: of a model that takes any 412, or any version, or applies every write without an answer."""
-    real = wgl.load_step
+    real = linearizability.load_step
 
     def wrong(state: Known, op: Write | Read):
         if isinstance(op, Read):
@@ -275,7 +275,7 @@ def test_the_comparison_notices_a_wrong_model(broken: str, monkeypatch: pytest.M
             return Known(op.number, state.version + 1, None, op.base.revision)
         return real(state, op)
 
-    monkeypatch.setattr(wgl, "load_step", wrong)
+    monkeypatch.setattr(linearizability, "load_step", wrong)
     with pytest.raises(AssertionError, match="seed"):
         compare_loads(4000)
 
@@ -323,6 +323,6 @@ def test_many_lost_writes_that_ask_the_same_cost_little() -> None:
 
 
 def test_what_it_remembers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wgl, "MOST_REMEMBERED", 100)
+    monkeypatch.setattr(linearizability, "MOST_REMEMBERED", 100)
     hard = [Operation(0, 1, ("write", value, 0)) for value in range(1, 11)] + [Operation(2, 3, ("read", 0, 0))]
     assert linearizable(hard, register, 0) is Answer.UNKNOWN

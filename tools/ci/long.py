@@ -34,7 +34,7 @@ Result = dict[str, Any]  # `passed`, `seconds`, `counts`; perhaps `tests` that p
 Scenarios = Mapping[str, Callable[[], Result]]
 
 E2E = {  # a file, or some of its tests, on a Kubernetes of its own
-    "first road": ("tests/e2e/test_first_road.py",),
+    "first road": ("tests/e2e/test_smoke.py",),
     "kubectl raft": ("tests/e2e/test_kubectl_raft.py",),
     **rotation.SCENARIOS,
     "dual stack": ("tests/e2e/scenarios/ipv6.py", "-k", "dual"),
@@ -193,9 +193,9 @@ def rights() -> Result:
 
 def alerts() -> Result:
     """Several at a time: most of it is waiting."""
-    from tests.alerts.faults import ELSEWHERE
+    from tests.alerts.scenarios import ELSEWHERE
 
-    tests = ("tests/alerts/faults.py", *sorted(set(ELSEWHERE.values())))
+    tests = ("tests/alerts/scenarios.py", *sorted(set(ELSEWHERE.values())))
     result = pytest("alerts", "faults", "-n", "4", "--dist", "worksteal", *tests)
     return {**result, "counts": {"faults": len(result["tests"])}}
 

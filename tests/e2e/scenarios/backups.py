@@ -13,10 +13,10 @@ import httpx
 import pytest
 from tests.e2e import operators
 from tests.e2e.cluster import Object, until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
-from tests.e2e.trial import trial
 
 
 def of(cluster: RaftCluster, kind: str, name: str, **spec: Any) -> Object:

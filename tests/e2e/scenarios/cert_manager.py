@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 from tests.e2e.cluster import ROOT, Kubernetes, Object, until
+from tests.e2e.load_trial import Trial, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.e2e.trial import Trial, trial
 from tools.kube import cert_manager
 
 from oarlock.tls import id_of, shown_by

@@ -10,13 +10,13 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.e2e.cluster import Kubernetes, until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
-from tests.e2e.namespaces import DATA, EVERYTHING, back_up, restore
 from tests.e2e.raftcluster import RaftCluster, manifest
 from tests.e2e.scenarios.downgrades import load
 from tests.e2e.shell import Shell
-from tests.e2e.trial import trial
-from tests.released import NEWEST
+from tests.e2e.velero_imitation import DATA, EVERYTHING, back_up, restore
+from tests.support.releases import NEWEST
 
 TLS = {"mode": "Permissive"}  # The members use TLS among themselves, and the load may use plain HTTP.
 KEYS = 20

@@ -9,11 +9,11 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.e2e.cluster import ROOT, Kubernetes, until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.e2e.scenarios.rolling import ROLL_SECONDS, images
-from tests.e2e.trial import trial
-from tests.released import RELEASED, extract
+from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images
+from tests.support.releases import RELEASED, extract
 
 
 def load(kube: Kubernetes, commit: str, place: Path, *targets: str) -> str:

@@ -10,12 +10,12 @@ from functools import partial
 
 import pytest
 from tests.e2e.cluster import until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.scenarios.backups import of, succeeded
 from tests.e2e.shell import Shell
-from tests.e2e.trial import trial
-from tests.lean import Lean
+from tests.support.load.http_client import Lean
 from tools.kube.network import host_port
 
 

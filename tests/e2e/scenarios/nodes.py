@@ -10,9 +10,9 @@ import time
 
 import pytest
 from tests.e2e.cluster import Kubernetes, until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster, is_ready
-from tests.e2e.trial import trial
 
 OUTAGE_SECONDS = 60.0
 

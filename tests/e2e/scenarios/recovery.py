@@ -15,9 +15,9 @@ from tests.e2e import operators
 from tests.e2e.cluster import until
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
-from tests.judge import Outcome
-from tests.lean import Lean, Lost, NotSent
-from tests.load import STEADY_CLIENTS, STEADY_RATE, STEADY_WINDOW_SECONDS, read_answer
+from tests.support.load.generator import STEADY_CLIENTS, STEADY_RATE, STEADY_WINDOW_SECONDS, read_answer
+from tests.support.load.history_checker import Outcome
+from tests.support.load.http_client import Lean, Lost, NotSent
 
 LAG_SECONDS = 2.0  # a sound follower has what was acknowledged longer ago than this
 
@@ -44,7 +44,7 @@ class Counted:
                 await asyncio.sleep(0.03)
 
     async def steady(self) -> None:
-        """Wait until it is a load, as tests/load.py has it."""
+        """Wait until it is a load, as tests/support/load/generator.py has it."""
         async with asyncio.timeout(60):
             while True:
                 since = time.monotonic() - STEADY_WINDOW_SECONDS

@@ -8,9 +8,9 @@ import os
 import httpx
 import pytest
 from tests.e2e.cluster import until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.e2e.trial import trial
 
 STEPS = ((5, "ScaleOut"), (3, "ScaleIn"), (1, "ScaleIn"), (3, "ScaleOut"))
 

@@ -9,9 +9,9 @@ import pathlib
 import pytest
 from tests.e2e import operators
 from tests.e2e.cluster import until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.e2e.trial import trial
 
 from oarlock_operator.quantities import quantity
 

@@ -12,13 +12,13 @@ import pytest
 from tests.charts.rendering import OPERATOR
 from tests.e2e import operators
 from tests.e2e.cluster import IMAGES, ROOT, Kubernetes, until
+from tests.e2e.load_trial import ELECTION_TIMEOUT_SECONDS, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found
 from tests.e2e.scenarios.downgrades import load
 from tests.e2e.scenarios.helm import Helm
-from tests.e2e.scenarios.rolling import images, rolled
-from tests.e2e.trial import ELECTION_TIMEOUT_SECONDS, trial
-from tests.released import NEWEST
+from tests.e2e.scenarios.rolling_update import images, rolled
+from tests.support.releases import NEWEST
 
 NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way

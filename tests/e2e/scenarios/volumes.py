@@ -9,9 +9,9 @@ import time
 
 import pytest
 from tests.e2e.cluster import until
+from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.e2e.trial import trial
 
 FINALIZER = "example.com/hold"
 

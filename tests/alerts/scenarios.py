@@ -1,0 +1,207 @@
+"""Each alert: a real fault fires it, what the runbook says is done, and it clears (`make test-long PART=alerts`).
+
+The slow ones come first, as several run at a time: some expressions look back ten minutes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+from tests.alerts.monitored_cluster import NAMES, Watched, watched
+from tests.apiserver.server import ApiServer
+from tests.chaos.commands import run
+from tests.chaos.syscalls import injected
+from tests.integration.copying import copy_directory
+from tests.support.process_cluster import MemberProcess, free_ports
+
+from oarlock_operator import crd, names
+
+pytestmark = pytest.mark.timeout(1200)
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+ODD = ROOT / "tests/integration"
+UNHURRIED = 10  # times faster, where members come back: by sixty, their ten seconds would be ten minutes
+EXPIRES = "tests/charts/test_alerts.py::test_it_fires_for_a_real_member_until_that_has_a_new_certificate"
+ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
+    "OarlockCertificateExpires warning": EXPIRES,
+    "OarlockCertificateExpires critical": EXPIRES,
+    "OarlockBackupTooOld warning": "tests/operator/test_backups.py::"
+    "test_a_backup_is_overdue_from_its_time_until_one_succeeds",
+}
+
+
+async def followers(now: Watched) -> list[str]:
+    leader = await now.cluster.leader()
+    return [name for name in NAMES if name != leader]
+
+
+async def restarted(now: Watched, *options: str) -> None:
+    """Each member, the leader last."""
+    for name in [*await followers(now), await now.cluster.leader()]:
+        member = now.cluster.members[name]
+        assert await asyncio.to_thread(member.stop) == 0
+        member.options = list(options)
+        member.start()
+        await now.cluster.participating(*NAMES)
+
+
+async def test_leader_changes(tmp_path: pathlib.Path) -> None:
+    """Machines that stand still while they lead. Remedy: end what holds them up."""
+    async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
+        for _ in range(5):
+            leader = await now.cluster.leader()
+            now.cluster.members[leader].signal(signal.SIGSTOP)
+            await now.cluster.leader(other_than=leader)
+            now.cluster.members[leader].signal(signal.SIGCONT)
+            await now.cluster.participating(*NAMES)
+        await now.fires("OarlockLeaderChanges warning")
+        await now.calms(660)
+
+
+async def test_a_duplicate_member(tmp_path: pathlib.Path) -> None:
+    """A process is started on a copy of a member's directory. Remedy: stop it."""
+    async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
+        original = now.cluster.members[(await followers(now))[0]]
+        (root := tmp_path / "copy").mkdir()
+        second = MemberProcess(original.name, root, now.cluster.token_file)
+        await copy_directory(original, second.directory)
+        second.start()
+        try:
+            await now.fires("OarlockDuplicateMember critical")
+        finally:
+            second.kill()
+        await now.calms(360)
+
+
+async def test_snapshots_fail(tmp_path: pathlib.Path) -> None:
+    """Somebody has taken the directory's rights away. Remedy: give them back."""
+    async with watched(tmp_path, "--snapshot-entries", "50") as now, now.writing():
+        snapshots = now.cluster.members["db-1"].directory / "snapshots"
+        run("chattr", "+i", snapshots)
+        try:
+            await now.fires("OarlockSnapshotFailing warning", seconds=120)
+        finally:
+            run("chattr", "-i", snapshots)
+        await now.calms(360)
+
+
+@pytest.fixture
+def server(tmp_path: pathlib.Path) -> Iterator[ApiServer]:
+    built = subprocess.run(["bash", ROOT / "tools/kube/build.sh"], check=True, stdout=subprocess.PIPE, text=True)
+    running = ApiServer(pathlib.Path(built.stdout.strip()), tmp_path)
+    try:
+        running.start()
+        running.wait()
+        yield running
+    finally:
+        running.stop()
+
+
+@contextlib.contextmanager
+def operator(root: pathlib.Path, port: int, server: ApiServer) -> Iterator[None]:
+    """A real one, outside of Kubernetes."""
+    settings = {"HOST": "127.0.0.1", "PORT": str(port), "NAMESPACE": "default", "WATCH_NAMESPACE": "default"}
+    told = {f"OARLOCK_OPERATOR_{name}": value for name, value in settings.items()}
+    environment = {**os.environ, **told, "KUBECONFIG": str(server.kubeconfig)}
+    with open(root / "operator.log", "wb") as log:
+        running = subprocess.Popen([sys.executable, "-m", "oarlock_operator"], env=environment, stdout=log, stderr=log)
+    try:
+        yield
+    finally:
+        running.kill()
+        running.wait()
+
+
+async def test_the_operator_sees_nothing(tmp_path: pathlib.Path, server: ApiServer) -> None:
+    """The API server is away. Remedy: start it. The members know nothing of all that."""
+    for definition in crd.DEFINITIONS.values():
+        server.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition())
+    (port,) = free_ports(1)
+    with operator(tmp_path, port, server):
+        async with watched(tmp_path, jobs={"operator": {"operator": f"127.0.0.1:{port}"}}) as now, now.writing():
+            cluster = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": {"name": "db"}, "spec": {}}
+            server.make(f"/apis/{names.API_VERSION}/namespaces/default/{names.PLURAL}", cluster)
+            seen = "oarlock_operator_cluster_seen_timestamp_seconds"
+            await asyncio.to_thread(now.prometheus.until, seen, bool, by="cluster")
+            server.signal("kube-apiserver", signal.SIGSTOP)
+            await now.fires("OarlockOperatorBlind warning", seconds=200)
+            server.signal("kube-apiserver", signal.SIGCONT)
+            await now.calms(120)
+
+
+async def test_a_slow_disk(tmp_path: pathlib.Path) -> None:
+    """Remedy: a disk that is not."""
+    async with watched(tmp_path) as now:
+        slow = (await followers(now))[0]
+        async with now.writing():
+            async with injected(now.cluster.members[slow].pid, tmp_path, "delay_enter=700000"):
+                await now.fires("OarlockSlowDisk warning")
+            await now.calms(360)
+
+
+async def test_a_slow_majority(tmp_path: pathlib.Path) -> None:
+    """Remedy: faster disks below the followers."""
+    async with watched(tmp_path) as now, now.writing():
+        async with contextlib.AsyncExitStack() as slow:
+            for name in await followers(now):
+                pid = now.cluster.members[name].pid
+                await slow.enter_async_context(injected(pid, tmp_path, "delay_enter=3000000"))
+            await now.fires("OarlockCommitLag warning", "OarlockSlowDisk warning")
+        await now.calms(360)
+
+
+async def test_a_full_disk(tmp_path: pathlib.Path) -> None:
+    """Of one member, which then can neither store nor apply. Remedy: a larger volume."""
+    async with watched(tmp_path, small=["db-1"]) as now, now.writing(size=4000):
+        disk = now.cluster.disks["db-1"]
+        await now.fires("OarlockDiskFillingUp warning")
+        await asyncio.to_thread(disk.fill)
+        await now.fires("OarlockDiskFillingUp critical", "OarlockApplyLag warning", seconds=400)
+        await asyncio.to_thread(disk.grow, 4000)
+        await now.calms()
+
+
+async def test_no_leader(tmp_path: pathlib.Path) -> None:
+    """Two machines are off. Remedy: start them."""
+    async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
+        for name in NAMES[1:]:
+            now.cluster.members[name].kill()
+        await now.fires("OarlockNoLeader critical")
+        for name in NAMES[1:]:
+            now.cluster.members[name].start()
+        await now.calms()
+
+
+async def test_a_member_is_down(tmp_path: pathlib.Path) -> None:
+    """Of three, so that the quorum is at risk. Remedy: start it."""
+    async with watched(tmp_path) as now, now.writing():
+        down = (await followers(now))[0]
+        now.cluster.members[down].kill()
+        await now.fires("OarlockMemberDown warning", "OarlockQuorumAtRisk warning")
+        now.cluster.members[down].start()
+        await now.calms()
+
+
+async def test_states_differ(tmp_path: pathlib.Path) -> None:
+    """A command that comes to another result on each member. Remedy: the corrected class, on one after the other."""
+    options = "--machine", f"{ODD / 'odd.py'}:Drift"
+    async with watched(tmp_path, *options, faster=UNHURRIED) as now:
+        leader = now.cluster.members[await now.cluster.leader()]
+        (await now.cluster.http.post(f"{leader.client_url}/v1/commands/add")).raise_for_status()
+        await now.fires("OarlockStatesDiffer critical")
+        await restarted(now, "--machine", f"{ODD / 'odd_2.py'}:Drift")
+        await now.calms()
+
+
+async def test_a_rolling_restart_fires_nothing(tmp_path: pathlib.Path) -> None:
+    async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
+        await restarted(now)
+        await asyncio.sleep(10)
+        assert await now.fired() == set()

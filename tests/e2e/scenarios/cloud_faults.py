@@ -1,0 +1,116 @@
+"""What real clouds do to a cluster: a pruned Secret, a second budget, an image that crashes, a quota, haste."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+
+import pytest
+from tests.e2e.cluster import Kubernetes, Object, until
+from tests.e2e.load_trial import trial
+from tests.e2e.logs import LogKeeper
+from tests.e2e.raftcluster import Found, RaftCluster, manifest
+
+
+def tokens(cluster: RaftCluster) -> dict[str, str]:
+    """What is in its admin Secret; empty while there is none."""
+    live = cluster.kube.find("secret", f"{cluster.name}-admin", "-n", cluster.namespace) or {}
+    return {key: base64.b64decode(value).decode() for key, value in live.get("data", {}).items()}
+
+
+def says(cluster: RaftCluster, kind: str, reason: str, *words: str, seconds: float = 90) -> None:
+    def so() -> bool:
+        said = cluster.condition(kind)[1]
+        return said.startswith(f"{reason}: ") and all(word in said for word in words)
+
+    try:
+        until(f"{kind} says {reason}", so, seconds)
+    except TimeoutError:
+        raise AssertionError(f"{kind} is {cluster.condition(kind)}, not {reason} with {words}") from None
+
+
+def uids(cluster: RaftCluster) -> set[str]:
+    return {pod["metadata"]["uid"] for pod in cluster.pods()}
+
+
+@pytest.mark.timeout(600)
+async def test_the_admin_secret_is_pruned_and_its_token_replaced(found: Found, logs: LogKeeper) -> None:
+    cluster = found("token")
+    pods, before = uids(cluster), tokens(cluster)
+
+    def replaced() -> None:
+        until("one new token", lambda: len(now := tokens(cluster)) == 1 and now != before, 240)
+        says(cluster, "Progressing", "Idle")
+
+    async with trial(cluster, logs, cluster.name) as tried:
+        restored = lambda: until("the same token", lambda: tokens(cluster) == before, 60)  # noqa: E731
+        async with tried.disturbance("kubectl delete secret", restored):
+            await asyncio.to_thread(cluster.kube.kubectl, "delete", "secret", "token-admin")
+        async with tried.disturbance("a new admin token", replaced):
+            annotation = "oarlock.dev/rotate-token=now"
+            await asyncio.to_thread(cluster.kube.kubectl, "annotate", "raftcluster", "token", annotation)
+    assert uids(cluster) == pods, "nobody was restarted"
+    for pod in cluster.ready_pods():
+        assert cluster.admin(pod, "GET", "/admin/status")["state"] == "Participating"
+
+
+@pytest.mark.timeout(600)
+def test_a_second_budget_stops_an_update_until_it_is_gone(found: Found) -> None:
+    cluster = found("budgets")
+    pods = uids(cluster)
+    spec = {"maxUnavailable": 1, "selector": {}}
+    everything = {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "everything"}}
+    cluster.kube.apply({**everything, "spec": spec})
+    try:
+        cluster.change(resources={"requests": {"memory": "96Mi"}})
+        says(cluster, "Progressing", "EvictionRefused", "budgets, everything", "kubectl delete pdb")
+        assert uids(cluster) == pods
+    finally:
+        cluster.kube.kubectl("delete", "pdb", "everything")
+    until("every pod is new", lambda: len(uids(cluster)) == 3 and not uids(cluster) & pods, 180)
+    cluster.wait_members(3, 60)
+
+
+@pytest.mark.timeout(600)
+def test_a_template_that_crashes_reaches_one_member(found: Found) -> None:
+    """With so little memory the kernel ends it, again and again."""
+    cluster = found("crashing")
+    pods = uids(cluster)
+    cluster.change(resources={"limits": {"memory": "40Mi"}})
+    says(cluster, "Progressing", "RolledBack", "crashed: exit code 137", seconds=180)
+    cluster.wait_members(3, 60)
+    assert len(uids(cluster) & pods) == 2
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("first", ["a wrong image", "at once"])
+def test_deleted_before_it_had_data_and_applied_again(installed: Kubernetes, first: str) -> None:
+    cluster = RaftCluster(installed, "hasty")
+    installed.apply(manifest("hasty", **({"image": "oarlock/node:no-such-tag"} if first == "a wrong image" else {})))
+    until("its volumes", lambda: len(cluster.claims()) == 3, 60, 0.1)
+    installed.kubectl("delete", "raftcluster", "hasty")
+    installed.apply(manifest("hasty"))
+    try:
+        cluster.wait_available(120)
+        cluster.wait_members(3, 60)
+    finally:
+        cluster.remove()
+
+
+@pytest.mark.timeout(300)
+def test_the_cluster_says_why_its_pods_are_missing(installed: Kubernetes) -> None:
+    namespace: Object = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "narrow"}}
+    quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "few", "namespace": "narrow"}}
+    installed.apply(namespace, {**quota, "spec": {"hard": {"pods": "1"}}})
+    try:
+        installed.apply(manifest("quota", "narrow"))
+        says(RaftCluster(installed, "quota", "narrow"), "Available", "AwaitingBootstrap", "exceeded quota: few")
+        says(RaftCluster(installed, "quota", "narrow"), "Progressing", "PodsRefused", "exceeded quota: few")
+        storage = {"size": "1Gi", "storageClassName": "no-such-class"}
+        installed.apply(manifest("class", replicas=1, storage=storage))
+        says(RaftCluster(installed, "class"), "Available", "AwaitingBootstrap", '"no-such-class" not found')
+        installed.apply(manifest("bytes", replicas=1, storage={"size": "10"}))
+        says(RaftCluster(installed, "bytes"), "Degraded", "VolumesTooSmall", "128Mi")
+    finally:
+        installed.kubectl("delete", "raftcluster", "class", "bytes", "--ignore-not-found")
+        installed.kubectl("delete", "namespace", "narrow")

@@ -1,0 +1,91 @@
+"""A team's nodes have taints, its registry wants a secret, its policies want labels, and its clients are outside."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+from tests.e2e.cluster import Kubernetes, Object, until
+from tests.e2e.load_trial import trial
+from tests.e2e.logs import LogKeeper
+from tests.e2e.raftcluster import Found, RaftCluster
+from tests.e2e.scenarios.rolling_update import ROLL_SECONDS
+
+from oarlock.client import Client
+
+TAINT = "dedicated=db:NoSchedule"
+PRIORITY = "for-databases"
+ASKED: Object = {
+    "labels": {"team": "shop"},
+    "tolerations": [{"key": "dedicated", "operator": "Equal", "value": "db", "effect": "NoSchedule"}],
+    "imagePullSecrets": [{"name": "registry"}],
+    "topologySpreadConstraints": [
+        {"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"}
+    ],
+}
+
+
+@pytest.fixture
+def tainted(installed: Kubernetes) -> Iterator[Kubernetes]:
+    """The first Node alone takes pods that do not tolerate it, such as the operator's."""
+    nodes = [node["metadata"]["name"] for node in installed.get("nodes")["items"]][1:]
+    installed.kubectl("taint", "nodes", *nodes, TAINT)
+    yield installed
+    installed.kubectl("taint", "nodes", *nodes, f"{TAINT}-")
+    installed.kubectl("delete", "priorityclass", PRIORITY, "--ignore-not-found")
+
+
+def uids(cluster: RaftCluster) -> set[str]:
+    return {pod["metadata"]["uid"] for pod in cluster.pods()}
+
+
+def renewed(cluster: RaftCluster, before: set[str]) -> None:
+    """Until every pod is another one, and nothing is under way."""
+    until("every pod is renewed", lambda: len(uids(cluster) - before) == 3 == len(uids(cluster)), ROLL_SECONDS)
+    cluster.wait_members(3, 60)
+
+
+def outside(cluster: RaftCluster) -> list[str]:
+    """Each member's own address outside Kubernetes: a port of the first Node."""
+    (address, *_) = (one["address"] for one in cluster.kube.get("nodes")["items"][0]["status"]["addresses"])
+    services = [cluster.kube.find("service", f"{cluster.name}-{n}", "-n", cluster.namespace) for n in range(3)]
+    return [f"http://{address}:{one['spec']['ports'][0]['nodePort']}" for one in services if one is not None]
+
+
+@pytest.mark.timeout(600)
+async def test_pods_as_a_team_needs_them(found: Found, logs: LogKeeper, tainted: Kubernetes) -> None:
+    cluster = await asyncio.to_thread(found, "shop", pod={"tolerations": ASKED["tolerations"]})
+    first = uids(cluster)
+
+    def refused() -> None:
+        def told() -> bool:
+            return cluster.condition("Progressing")[1].startswith("TemplateRefused")
+
+        until("TemplateRefused", told, 60)
+        assert f"no PriorityClass with name {PRIORITY} was found" in cluster.condition("Progressing")[1]
+        assert uids(cluster) == first
+
+    async with trial(cluster, logs, cluster.name) as tried:
+        async with tried.disturbance("a Service for each member", lambda: until("they", lambda: outside(cluster), 60)):
+            await asyncio.to_thread(cluster.change, service={"perPod": {"type": "NodePort"}})
+        async with tried.disturbance("pods that Kubernetes refuses", refused):
+            await asyncio.to_thread(cluster.change, pod={**ASKED, "priorityClassName": PRIORITY})
+        made = tried.disturbance("what they lacked is made", lambda: renewed(cluster, first), kill="RollingUpdate")
+        async with made:
+            kind = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "value": 1000}
+            await asyncio.to_thread(tainted.apply, {**kind, "metadata": {"name": PRIORITY}})
+    for pod in cluster.pods():
+        assert pod["metadata"]["labels"]["team"] == "shop"
+        assert (pod["spec"]["priorityClassName"], pod["spec"]["imagePullSecrets"]) == (PRIORITY, [{"name": "registry"}])
+
+    endpoints = until("three Services", lambda: len(there := outside(cluster)) == 3 and there, 30)
+    for one in endpoints:  # each member by itself, then all together
+        with Client(one) as client:
+            client.put("from/outside", one)
+    with Client(*endpoints) as client:
+        item = client.get("from/outside")
+    assert item is not None
+    assert item.value.decode() == endpoints[-1]
+    cluster.change(service=None)
+    until("their Services are gone", lambda: not outside(cluster), 60)

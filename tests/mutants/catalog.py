@@ -1,0 +1,94 @@
+"""The planted bugs, and a copy of the sources with one of them. README.md says what the fields of bugs/*.toml mean.
+
+Rule of this module: an edit whose old text does not occur exactly once in its file is a failure: it plants nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib.util import cache_from_source
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+ROOT = Path(__file__).resolve().parents[2]
+BUGS = Path(__file__).parent / "bugs"
+ROOMS = ("raft", "storage", "runtime", "peers", "machine", "coordination", "recovery", "edges", "operator")
+SOURCES = ("node", "operator")
+
+
+COORDINATION = frozenset({"sum", "lease", "lock", "watch"})
+"""Oracles of tests/simulation/scenarios/coordination.py."""
+
+
+class DoesNotApply(Exception):
+    """The sources have moved on: the edit must too."""
+
+
+class Edit(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    file: str  # from the root of the checkout
+    old: str
+    new: str
+
+
+class Bug(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    name: str
+    what: str
+    source: str
+    caught_by: tuple[str, ...]
+    edits: tuple[Edit, ...] = msgspec.field(name="edit")
+    seed: int = 0
+
+    @property
+    def test(self) -> str:
+        """The one that must catch it; "" where stories must."""
+        return self.caught_by[0] if self.caught_by[0].startswith("tests/") else ""
+
+    @property
+    def stories(self) -> str:
+        """Whose stories have the oracles that must catch it (runner.py)."""
+        if self.edits[0].file.startswith("operator/"):
+            return "operator"
+        return "simulation" if COORDINATION.isdisjoint(self.caught_by) else "coordination"
+
+
+class _Room(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    bugs: tuple[Bug, ...] = msgspec.field(name="bug")
+
+
+def bugs_of(room: str) -> tuple[Bug, ...]:
+    return msgspec.toml.decode((BUGS / f"{room}.toml").read_bytes(), type=_Room).bugs
+
+
+def bugs() -> list[Bug]:
+    return [bug for room in ROOMS for bug in bugs_of(room)]
+
+
+def edited(bug: Bug) -> dict[str, str]:
+    """The text of each file that the bug changes. Raises DoesNotApply."""
+    texts: dict[str, str] = {}
+    for file, old, new in map(msgspec.structs.astuple, bug.edits):
+        path = ROOT / file
+        text = texts.get(file) or (path.read_text() if path.exists() else "")
+        if text.count(old) != 1:
+            raise DoesNotApply(f"{bug.name}: {text.count(old)} places in {file} read:\n{old}")
+        texts[file] = text.replace(old, new)
+    return texts
+
+
+@contextmanager
+def planted(bug: Bug) -> Iterator[dict[str, str]]:
+    """The environment of a Python that imports the sources with this bug. Raises DoesNotApply."""
+    texts = edited(bug)
+    with TemporaryDirectory(prefix="oarlock-mutant-") as directory:
+        for source in SOURCES:  # with what Python has compiled of them, but for the files that are edited
+            shutil.copytree(ROOT / source, Path(directory, source))
+        for file, text in texts.items():
+            Path(directory, file).write_text(text)
+            Path(cache_from_source(f"{directory}/{file}")).unlink(missing_ok=True)
+        paths = (*(f"{directory}/{source}" for source in SOURCES), str(ROOT))
+        yield {**os.environ, "PYTHONPATH": os.pathsep.join(paths), "OARLOCK_PLANTED": directory}

@@ -1,0 +1,1 @@
+"""The checks that every simulation run must pass."""

@@ -1,0 +1,225 @@
+"""What a run has been through: named points, seen from the product's own log, its messages and its counters.
+
+Rule of this module: a point that no run reaches is a failure of the simulation (POINTS), for what is never reached is
+never tested; the sources of points only look.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable, MutableMapping
+from typing import TYPE_CHECKING, Any
+
+import structlog
+from tests.simulation.infrastructure.scheduler import Loop, Violated, World
+
+from oarlock.machine.errors import OutOfSpace
+from oarlock.peers.messages import Forward, ForwardReply, PeerMessage
+from oarlock.raft.core import Core
+from oarlock.raft.messages import (
+    AppendReply,
+    PreVoteReply,
+    ReadIndexReply,
+    SnapshotOffer,
+    SnapshotRefusal,
+    TimeoutNow,
+    VoteReply,
+)
+from oarlock.raft.types import PlacedConfiguration
+from oarlock.runtime.node import Node
+from oarlock.storage.errors import StorageError
+
+if TYPE_CHECKING:
+    from tests.simulation.infrastructure.http_exchange import Answer
+    from tests.simulation.infrastructure.process import Process
+
+POINTS = (
+    *("raft: became pre_candidate", "raft: became candidate", "raft: became leader", "raft: became follower"),
+    *("raft: a pre-vote was refused", "raft: a vote was refused", "raft: an append was refused"),
+    *("raft: the log was truncated", "raft: a leader stepped down in its own term"),
+    *("raft: a leader stepped down for its disk", "raft: a leader handed over"),
+    *("raft: a joint configuration began", "raft: a joint configuration ended", "raft: a learner was promoted"),
+    *("raft: a configuration was rolled back", "raft: a joint configuration was rolled back"),
+    *("raft: a leader leaves itself out", "raft: shrunk to one voter", "raft: a newcomer heard its first leader"),
+    *("raft: a snapshot was offered", "raft: a follower's read was confirmed"),
+    *("storage: a torn tail was cut", "storage: a failed write ended the process"),
+    *("log: member_recovered, reused", "log: member_recovered, rebuilt", "log: member_disabled, Corrupt"),
+    *("log: disk_full", "log: snapshot_installed", "log: snapshot_compressed"),
+    *("log: disk_space_low", "log: snapshot_taken", "log: member_stopped"),
+    *("log: start_delayed", "log: snapshot_failed", "log: cluster_joined"),
+    *("log: member_removed", "log: member_reset"),
+    *("runtime: a forward", "runtime: many commands were forwarded at once", "runtime: refused, forward_broken"),
+    *("runtime: refused, no_leader", "runtime: refused, out_of_space", "runtime: refused, stopping"),
+    *("runtime: refused, awaiting_members", "runtime: refused, superseded", "runtime: snapshots_installed"),
+    *("peers: reconnects", "peers: streams_silent", "peers: dial_failures", "peers: dropped, no_stream"),
+    *("peers: rejected, removed", "peers: rejected, wrong_target", "peers: rejected, not_ready"),
+    *("peers: a snapshot came in parts", "network: a message lost", "network: a message doubled"),
+    *("network: messages swapped", "client: retried under its key", "client: no answer in time"),
+    *("runtime: refused, leadership_lost", "admin: refused, precondition_failed", "admin: refused, bad_target"),
+    *("admin: refused, would_lose_quorum", "admin: a change of members was committed", "admin: a member was reset"),
+    *("admin: a person told who went astray", "admin: a learner was given a vote", "admin: a voter was demoted"),
+    *("admin: a member was moved", "raft: a configuration was committed", "raft: a persist token of an old term"),
+    *("crash: in a write of the log", "peers: an interrupted snapshot was resumed"),
+    *("fault: killed as a write begins", "fault: killed as a write is done", "fault: killed in a thread"),
+    *("fault: killed as a thread is done", "fault: a snapshot broken off", "fault: killed as a message is sent"),
+    *("fault: killed as a message has come", "fault: killed as the machine works"),
+    *("fault: kill -9", "fault: the leader killed", "fault: several killed at once", "fault: power loss"),
+    *("fault: power loss of all at once", "fault: clean stop", "fault: SIGSTOP", "fault: partition"),
+    *("fault: one-way cut", "fault: the leader isolated", "fault: a leader deposed", "fault: connections broken"),
+    *("fault: connections swallowed", "fault: a member at another address"),
+    *("fault: the leader frozen and cut off", "fault: messages lost, doubled, swapped", "fault: slow network"),
+    *("fault: slow disk", "fault: hung disk", "fault: failing disk", "fault: full disk", "fault: disk wiped"),
+    *("fault: an old disk comes back", "fault: a bit of the log flipped", "fault: a bit of a snapshot flipped"),
+    *("fault: clock jump", "fault: wall clock jump", "fault: upgrade", "fault: an outdated member upgraded"),
+    *("fault: a state gone astray", "log: states_differ"),
+    *("fault: a ring", "fault: a bridge", "fault: a snapshot rots", "log: snapshot_damaged"),
+    *("raft: an offered snapshot was refused", "raft: a leader has left itself out"),
+    *("raft: a leader was elected again", "client: answered by a learner", "client: its key had not changed"),
+    *("client: answered from a snapshot that came after the request", "client: asked for the next page"),
+    *("client: a repeat got the first answer", "client: a repeat came after its record's end"),
+    *("client: refused, idempotency_expired", "client: refused, timeout", "client: refused, unfinished"),
+    *("client: refused, compacted", "client: refused, future_revision"),
+    *("admin: a snapshot was taken", "machine: no room to apply"),
+    *("machine: the history was compacted", "end: a short history was searched", "end: judged"),
+)
+FIXED_SEEDS = range(100)  # coverage is measured on these seeds
+RESERVE_SEEDS = range(100, 300)  # these run only while a point has not been reached
+FLOORS = {  # lower bounds for the sums over FIXED_SEEDS
+    "raft: became leader": 350,
+    "crashes": 500,
+    "log: snapshot_installed": 50,
+    "raft: a configuration was committed": 350,
+    "acknowledged writes": 14_000,
+}
+CRASHES = ("fault: kill -9", "fault: power loss", "fault: the leader killed", "log: fatal")
+
+FAILURES = ("member_failed", "housekeeping_failed")  # of the machine, never of the program
+UNTOLD = ("configuration", "ts", "level", "event", "why", "bytes")  # of a log line: not for the trace
+
+
+class LogTap:
+    """The members' own log: a line of the trace each, and a point for each kind of event."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+
+    def __enter__(self) -> None:
+        structlog.configure(processors=[self], logger_factory=structlog.ReturnLoggerFactory())
+
+    def __exit__(self, *_: object) -> None:
+        structlog.reset_defaults()
+
+    def __call__(self, _: object, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+        loop = asyncio._get_running_loop()
+        name = loop.name if isinstance(loop, Loop) else "?"
+        what = str(event["event"])
+        told = " ".join(f"{k}={v}" for k, v in event.items() if k not in UNTOLD and not isinstance(v, (list, tuple)))
+        why = f": {event['why']}" if "why" in event else ""
+        self.world.note(name, f"{what} {told}{why}")
+        state = f", {event['state']}" if isinstance(event.get("state"), str) else ""
+        self.world.reach(f"log: {what}{state}")
+        failure = sys.exc_info()[1] if event.get("exc_info") is True else event.get("exc_info")
+        if what in FAILURES and failure and not isinstance(failure, (OSError, StorageError, OutOfSpace)):
+            self.world.found = Violated(f"[uncaught] {name}: the member failed: {failure!r}")
+        if event.get("cut_bytes"):
+            self.world.reach("storage: a torn tail was cut")
+        raise structlog.DropEvent
+
+
+def tap_messages(world: World, node: Node) -> None:
+    """Look at what a member hears, before it does."""
+    deliver: Callable[[PeerMessage], None] = node.transport._on_message
+
+    def look(message: PeerMessage) -> None:
+        point = _point_of(message)
+        if point:
+            world.reach(point)
+        deliver(message)
+
+    node.transport._on_message = look
+
+
+def see_answer(process: Process, tell: Callable[[Answer], None]) -> Callable[[Answer], None]:
+    """Look at what a client hears, before it does. A request begins here."""
+    state = process.state
+
+    def told(answer: Answer) -> None:
+        world, node = process.world, process.node
+        if answer.status == 304:
+            world.reach("client: its key had not changed")
+        if answer.status < 400 and node is not None and node.driver is not None:
+            if process.state is not state:
+                world.reach("client: answered from a snapshot that came after the request")
+            if any(one.id == node.node_id for one in node.driver.core.placed.configuration.learners):
+                world.reach("client: answered by a learner")
+        tell(answer)
+
+    return told
+
+
+def _point_of(message: PeerMessage) -> str:
+    match message:
+        case PreVoteReply(granted=False):
+            return "raft: a pre-vote was refused"
+        case VoteReply(granted=False):
+            return "raft: a vote was refused"
+        case AppendReply(accepted=False):
+            return "raft: an append was refused"
+        case SnapshotOffer():
+            return "raft: a snapshot was offered"
+        case SnapshotRefusal():
+            return "raft: an offered snapshot was refused"
+        case TimeoutNow():
+            return "raft: a leader handed over"
+        case ReadIndexReply():
+            return "raft: a follower's read was confirmed"
+        case Forward(commands=commands):
+            return "runtime: many commands were forwarded at once" if len(commands) > 1 else "runtime: a forward"
+        case ForwardReply():
+            return "runtime: a forward was answered"
+    return ""
+
+
+def see_configuration(world: World, name: str, core: Core, before: PlacedConfiguration | None) -> None:
+    """The latest configuration of a member has moved."""
+    now, new = core.placed, core.placed.configuration
+    if before is None or before == now:
+        return
+    old = before.configuration
+    world.note(name, f"configuration {now.id}: {[m.id for m in new.voters]}{' joint' if new.outgoing else ''}")
+    if (now.term, now.index) < (before.term, before.index):
+        world.reach("raft: a configuration was rolled back")
+        if old.outgoing:
+            world.reach("raft: a joint configuration was rolled back")
+    elif new.outgoing:
+        world.reach("raft: a joint configuration began")
+        if core.node_id not in [m.id for m in new.voters] and core.leader == core.node_id:
+            world.reach("raft: a leader leaves itself out")
+    elif old.outgoing:
+        world.reach("raft: a joint configuration ended")
+        if core.node_id not in [m.id for m in new.voters] and core.leader == core.node_id:
+            world.reach("raft: a leader has left itself out")
+    if any(m.id in [one.id for one in old.learners if one.promote] for m in new.voters):
+        world.reach("raft: a learner was promoted")
+    if len(new.voters) == 1 and len(old.voters or old.outgoing) > 1:
+        world.reach("raft: shrunk to one voter")
+
+
+def count_up(world: World, node: Node) -> None:
+    """At the end of a process: what it has counted."""
+    peers, counted = node.transport.counters, node.metrics
+    for kind in ("dropped", "rejected", "refused"):
+        for why in getattr(peers, kind):
+            world.reach(f"peers: {kind}, {why}")
+    for name in ("streams_silent", "streams_stalled", "reconnects", "dial_failures", "snapshot_bytes_received"):
+        if getattr(peers, name):
+            world.reach(f"peers: {name}")
+    for name in ("snapshots_taken", "snapshots_installed", "snapshot_failures"):
+        if getattr(counted, name):
+            world.reach(f"runtime: {name}")
+    if node.driver is not None:
+        for error in node.driver.core.remote_errors:
+            world.reach(f"raft: remote error, {error}")
+        for why in node.driver.replica.answers.refused:
+            world.reach(f"runtime: refused, {why}")

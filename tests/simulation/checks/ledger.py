@@ -1,0 +1,105 @@
+"""What the cluster has committed, replayed on a model that a person can read at a glance.
+
+Rule of this module: it knows the log and nothing of the members (tests/support/models/kv_model.py says what a command
+means). What a client was told is compared with it, and so is every member's state.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+
+from tests.support.models.kv_model import Model
+
+from oarlock.kv import KeyValue
+from oarlock.kv.commands import decode_operation
+from oarlock.machine.command import Command, Status, decode_batch
+from oarlock.raft.types import Entry, EntryKind
+
+
+@dataclass(frozen=True)
+class Fate:
+    """What one occurrence of a command in the log does."""
+
+    index: int
+    status: int
+    revision: int
+    body: bytes
+    at_ms: float = 0.0  # when its leader appended it, as `World.most_ms` counts
+    anew: bool = True  # it was applied, and not answered from a record
+
+
+@dataclass
+class Ledger:
+    lifetime_ms: int  # of what is remembered of an Idempotency-Key
+    index: int = 0
+    time_ms: int = 0  # cluster time
+    model: Model = field(default_factory=Model)
+    acknowledged: int = 0  # the highest index of a command whose result a client has
+    history: dict[bytes, list[tuple[int, KeyValue | None]]] = field(default_factory=dict)
+    changes: dict[int, list[tuple[bytes, KeyValue | None]]] = field(default_factory=dict)  # by revision
+    fates: dict[bytes, list[Fate]] = field(default_factory=dict)  # by the operation's own mark
+    keyed: dict[str, tuple[int, bytes, Fate]] = field(default_factory=dict)  # until when, fingerprint, first fate
+
+    def apply(self, entry: Entry, at_ms: float = 0.0) -> None:
+        assert entry.index == self.index + 1
+        self.index, self.time_ms = entry.index, entry.time_ms
+        if entry.kind == EntryKind.COMMANDS:
+            batch = decode_batch(entry.data)
+            for command in batch.commands:
+                fate = self._command(command, entry.term, batch.wall_ms, at_ms)
+                if mark := command.key.encode() or command.fingerprint:
+                    self.fates.setdefault(mark, []).append(fate)
+
+    def at(self, key: bytes, revision: int) -> KeyValue | None:
+        """The key as it was then."""
+        found = None
+        for changed, item in self.history.get(key, ()):
+            if changed > revision:
+                break
+            found = item
+        return found
+
+    def listed(self, prefix: bytes, revision: int) -> list[tuple[bytes, KeyValue]]:
+        """All keys with that prefix, as they were then."""
+        then = ((key, self.at(key, revision)) for key in sorted(self.history) if key.startswith(prefix))
+        return [(key, item) for key, item in then if item is not None]
+
+    def _command(self, command: Command, term: int, wall_ms: int, at_ms: float) -> Fate:
+        if command.key:
+            until_ms, fingerprint, first = self.keyed.get(command.key, (0, b"", None))
+            if first is not None and self.time_ms < until_ms:
+                if fingerprint != command.fingerprint:
+                    return Fate(self.index, Status.KEY_REUSED, 0, b"", at_ms, anew=False)
+                return replace(first, index=self.index, at_ms=at_ms, anew=False)
+            age_ms = wall_ms - _made_ms(command.key, wall_ms)
+            if age_ms > self.lifetime_ms:
+                return Fate(self.index, Status.KEY_EXPIRED, 0, age_ms.to_bytes(8, "big"), at_ms, anew=False)
+        fate = Fate(self.index, *self._operation(command.payload, term), at_ms)
+        if command.key:
+            self.keyed[command.key] = (self.time_ms + self.lifetime_ms, command.fingerprint, fate)
+        return fate
+
+    def _operation(self, payload: bytes, term: int) -> tuple[int, int, bytes]:
+        result = self.model.apply(decode_operation(payload), term)
+        for key, item in self.model.changes:
+            self.history.setdefault(key, []).append((self.revision, item))
+        if self.model.changes:
+            self.changes[self.revision] = list(self.model.changes)
+        return result
+
+    @property
+    def revision(self) -> int:
+        return self.model.revision
+
+    @property
+    def floor(self) -> int:
+        return self.model.floor
+
+    @property
+    def store(self) -> dict[bytes, KeyValue]:
+        return self.model.now
+
+
+def _made_ms(key: str, now_ms: int) -> int:
+    """When a UUIDv7 was made; any other key may be new."""
+    return int(key[:8] + key[9:13], 16) if key[8:9] == "-" and key[14:15] == "7" else now_ms

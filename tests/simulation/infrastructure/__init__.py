@@ -1,0 +1,1 @@
+"""The simulated disks, networks, processes and time."""

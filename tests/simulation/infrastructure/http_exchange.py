@@ -1,0 +1,162 @@
+"""One HTTP request to a member, on its loop: the real application of its client port, under a connection in memory.
+
+Rule of this module: what uvicorn and `oarlock.api.http.connection` do around the application is done here in a few
+lines; whatever the answer says is the application's. To others on its loop, a turn that it leaves to them takes time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Coroutine, Generator
+from contextvars import ContextVar
+from types import coroutine
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
+
+from oarlock.api.http.header_bytes import Lines, lines_of, pairs_of
+from oarlock.api.http.response_writer import SCOPE_KEY, Stream
+from oarlock.machine.command import Command
+from oarlock.runtime.node import Node
+from oarlock.runtime.replica.types import ResultWaiter
+
+if TYPE_CHECKING:
+    from tests.simulation.infrastructure.process import Process
+
+    from oarlock.api.http.asgi import Message
+    from oarlock.api.http.errors import Headers
+    from oarlock.api.kv.keys import KvApp
+
+TURN_SECONDS = (0.0, 0.01)  # a busy member's
+
+_mark: ContextVar[bytes] = ContextVar("mark", default=b"")
+
+
+class Request(NamedTuple):
+    method: str
+    target: str  # path and query, escaped
+    headers: tuple[tuple[bytes, bytes], ...] = ()
+    parts: tuple[bytes, ...] = (b"",)  # of the body
+    unfinished: bool = False  # the client leaves before the body's last part
+    mark: bytes = b""  # for the log: by it, the ledger finds a write that has no Idempotency-Key
+
+
+class Answer(NamedTuple):
+    status: int
+    headers: dict[bytes, bytes]
+    body: bytes
+
+
+class Streaming:
+    def __init__(self, whole: Callable[[int, Lines, bytes, bool], bool], stream: Stream) -> None:
+        self._whole, self._stream = whole, stream
+
+    def __call__(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+        return self._whole(status, lines, body, head)
+
+    def stream(self) -> Stream:
+        return self._stream
+
+
+class Exchange:
+    def __init__(
+        self, process: Process, asked: Request, told: Callable[[Answer], None], stream: Stream | None = None
+    ) -> None:
+        """`stream`: the client's end of an answer without end."""
+        self._stream = stream
+        self._loop, self._rng = process.loop, process.world.rng
+        self._asked, self._told = asked, told
+        self._parts = deque(asked.parts)
+        self._here = True  # the client
+        self._leaving = process.loop.create_future()
+        self._status = 0
+        self._headers: Headers = []
+        self._body: list[bytes] = []
+
+    def begin(self, app: KvApp) -> None:
+        asked = self._asked
+        _mark.set(asked.mark)
+        path, _, query = asked.target.encode().partition(b"?")
+        headers = list(asked.headers)
+        if len(asked.parts) == 1 and not asked.unfinished:
+            headers.append((b"content-length", b"%d" % len(asked.parts[0])))
+        scope = {"type": "http", "method": asked.method, "raw_path": path, "query_string": query, "headers": headers}
+        if app.takes(scope):
+            app.direct(scope, asked.parts[0], self._answer)
+            return
+        scope[SCOPE_KEY] = self._answer if self._stream is None else Streaming(self._answer, self._stream)
+        self._loop.create_task(self._serve(app(scope, self._receive, self._send)))
+
+    def leave(self) -> None:
+        """The client closes its connection."""
+        self._here = False
+        if not self._leaving.done():
+            self._leaving.set_result(None)
+
+    async def _serve(self, work: Coroutine[Any, Any, None]) -> None:
+        try:
+            await _unhurried(work, self._turn)
+        except Exception as error:
+            self._loop.call_exception_handler({"message": "the API let an exception out", "exception": error})
+
+    async def _receive(self) -> Message:
+        if self._parts:
+            part = self._parts.popleft()
+            return {"type": "http.request", "body": part, "more_body": bool(self._parts) or self._asked.unfinished}
+        if self._here:
+            self._leaving = self._loop.create_future()  # its waiter may cancel it
+            await self._leaving
+        return {"type": "http.disconnect"}
+
+    async def _send(self, message: Message) -> None:
+        if message["type"] == "http.response.start":
+            self._status, self._headers = message["status"], message["headers"]
+            return
+        self._body.append(message["body"])
+        if message.get("more_body", False):
+            await self._turn()
+        else:
+            self._answer(self._status, lines_of(self._headers), b"".join(self._body), False)
+
+    def _answer(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+        if self._here:
+            self._told(Answer(status, dict(pairs_of(lines)), body))
+        return True
+
+    def _turn(self) -> asyncio.Future[None]:
+        future = self._loop.create_future()
+        self._loop.after(self._rng.uniform(*TURN_SECONDS), lambda: future.done() or future.set_result(None))
+        return future
+
+
+@coroutine
+def _unhurried(work: Coroutine[Any, Any, None], turn: Callable[[], asyncio.Future[None]]) -> Generator[Any, Any, None]:
+    """Awaits `work`. Where that leaves a turn of the loop to others (`asyncio.sleep(0)`), time passes."""
+    step: Callable[[Any], Any] = work.send
+    given: Any = None
+    while True:
+        try:
+            asked = step(given)
+        except StopIteration:
+            return
+        step, given = work.send, None
+        try:
+            if asked is None:
+                yield from turn()
+            else:
+                yield asked
+        except BaseException as error:
+            step, given = work.throw, error
+
+
+def mark_writes(node: Node) -> None:
+    """A command without an Idempotency-Key has no fingerprint, and needs none: it gets the mark of its request."""
+    submit = node.submit
+
+    def marked(command: Command, waiter: ResultWaiter, *, grows: bool) -> None:
+        if not command.key:
+            command = replace(command, fingerprint=_mark.get())
+        submit(command, waiter, grows=grows)
+
+    node.submit = marked  # type: ignore[method-assign]

@@ -1,0 +1,401 @@
+"""Stories of clusters whose clients coordinate: they move amounts between keys, keep leases alive or let them go, hold
+locks, and watch it all.
+
+Four oracles, each with the ledger on its side: [sum] no list shows half of a transfer; [lease] no lease ends before its
+time, by any clock; [lock] no two hold a lock at once; [watch] a watcher hears every revision, whole, in order and once,
+whichever members it has heard it from.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import urlencode
+
+import msgspec
+from tests.simulation.checks.ledger import Ledger
+from tests.simulation.checks.oracles import ROUNDED_MS, Oracles, violated
+from tests.simulation.infrastructure.http_exchange import Answer, Exchange, Request
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.scheduler import Loop
+from tests.simulation.scenario import Story
+
+from oarlock.kv.commands import Revoke, decode_operation
+from oarlock.machine import Status
+
+PATIENCE_SECONDS = 4.0
+ACCOUNTS = [f"acc/{number}" for number in range(3)]
+LOCKS = ["l", "m"]
+
+
+@dataclass
+class Leases(Ledger):
+    """Remembers when a leader has ended a lease, by the clock that no clock outruns."""
+
+    ended_ms: dict[int, float] = field(default_factory=dict)
+    _appended_ms: float = 0.0
+
+    def apply(self, entry: Any, at_ms: float = 0.0) -> None:
+        self._appended_ms = at_ms
+        super().apply(entry, at_ms)
+
+    def _operation(self, payload: bytes, term: int) -> tuple[int, int, bytes]:
+        result = super()._operation(payload, term)
+        command = decode_operation(payload)
+        if isinstance(command, Revoke) and command.term and result[0] == Status.OK:
+            self.ended_ms[command.lease] = self._appended_ms
+        return result
+
+
+class Actor:
+    """One thing after the other; `steps` yields requests, and is sent the answers, None for none."""
+
+    def __init__(self, clients: Coordinators, number: int) -> None:
+        self.clients, self.world, self.number = clients, clients.world, number
+        self._steps: Any = iter(())
+        self.home: Process | None = None  # the member to ask; None: any
+        self._attempt = 0
+
+    def begin(self) -> None:
+        self.home = None
+        if self.clients.stopped:
+            self.clients.open.discard(self.number)
+            return
+        self.clients.open.add(self.number)
+        self._steps = self.steps()
+        self._go_on(None)
+
+    def steps(self) -> Any:
+        raise NotImplementedError
+
+    def _go_on(self, answer: Answer | None) -> None:
+        self._attempt += 1
+        try:
+            asked = self._steps.send(answer)
+        except StopIteration:
+            self.clients.open.discard(self.number)
+            self.clients.loop.after(self.world.rng.uniform(0.02, 0.4), self.begin)
+            return
+        if isinstance(asked, float):
+            self.clients.loop.after(asked, self._heard, self._attempt, None)
+        else:
+            self.clients.ask(asked, lambda said, attempt=self._attempt: self._heard(attempt, said), self.home)
+
+    def _heard(self, attempt: int, answer: Answer | None) -> None:
+        if attempt == self._attempt:
+            self._go_on(answer)
+
+
+def post(path: str, body: Any, *headers: tuple[bytes, bytes]) -> Request:
+    return Request("POST", path, headers, (msgspec.json.encode(body),))
+
+
+def said(answer: Answer | None, *statuses: int) -> Any:
+    """The body, if it has one of these statuses."""
+    return msgspec.json.decode(answer.body or b"{}") if answer and answer.status in statuses else None
+
+
+class Mover(Actor):
+    def steps(self) -> Any:
+        """Reads all accounts at one revision, and moves an amount if nobody else did."""
+        rng = self.world.rng
+        listed = said((yield Request("GET", "/v1/kv?prefix=acc/")), 200)
+        if listed is None:
+            return
+        items = {item["key"]: item for item in listed["items"]}
+        self._check({key: int(item["value"]) for key, item in items.items()}, listed["revision"])
+        source, target = rng.sample(ACCOUNTS, 2)
+        amount = rng.randrange(1, 9)
+        seen = [{"key": key, "mod_revision": items.get(key, {}).get("mod_revision", 0)} for key in (source, target)]
+        after = {source: -amount, target: amount}
+        puts = [{"put": key, "value": str(int(items.get(key, {}).get("value", 0)) + by)} for key, by in after.items()]
+        body = {"if": seen, "then": [*puts, {"get_prefix": "acc/"}], "else": [{"get_prefix": "acc/"}]}
+        told = said((yield post("/v1/txn", body)), 200)
+        if told is not None:
+            found = told["results"][-1]["items"]
+            self._check({item["key"]: int(item["value"]) for item in found}, told["revision"])
+            self.clients.acknowledged += told["succeeded"]
+            self.world.reach(f"txn: {'succeeded' if told['succeeded'] else 'met a conflict'}")
+
+    def _check(self, amounts: dict[str, int], revision: int) -> None:
+        if sum(amounts.values()):
+            raise violated("sum", f"half of a transfer is seen at revision {revision}: {amounts}")
+
+
+class Session(Actor):
+    def steps(self) -> Any:
+        """A service that announces itself, and dies without a word."""
+        rng, world = self.world.rng, self.world
+        ttl = rng.choice((1.0, 2.0, 4.0))
+        granted = said((yield post("/v1/leases", {"ttl_seconds": ttl})), 201)
+        if granted is None:
+            return
+        lease = granted["lease"]
+        key = f"/v1/kv/services/{self.number}?lease={lease}"
+        if said((yield Request("PUT", key, (), (b"here",))), 200, 201) is None:
+            return
+        kept_ms = 0.0
+        self.home = rng.choice((None, rng.choice(self.clients.processes)))  # some know one member only
+        for _ in range(rng.randrange(8)):
+            yield rng.choice((rng.uniform(0.1, ttl / 2), ttl * rng.uniform(0.95, 1.1)))
+            sent_ms = world.most_ms()
+            answer = yield Request("POST", f"/v1/leases/{lease}/keepalive")
+            if said(answer, 200) is not None:
+                kept_ms = sent_ms
+                self.clients.kept[int(lease, 16)] = kept_ms + ttl * 1000
+                world.reach("lease: kept alive")
+            elif answer is not None and answer.status == 404:
+                world.reach("lease: had ended")
+                return
+        if rng.random() < 0.2:
+            yield Request("DELETE", f"/v1/leases/{lease}")
+
+
+class Holder(Actor):
+    def steps(self) -> Any:
+        rng, world = self.world.rng, self.world
+        name, ttl = rng.choice(LOCKS), rng.choice((1.0, 3.0))
+        asked = {"ttl_seconds": ttl, "wait_seconds": rng.choice((0, 1, 3)), "owner": str(self.number)}
+        key = b"lock-%d-%d" % (self.number, next(self.clients.numbers))
+        answer = yield post(f"/v1/locks/{name}", asked, (b"idempotency-key", key))
+        held = said(answer, 201)
+        if held is None:
+            world.reach(f"lock: not got, {answer.status if answer else 'no answer'}")
+            return
+        token, until_ms = held["token"], 0.0
+        for _ in range(rng.randrange(1, 4)):
+            sent_ms = world.most_ms()
+            kept = said((yield post(f"/v1/locks/{name}/keepalive", {"token": token})), 200)
+            if kept is None:
+                return
+            # No clock of a member has counted more since: so it holds at least until then.
+            until_ms = sent_ms + ttl * 1000 - ROUNDED_MS
+            if world.most_ms() < until_ms:
+                self.clients.holds(name, self.number, token, until_ms)
+            fence = (b"oarlock-fence", f"{name};{token}".encode())
+            yield Request("PUT", f"/v1/kv/guarded/{name}", (fence,), (b"%d" % token,))
+            yield rng.uniform(0.0, ttl / 2)
+        if rng.random() < 0.7:
+            self.clients.lets_go(name, token)
+            yield Request("DELETE", f"/v1/locks/{name}", ((b"if-match", b'"%d"' % token),))
+
+
+class Watcher:
+    """Reads a stream, sometimes slowly, and goes on with another member's when it ends. It is a client's end of one."""
+
+    def __init__(self, clients: Coordinators, prefix: bytes, since: int) -> None:
+        self.clients, self.world, self.prefix = clients, clients.world, prefix
+        self.next = since
+        self.paused = False
+        self.on_drained: Callable[[], None] = lambda: None
+        self._connection = 0
+        self._exchange: Exchange | None = None
+        self.heard = 0
+
+    def connect(self) -> None:
+        rng = self.world.rng
+        self._connection += 1
+        self.paused, self.on_drained = False, lambda: None
+        process = rng.choice(self.clients.processes)
+        if not process.up or process.api is None:
+            self.clients.loop.after(rng.uniform(0.01, 0.3), self.connect)
+            return
+        connection = self._connection
+        asked = {"prefix": self.prefix, "from": self.next}
+        request = Request("GET", f"/v1/watch?{urlencode(asked)}", ((b"accept", b"application/x-ndjson"),))
+
+        def refused(answer: Answer) -> None:
+            self.clients.loop.after(0.001, self._refused, connection, msgspec.json.decode(answer.body))
+
+        self._exchange = Exchange(process, request, refused, _End(self, connection))
+        process.deaths.append(lambda: self.clients.loop.after(0.001, self._broken, connection))
+        process.loop.call_soon(self._exchange.begin, process.api)
+        self.clients.loop.after(rng.uniform(0.5, 20.0), self._leave, connection)
+
+    def _leave(self, connection: int) -> None:
+        """A client that moves on by itself."""
+        if connection == self._connection and self._exchange is not None:
+            self._exchange.leave()
+            self._broken(connection)
+
+    def _broken(self, connection: int) -> None:
+        if connection == self._connection:
+            self._connection += 1
+            self.world.reach("watch: went on with another connection")
+            self.clients.loop.after(self.world.rng.uniform(0.0, 0.5), self.connect)
+
+    def _refused(self, connection: int, problem: dict[str, Any]) -> None:
+        if connection != self._connection:
+            return
+        self.world.reach(f"watch: refused, {problem['code']}")
+        if problem["code"] == "compacted":
+            ledger = self.clients.ledger
+            if self.next > ledger.floor:
+                raise violated("watch", f"revision {self.next} is called compacted, and the floor is {ledger.floor}")
+            self.next = ledger.floor + 1
+        self._broken(connection)
+
+    def read(self, connection: int, data: bytes) -> None:
+        if connection != self._connection:
+            return
+        ledger = self.clients.ledger
+        for line in data.splitlines():
+            told = msgspec.json.decode(line)
+            if "code" in told:
+                self._refused(connection, told)
+                return
+            revision, events = told["revision"], told.get("events")
+            missed = [r for r in range(self.next, revision + (events is None)) if self._wanted(r)]
+            if missed:
+                raise violated("watch", f"{missed[:5]} did not come before {told}; the ledger is at {ledger.revision}")
+            if events is None:
+                self.next = max(self.next, revision + 1)
+                continue
+            if revision < self.next or self._wanted(revision) != [_event(event) for event in events]:
+                raise violated("watch", f"{told} came after {self.next - 1}, and the log says {self._wanted(revision)}")
+            self.next = revision + 1
+            self.heard += 1
+            if len(events) > 1:
+                self.world.reach("watch: several changes of one revision")
+
+    def behind(self) -> bool:
+        return any(map(self._wanted, range(self.next, self.clients.ledger.revision + 1)))
+
+    def _wanted(self, revision: int) -> list[tuple[Any, ...]]:
+        changes = self.clients.ledger.changes.get(revision, [])
+        return [(key, item and item.value) for key, item in changes if key.startswith(self.prefix)]
+
+
+def _event(event: dict[str, Any]) -> tuple[Any, ...]:
+    return event["key"].encode(), event["value"].encode() if event["type"] == "put" else None
+
+
+class _End:
+    """What a member writes to: the client's end of one connection."""
+
+    def __init__(self, watcher: Watcher, connection: int) -> None:
+        self._watcher, self._connection = watcher, connection
+        self.on_drained: Callable[[], None] = lambda: None
+        self._rest = b""
+        self.paused = False
+
+    def begin(self, headers: Any) -> None:
+        """The watcher knows what it has asked for."""
+
+    def write(self, data: bytes) -> None:
+        watcher, rng = self._watcher, self._watcher.world.rng
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        if lines:
+            watcher.clients.loop.after(0.001, watcher.read, self._connection, b"\n".join(lines))
+        if rng.random() < 0.05 and not self.paused:  # its buffer is full
+            self.paused = True
+            watcher.world.reach("watch: a slow reader")
+            watcher.clients.resume_later(self, rng.choice((0.01, 0.5, 15.0)))
+
+    def end(self, *, whole: bool = True) -> None:
+        self._watcher.clients.loop.after(0.002, self._watcher._broken, self._connection)
+
+
+class Coordinators:
+    def __init__(self, story: Story, count: int) -> None:
+        self.world, self.processes = story.world, story.processes
+        self.ledger: Leases = story.oracles.ledger  # type: ignore[assignment]
+        self.loop = Loop(self.world, "cli")
+        self.open: set[int] = set()
+        self.acknowledged = 0
+        self.numbers = itertools.count()
+        self.kept: dict[int, float] = {}  # lease -> until when it was kept alive, at least
+        self._held: dict[str, tuple[int, int, float]] = {}  # lock -> client, token, until when at least
+        self._stopped = False
+        kinds = [Mover, Mover, Session, Session, Holder, Holder, Holder]
+        for number in range(max(count, len(kinds))):
+            self.loop.after(self.world.rng.uniform(0, 0.3), kinds[number % len(kinds)](self, number).begin)
+        self.watchers = [Watcher(self, prefix, 1) for prefix in (b"", b"acc/", b"l/")]
+        for watcher in self.watchers:
+            self.loop.after(self.world.rng.uniform(0, 1.0), watcher.connect)
+
+    @property
+    def stopped(self) -> bool:
+        return self._stopped
+
+    @stopped.setter
+    def stopped(self, value: bool) -> None:
+        """From then on, every lease has to end, and every watcher to hear of it."""
+        self._stopped = value
+        self.open.add(-1)
+        self.loop.after(0.1, self._settle)
+
+    def _settle(self) -> None:
+        behind = any(one.behind() for one in self.watchers)
+        if self.ledger.model.leases or behind:
+            self.loop.after(0.1, self._settle)
+        else:
+            self.open.discard(-1)
+
+    def ask(self, request: Request, tell: Callable[[Answer | None], None], home: Process | None) -> None:
+        process = home or self.world.rng.choice(self.processes)
+        over = [False]
+
+        def told(answer: Answer | None) -> None:
+            if not over[0]:
+                over[0] = True
+                tell(answer)
+
+        if not process.up or process.api is None:
+            self.loop.after(0.01, told, None)
+            return
+        exchange = Exchange(process, request, lambda answer: self.loop.after(0.001, told, answer))
+        process.loop.after(0.001, exchange.begin, process.api)
+
+        def late() -> None:
+            exchange.leave()
+            told(None)
+
+        self.loop.after(PATIENCE_SECONDS, late)
+
+    def resume_later(self, end: _End, seconds: float) -> None:
+        def resume() -> None:
+            end.paused = False
+            end.on_drained()
+
+        self.loop.after(seconds, resume)
+
+    # -- judging
+
+    def holds(self, name: str, client: int, token: int, until_ms: float) -> None:
+        before, old, old_until_ms = self._held.get(name, (client, token, 0.0))
+        if old != token and self.world.most_ms() < old_until_ms:
+            raise violated("lock", f"{name} is held by {client} with {token}, and by {before} with {old}")
+        if token < old:
+            raise violated("lock", f"{name} is held with {token}, and was with {old}")
+        self._held[name] = client, token, until_ms
+        self.world.reach("lock: held")
+
+    def lets_go(self, name: str, token: int) -> None:
+        client, held, _ = self._held.get(name, (0, 0, 0.0))
+        if held == token:
+            self._held[name] = client, token, 0.0
+
+    def judge_at_end(self) -> None:
+        for lease, until_ms in self.kept.items():
+            ended_ms = self.ledger.ended_ms.get(lease)
+            if ended_ms is not None and ended_ms < until_ms - ROUNDED_MS:
+                raise violated("lease", f"{lease:x} ended {until_ms - ended_ms:.0f} ms before its time")
+        for revision, changes in self.ledger.changes.items():
+            touched = {key for key, _ in changes if key.startswith(b"acc/")}
+            if len(touched) not in (0, 2):
+                raise violated("sum", f"revision {revision} has half of a transfer: {changes}")
+
+
+class CoordinationStory(Story):
+    clients: Coordinators  # type: ignore[assignment]
+
+    def _oracles(self) -> Oracles:
+        oracles = Oracles(self.world)
+        oracles.ledger = Leases(oracles.ledger.lifetime_ms)
+        return oracles
+
+    def _clients(self, count: int, keys: int) -> Any:
+        return Coordinators(self, count)

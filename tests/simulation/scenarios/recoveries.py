@@ -1,0 +1,407 @@
+"""Clusters that lose their quorum, and people who recover them: at the wrong time too, two of them at once, and broken
+off between any two calls (rule 37).
+
+Rules of this module: people know what they can see. They give the addresses of all members, and call an id gone only if
+it is on no disk any more and whoever is in its place answers; they begin anew only if no other cluster is left. All
+else, and that is the steps of `oarlock.wire.recovery_steps`, is the product's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from tests.simulation.admin import Admin
+from tests.simulation.infrastructure.network import Network
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.scheduler import Loop, Violated, World
+
+from oarlock.api.admin.status import frozen_answer, status_answer
+from oarlock.kv.commands import encode_put
+from oarlock.runtime.errors import Refused
+from oarlock.storage.identity import Identity, decode_identity
+from oarlock.storage.recovery import scan
+from oarlock.wire.admin import BarrierAnswer, RecoverAnswer, ResetAnswer, State, StatusAnswer
+from oarlock.wire.recovery_decision import clusters_of
+from oarlock.wire.recovery_steps import (
+    Call,
+    Refusal,
+    Said,
+    Steps,
+    cancel,
+    confirmed_leader,
+    freeze,
+    recover,
+    reset,
+    survey,
+)
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
+
+ANSWER_SECONDS = 8.0
+KEY = re.compile(rb"key-\d{6}")
+
+
+def violated(oracle: str, why: str) -> Violated:
+    return Violated(f"[{oracle}] {why}")
+
+
+class Acknowledged:
+    """Who has accepted writes: the oracle of these stories."""
+
+    def __init__(self) -> None:
+        self.keys: dict[bytes, str] = {}  # acknowledged, by which cluster
+        self._first: dict[str, float] = {}  # of each cluster, in order
+        self._revision: dict[str, int] = {}
+
+    def add(self, key: bytes, cluster: str, revision: int, begun: float, now: float) -> None:
+        """`begun`: when the client asked. One cluster at a time, and no revision twice."""
+        self.keys[key] = cluster
+        self._first.setdefault(cluster, now)
+        order = list(self._first)
+        for other in order[order.index(cluster) + 1 :]:
+            if begun > self._first[other]:
+                raise violated("two clusters", f"{cluster} accepts {key!r} after {other} has begun to accept writes")
+        for other in order[: order.index(cluster)]:
+            if revision <= self._revision[other]:
+                raise violated(
+                    "revision", f"{cluster} gives {revision} out, and {other} was at {self._revision[other]}"
+                )
+        self._revision[cluster] = max(revision, self._revision.get(cluster, 0))
+
+
+class Owner(Admin):
+    """Leaves frozen members to those who froze them."""
+
+    def _is_lost(self, node: Node) -> bool:
+        return node.directory.identity.frozen is None and super()._is_lost(node)
+
+
+class Recoveries:
+    """A kind of story."""
+
+    def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
+        self.world = world = World(seed)
+        world.hidden = f"{root}/"
+        self.root = root
+        self.network = Network(world)
+        size = world.rng.choice((3, 3, 3, 4, 5))
+        self.processes = [Process(world, self.network, f"m{number}", root) for number in range(size)]
+        self.admin = Owner(world, self.processes, size, restless=0.0)
+        self.admin.min_voters = 1
+        self.keeper = Loop(world, "sim")
+        self.oracle = Acknowledged()
+        self.parents: dict[str, str] = {}  # of clusters
+        self._ids: set[str] = set()  # of members that people have seen, or read of
+        self.ended = False
+        self._runs = self._keys = 0
+        for process in self.processes:
+            process.start()
+        self.keeper.after(0.2, self._administer)
+        self.keeper.after(1.0, self._write)
+        self.keeper.after(8.0, self._strike)
+        self.keeper.after(10.0, self._rescue_at_times)
+
+    def close(self) -> None:
+        for process in self.processes:
+            if process.up:
+                process.kill()
+
+    def run(self, events: int) -> None:
+        self.world.run(events)
+        self.ended = True
+        self.network.heal()
+        for process in self.processes:
+            if not process.up:
+                process.start()
+        if not self.world.run(400_000, 300.0, lambda: self.world.events % 50 == 0 and self.whole()):
+            raise violated("liveness", f"not whole after all had healed: {self.states()}")
+        self.world.reach("end: whole")
+
+    # -- the members
+
+    def _administer(self) -> None:
+        for process in self.processes:
+            if not process.up and process.died_of is not None:
+                process.start()
+        self.admin.round()
+        self.keeper.after(self.world.rng.uniform(0.3, 1.0), self._administer)
+
+    def whole(self) -> bool:
+        leader = self.admin.leader()
+        if leader is None or leader.node is None or leader.node.driver is None:
+            return False
+        core = leader.node.driver.core
+        voters = {m.id for m in core.committed_placed.configuration.voters}
+        return core.placed is core.committed_placed and all(
+            p.node is not None and p.node.node_id in voters and p.node.status().state == "Participating"
+            for p in self.processes
+        )
+
+    def states(self) -> str:
+        found = []
+        for process in self.processes:
+            status = process.node.status() if process.up and process.node is not None else None
+            found.append(
+                f"{status.node_id} {status.state} ({status.reason}) of {status.cluster_id}" if status else "down"
+            )
+        return "; ".join(found)
+
+    # -- the clients
+
+    def _write(self) -> None:
+        process = self.world.rng.choice(self.processes)
+        if process.up and process.node is not None and process.node.cluster_id is not None:
+            self._keys += 1
+            key = b"key-%06d" % self._keys
+            process.loop.create_task(self._put(process.node, key, process.node.cluster_id))
+        self.keeper.after(self.world.rng.uniform(0.02, 0.3), self._write)
+
+    async def _put(self, node: Node, key: bytes, cluster: str) -> None:
+        begun = self.world.now
+        try:
+            done = await node.propose(encode_put(key, b"value"))
+        except Refused:
+            return
+        self._check(lambda: self.oracle.add(key, cluster, done.revision, begun, self.world.now))
+
+    def _check(self, oracle: Callable[[], None]) -> None:
+        """In a task of a member, where nobody would hear of what is raised."""
+        try:
+            oracle()
+        except Violated as found:
+            self.world.found = found
+
+    # -- what happens to them
+
+    def _strike(self) -> None:
+        if self.ended:
+            return
+        rng = self.world.rng
+        rng.choice((self._kill, self._kill, self._cut, self._destroy, self._destroy_most))()
+        self.keeper.after(rng.expovariate(1 / 4.0), self._strike)
+
+    def _kill(self) -> None:
+        """Some of them come back late."""
+        process = self.world.rng.choice(self.processes)
+        if process.up:
+            process.kill(power=self.world.rng.random() < 0.5)
+            self._start_later(process, self.world.rng.choice((1.0, 15.0)))
+
+    def _start_later(self, process: Process, mean: float) -> None:
+        def start() -> None:
+            if not process.up:
+                process.start()
+
+        self.keeper.after(self.world.rng.expovariate(1 / mean), start)
+
+    def _cut(self) -> None:
+        names = [p.name for p in self.processes]
+        here = self.world.rng.sample(names, self.world.rng.randint(1, len(names) - 1))
+        self.network.cut = {(a, b) for a in names for b in names if (a in here) != (b in here)}
+        self.keeper.after(self.world.rng.expovariate(1 / 5.0), self.network.heal_cuts)
+
+    def _destroy(self) -> None:
+        self._destroy_disk_of(self.world.rng.choice(self.processes))
+
+    def _destroy_most(self) -> None:
+        for process in self.world.rng.sample(self.processes, len(self.processes) // 2 + 1):
+            self._destroy_disk_of(process)
+
+    def _destroy_disk_of(self, process: Process) -> None:
+        """Never the last one with what the newest cluster holds."""
+        newest = self.newest_cluster()
+        others = [p for p in self.processes if p is not process and self._holds(p, newest)]
+        if newest is None or not others:
+            return
+        self.world.reach("a disk was destroyed")
+        if process.up:
+            process.kill(power=True)
+        process.swap_disk(None)
+        self._start_later(process, self.world.rng.choice((0.5, 8.0)))
+
+    def newest_cluster(self) -> str | None:
+        found = [one.cluster_id for one in map(self.identity_of, self.processes) if one and one.cluster_id]
+        return next((one for one in found if one not in self.parents.values()), None)
+
+    def _holds(self, process: Process, cluster: str | None) -> bool:
+        """What was committed when it was founded, at least: a newcomer may have nothing yet."""
+        identity, node = self.identity_of(process), process.node
+        known = identity is not None and identity.cluster_id == cluster
+        return known and process.up and node is not None and node.status().last_index > 3
+
+    def identity_of(self, process: Process) -> Identity | None:
+        """What stands on its disk."""
+        path = process.disk.root / "identity"
+        identity = decode_identity(process.disk.contents(path)) if process.disk.exists(path) else None
+        if identity is not None and identity.succession is not None and identity.cluster_id is not None:
+            self.parents[identity.cluster_id] = identity.succession.old_cluster_id
+        return identity
+
+    # -- those who recover them
+
+    def _rescue_at_times(self) -> None:
+        self._runs += 1
+        self.keeper.create_task(self._rescue(f"run-{self._runs}"))
+        mean = 5.0 if self.ended else self.world.rng.choice((1.0, 12.0))
+        self.keeper.after(self.world.rng.expovariate(1 / mean), self._rescue_at_times)
+
+    async def _rescue(self, request_id: str) -> None:
+        rng = self.world.rng
+        left = 1000 if self.ended or rng.random() < 0.5 else rng.randrange(40)  # calls until the command is broken off
+        careless = not self.ended and rng.random() < 0.4
+        urls = [p.peer_url for p in self.processes]
+        here = rng.choice(self.processes)  # from whose machine the others can be reached, or not
+
+        async def drive(steps: Steps[Any]) -> Any:
+            nonlocal left
+            said: Said = None
+            while True:
+                try:
+                    call = steps.send(said)
+                except StopIteration as end:
+                    return end.value
+                left -= 1
+                if left < 0:
+                    raise BrokenOffError
+                said = await self._ask(call, here)
+
+        try:
+            found = await drive(survey(urls))
+            lost, successors = clusters_of([one for one in found.values() if isinstance(one, StatusAnswer)])
+            if len(lost) != 1:
+                self._give_up_frozen(found)
+                return
+            if not self.ended and rng.random() < 0.2:
+                await drive(
+                    cancel(request_id, lost[0], urls, self._gone(here), start_over=self._may_start_over(lost[0]))
+                )
+                self.world.reach("a recovery was cancelled, or tried to be")
+                return
+            if lost[0] not in successors:
+                if not careless and await drive(confirmed_leader(found)) is not None:
+                    if self.ended:  # a recovery that was broken off may have left members frozen beside the leader
+                        await drive(cancel(request_id, lost[0], urls, self._gone(here)))
+                    return
+                everybody = await drive(freeze(request_id, lost[0], urls))
+                judgement = everybody.judge(self._gone(here), start_over=self._may_start_over(lost[0]))
+                if not judgement.may_go_on:
+                    self.world.reach("a recovery was not allowed")
+                    return
+                done = await drive(recover(request_id, lost[0], everybody))
+                if isinstance(done, Refusal):
+                    self.world.reach(f"a recovery was refused: {done.code}")
+                    return
+                successors = {lost[0]: done.cluster_id}
+            statuses = {url: one for url, one in found.items() if isinstance(one, StatusAnswer)}
+            frozen = {u: s.node_id for u, s in statuses.items() if s.cluster_id == lost[0] and s.state is State.FROZEN}
+            await drive(reset(frozen, successors[lost[0]]))
+        except BrokenOffError:
+            self.world.reach("a recovery was broken off")
+
+    def _give_up_frozen(self, found: dict[str, StatusAnswer | Refusal]) -> None:
+        """Of a cluster that was recovered more than once, the last members of the first may still be frozen."""
+        for process in self.processes:
+            status = found.get(process.peer_url)
+            if isinstance(status, StatusAnswer) and status.cluster_id in self.parents.values() and process.up:
+                process.kill()
+                process.swap_disk(None)
+                process.start()
+
+    def _gone(self, person: Process) -> set[str]:
+        """Ids that are on no disk, if whoever is in their place answers or has an empty disk."""
+        here = {p.name: self.identity_of(p) for p in self.processes}
+        current = {one.node_id for one in here.values() if one is not None}
+        seen = {p.name for p in self.processes if self._reaches(person, p)}
+        seen |= {name for name, one in here.items() if one is None or one.cluster_id is None}
+        return {one for one in self._ids if one not in current and one.rpartition("-")[0] in seen}
+
+    def _may_start_over(self, lost: str) -> bool:
+        identities = map(self.identity_of, self.processes)
+        return all(one is None or one.cluster_id in (None, lost) for one in identities)
+
+    def _reaches(self, person: Process, process: Process) -> bool:
+        return process.up and process.node is not None and (person.name, process.name) not in self.network.cut
+
+    async def _ask(self, call: Call, person: Process) -> Said:
+        """Over a network that loses an answer now and then, from a member that may die."""
+        await asyncio.sleep(self.world.rng.uniform(0.001, 0.3))
+        process = next((p for p in self.processes if p.peer_url == call.url), None)
+        if process is None or process.node is None or not self._reaches(person, process):
+            return Refusal("", "it cannot be reached")
+        node, answer = process.node, self.keeper.create_future()
+
+        async def serve() -> None:
+            try:
+                said = await self._serve(process, node, call)
+            except Refused as e:
+                said = Refusal(e.code, e.why)
+            if not answer.done() and (self.ended or self.world.rng.random() > 0.03):
+                self.keeper.after(0.001, lambda: answer.done() or answer.set_result(said))
+
+        process.loop.create_task(serve())
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS):
+                said: Said = await answer
+                return said
+        except TimeoutError:
+            return Refusal("", "no answer")
+
+    async def _serve(self, process: Process, node: Node, call: Call) -> Said:
+        body: Any = call.body
+        match call.path.partition("?")[0]:
+            case "/admin/status":
+                self._ids.add(node.node_id)
+                return status_answer(node.status(), node.settings, node.tokens, None)
+            case "/admin/barrier":
+                index, term = await node.barrier(5.0)
+                return BarrierAnswer(index=index, term=term)
+            case "/admin/freeze":
+                frozen = await node.freeze(body.request_id, body.cluster_id, body.survivor)
+                self.world.reach("a member was frozen")
+                answer = frozen_answer(node.node_id, node.cluster_id, frozen)
+                self._ids.update(m.id for c in answer.configurations for m in (*c.voters, *c.learners, *c.outgoing))
+                return answer
+            case "/admin/unfreeze":
+                await node.unfreeze(body.request_id)
+                self.world.reach("a member was woken")
+                return None
+            case "/admin/reset":
+                node_id, quarantine = await node.reset(body.request_id, body.node_id, body.recovered_as)
+                return ResetAnswer(node_id=node_id, quarantine=quarantine)
+            case "/admin/recover":
+                return await self._recover(process, node, body)
+        raise AssertionError(call)
+
+    async def _recover(self, process: Process, node: Node, body: Any) -> RecoverAnswer:
+        """What any disk of the lost cluster holds of what it has acknowledged, the new cluster begins with."""
+        lost = node.cluster_id
+        disks = [p for p in self.processes if (one := self.identity_of(p)) is not None and one.cluster_id == lost]
+        held = {key for p in disks for key in keys_on(p)}.intersection(self.oracle.keys)
+        done = await node.recover_cluster(body.request_id, body.cluster_id, body.min_voters)
+        if node.cluster_id != lost:
+            self.world.reach("a cluster was recovered")
+            missing = sorted(held - keys_on(process))
+            self._check(lambda: check_kept(missing, process.name))
+        return RecoverAnswer(**done._asdict())
+
+
+def check_kept(missing: list[bytes], where: str) -> None:
+    if missing:
+        raise violated("kept", f"{missing} were acknowledged, and are on a disk, and {where} begins without them")
+
+
+def keys_on(process: Process) -> set[bytes]:
+    """In its log, and in its snapshots."""
+    disk = process.disk
+    entries = scan(disk.root / "wal", disk).recovered.entries if disk.exists(disk.root / "wal") else ()
+    data = [entry.data for entry in entries] + disk.snapshot_states()
+    return {key for part in data for key in KEY.findall(part)}
+
+
+class BrokenOffError(Exception):
+    """Somebody pressed Ctrl-C."""

@@ -1,0 +1,137 @@
+"""Hundreds of clusters, whatever happens to them: rules 1 to 27 under everything at once."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+from tests.simulation import __main__, soak
+from tests.simulation.checks.coverage import CRASHES, FIXED_SEEDS, FLOORS, POINTS, RESERVE_SEEDS
+from tests.simulation.runs import Shrunk, Told, run, run_all, shrink
+from tests.simulation.soak import KEPT
+from tools.ci import rotation
+
+ROOT = Path(__file__).resolve().parents[2]
+EVENTS = 20_000
+QUICK_SEEDS = FIXED_SEEDS[:20]
+
+
+@pytest.fixture(scope="module")
+def stories(request: pytest.FixtureRequest) -> list[Told]:
+    """The runs of the fixed seeds. Coverage is measured on these alone, so that it does not depend on the rotation."""
+    return list(run_all(QUICK_SEEDS if request.config.getoption("--quick") else FIXED_SEEDS, EVENTS))
+
+
+@pytest.mark.timeout(1200)
+def test_no_oracle_stops_a_story(stories: list[Told]) -> None:
+    check_no_failure(stories)
+
+
+@pytest.mark.whole_tier
+@pytest.mark.timeout(1200)
+def test_no_oracle_stops_a_rotating_seed() -> None:
+    """If a seed fails, fix the cause and add the seed to kept.json, because the next commit runs other seeds."""
+    check_no_failure(list(run_all(rotation.seeds(rotation.number()), EVENTS)))
+
+
+def check_no_failure(stories: list[Told]) -> None:
+    failed = [told for told in stories if told.failure]
+    for told in failed[:3]:
+        shrunk = shrink(told, EVENTS)
+        print(f"seed {told.seed}: {told.failure}", *shrunk.told.lines[-60:], f"again: {shrunk.command}", sep="\n")
+    assert not failed, [(told.seed, told.failure) for told in failed]
+    assert all(told.events >= EVENTS for told in stories)
+
+
+@pytest.mark.whole_tier
+@pytest.mark.timeout(1200)
+def test_every_point_is_reached(stories: list[Told]) -> None:
+    """Any change to the member changes what a seed does, so a rare point may need some of the reserve seeds."""
+    assert len(POINTS) >= 45
+    missing = set(POINTS).difference(*(+told.reached for told in stories))
+    for first in RESERVE_SEEDS[::20]:
+        if not missing:
+            break
+        print(f"running 20 more seeds from {first} to reach {sorted(missing)}")
+        further = list(run_all(range(first, first + 20), EVENTS))
+        check_no_failure(further)
+        missing.difference_update(*(+told.reached for told in further))
+    assert not missing
+
+
+@pytest.mark.whole_tier
+def test_much_happens(stories: list[Told]) -> None:
+    done: Counter[str] = sum((told.reached for told in stories), Counter())
+    done["crashes"] = sum(done[point] for point in CRASHES)
+    done["acknowledged writes"] = sum(told.acknowledged for told in stories)
+    for what, floor in FLOORS.items():
+        print(f"{done[what]:>9} {what} (at least {floor})")
+        assert done[what] >= floor, what
+
+
+def test_what_failed_once_fails_no_more() -> None:
+    """kept.json lists every seed that has failed, in a soak or in this tier."""
+    for one in json.loads(KEPT.read_text()):
+        told = run(one["seed"], one["events"], one["without"])
+        assert not told.failure, one
+
+
+def test_a_soak_keeps_what_fails(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    bad = run(3, 600)._replace(failure="Violated: [read] planted")
+    monkeypatch.setattr(soak, "KEPT", tmp_path / "kept.json")
+    soak.KEPT.write_text("[]")
+    monkeypatch.setattr(soak, "run_all", lambda seeds, events: iter([bad]))
+    monkeypatch.setattr(soak, "shrink", lambda told, events: Shrunk(told, 600, ("kill",)))
+    told = soak.soak(0.0, 5.0)
+    assert (told["seeds"], told["failed"], told["from"]) == (1, 1, 5000)
+    assert json.loads(soak.KEPT.read_text()) == [
+        {"seed": 3, "events": 600, "without": ["kill"], "what": "Violated: [read] planted"}
+    ]
+
+
+def test_a_script_is_played_again_by_its_first_line(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    bad = run(3, 600)._replace(failure="Violated: [read] planted")
+    monkeypatch.setattr(__main__, "shrink", lambda told, events, without: Shrunk(told, 600, ()))
+    __main__.tell_failure(bad, 20_000, [], tmp_path)
+    command, *lines = (tmp_path / "seed-3.txt").read_text().splitlines()
+    assert command.startswith("# .venv/bin/python -m tests.simulation ")
+    program = [sys.executable, *command.removeprefix("# .venv/bin/python ").split(), "--trace"]
+    told = subprocess.run(program, cwd=ROOT, capture_output=True, text=True).stdout.splitlines()
+    assert len(lines) > 50
+    assert told[: len(lines)] == lines
+
+
+def test_a_seed_is_a_run() -> None:
+    """Whatever the order of sets and dictionaries, and whatever was told before in the same process."""
+    program = "from tests.simulation.runs import run; print([run(s, 6000).fingerprint for s in (3, 17, 24)])"
+    told = [run(seed, 6000).fingerprint for seed in (24, 3, 17)]
+    paths = os.pathsep.join((str(ROOT), os.environ.get("PYTHONPATH", "")))
+    for order in ("0", "12345"):
+        environment = {**os.environ, "PYTHONHASHSEED": order, "PYTHONPATH": paths}
+        again = subprocess.run(
+            [sys.executable, "-c", program], env=environment, cwd=ROOT, capture_output=True, text=True
+        )
+        assert again.stdout.strip() == str([told[1], told[2], told[0]]), again.stderr
+
+
+def test_an_interrupt_ends_every_process_and_leaves_nothing() -> None:
+    """What Ctrl-C sends, in the middle of stories that would go on for minutes."""
+    program = [sys.executable, "-m", "tests.simulation", "--seeds", "9", "--events", "9000000"]
+    process = subprocess.Popen(program, cwd=ROOT, stderr=subprocess.PIPE, start_new_session=True)
+    children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+    disks: set[str] = set()
+    while len(disks) < 2 and process.poll() is None:
+        maps = [Path(f"/proc/{pid}/maps").read_text() for pid in children.read_text().split()]
+        disks = {found for one in maps for found in re.findall(r"(/\S+/oarlock-simulation-\w+)/", one)}
+        time.sleep(0.05)
+    os.killpg(process.pid, signal.SIGINT)
+    assert b"KeyboardInterrupt" in process.communicate(timeout=10)[1]
+    assert not [disk for disk in disks if Path(disk).exists()]

@@ -1,0 +1,1 @@
+"""Harnesses, models and fakes that several tiers of tests share."""

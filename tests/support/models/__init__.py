@@ -1,0 +1,1 @@
+"""Simple reference models against which the real code is compared."""
