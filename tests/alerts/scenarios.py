@@ -19,7 +19,7 @@ from tests.alerts.monitored_cluster import NAMES, Watched, watched
 from tests.apiserver.server import ApiServer
 from tests.chaos.commands import run
 from tests.chaos.syscalls import injected
-from tests.integration.copying import copy_directory
+from tests.integration.support.copied_directories import copy_directory
 from tests.support.process_cluster import MemberProcess, free_ports
 
 from oarlock_operator import crd, names
@@ -32,7 +32,7 @@ EXPIRES = "tests/charts/test_alerts.py::test_it_fires_for_a_real_member_until_th
 ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
     "OarlockCertificateExpires warning": EXPIRES,
     "OarlockCertificateExpires critical": EXPIRES,
-    "OarlockBackupTooOld warning": "tests/operator/test_backups.py::"
+    "OarlockBackupTooOld warning": "tests/operator/backups/test_backups.py::"
     "test_a_backup_is_overdue_from_its_time_until_one_succeeds",
 }
 
@@ -191,12 +191,12 @@ async def test_a_member_is_down(tmp_path: pathlib.Path) -> None:
 
 async def test_states_differ(tmp_path: pathlib.Path) -> None:
     """A command that comes to another result on each member. Remedy: the corrected class, on one after the other."""
-    options = "--machine", f"{ODD / 'odd.py'}:Drift"
+    options = "--machine", f"{ODD / 'support/buggy_machines.py'}:Drift"
     async with watched(tmp_path, *options, faster=UNHURRIED) as now:
         leader = now.cluster.members[await now.cluster.leader()]
         (await now.cluster.http.post(f"{leader.client_url}/v1/commands/add")).raise_for_status()
         await now.fires("OarlockStatesDiffer critical")
-        await restarted(now, "--machine", f"{ODD / 'odd_2.py'}:Drift")
+        await restarted(now, "--machine", f"{ODD / 'support/buggy_machines_fixed.py'}:Drift")
         await now.calms()
 
 

@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 from tests.apiserver.server import ApiServer
-from tests.operator import simkube
+from tests.operator.fake import api_server
+from tests.operator.fake.cluster import Sim
 from tests.operator.oracles import Eyes
-from tests.operator.sim import Sim
 
 from oarlock_operator import crd, names
 from oarlock_operator.k8s.client import Kube, KubeClient
@@ -74,10 +74,10 @@ async def real(server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
 def model(monkeypatch: pytest.MonkeyPatch) -> Port:
     """What the stories use. What the operator may never ask for is judged there, not here."""
     asked = dict.fromkeys(("applies", "creates", "deletes", "evicts"), lambda *_, **__: None)
-    monkeypatch.setattr(simkube, "oracles", SimpleNamespace(**asked))
+    monkeypatch.setattr(api_server, "oracles", SimpleNamespace(**asked))
     sim = Sim(nodes=0)
     sim.objects.clear()
-    return Port(simkube.FakeKube(sim, Eyes()), "default")
+    return Port(api_server.FakeKube(sim, Eyes()), "default")
 
 
 @pytest.fixture(params=["real", "model"])

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 import yaml
-from tests.apiserver import valid
+from tests.apiserver import schema_values
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.charts.rendering import CLUSTER, OPERATOR, template
@@ -64,7 +64,7 @@ def is_served(server: ApiServer, path: str) -> bool:
 
 
 def namespace(server: ApiServer, rng: random.Random) -> str:
-    name = valid.name(rng, 63, valid.NUMBERS)
+    name = schema_values.name(rng, 63, schema_values.NUMBERS)
     assert server.http.post("/api/v1/namespaces", json={"metadata": {"name": name}}).status_code in (201, 409)
     return name
 
@@ -135,8 +135,8 @@ def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, real: Port, seed: int) -> None:
     rng, kube = random.Random(seed), real.kube
-    where, spec = namespace(server, rng), valid.value(rng, spec_schema(names.PLURAL))
-    raw = await create(kube, names.KIND, where, valid.name(rng, 40), spec)
+    where, spec = namespace(server, rng), schema_values.value(rng, spec_schema(names.PLURAL))
+    raw = await create(kube, names.KIND, where, schema_values.name(rng, 40), spec)
     cluster = observe.cluster(raw)
     world = await create_children(kube, cluster)
     assert world.statefulset is not None
@@ -146,7 +146,11 @@ async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, r
     (claim,) = world.statefulset["spec"]["volumeClaimTemplates"]
     claim["metadata"] |= {"name": names.claim(cluster.name, 9), "namespace": where}
     backup = await create(
-        kube, names.BACKUP_KIND, where, valid.name(rng, 52), valid.value(rng, spec_schema(names.BACKUP_PLURAL))
+        kube,
+        names.BACKUP_KIND,
+        where,
+        schema_values.name(rng, 52),
+        schema_values.value(rng, spec_schema(names.BACKUP_PLURAL)),
     )
     others = [claim, pod_of(world.statefulset), pdb.budget(cluster, 2), client_secrets.secret(world, None, "token")]
     for manifest in (*others, *jobs(cluster, backup)):
@@ -160,7 +164,7 @@ def chart_values(rng: random.Random, chart: pathlib.Path) -> Manifest:
     if chart == CLUSTER:  # The chart passes these through, and only the CRD describes them.
         fields = spec_schema(names.PLURAL)["properties"]
         schema["properties"] |= {key: fields[key] for key in ("bootstrap", "finalBackupDestination", "job")}
-    values: Manifest = valid.value(rng, schema)
+    values: Manifest = schema_values.value(rng, schema)
     return values
 
 
@@ -170,9 +174,9 @@ def test_the_objects_of_valid_helm_values_are_accepted(
     server: ApiServer, tmp_path: pathlib.Path, chart: pathlib.Path, seed: int
 ) -> None:
     rng = random.Random(seed)
-    values, release = chart_values(rng, chart), valid.name(rng, 53, (*valid.NUMBERS, "a.b"))
+    values, release = chart_values(rng, chart), schema_values.name(rng, 53, (*schema_values.NUMBERS, "a.b"))
     if chart == CLUSTER and not re.fullmatch("[a-z][-a-z0-9]{0,39}", release):
-        values["name"] = valid.name(rng, 40)
+        values["name"] = schema_values.name(rng, 40)
     if values.get("watchNamespace"):
         values["watchNamespace"] = namespace(server, rng)
     copy = shutil.copytree(chart, tmp_path / chart.name)

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 from tests.apiserver.server import ApiServer
-from tests.operator.test_ending import ends, operator
+from tests.operator.manager.test_shutdown import ends, operator
 from tests.support.process_cluster import free_ports
 from tools.kube.prepare import kubeconfig
 

@@ -12,7 +12,7 @@ from tests.apiserver.server import ApiServer
 from tests.apiserver.test_contract import cluster, manifest
 from tests.apiserver.test_restart import install, until
 from tests.apiserver.test_users import raftuser
-from tests.operator.test_ending import ends, operator
+from tests.operator.manager.test_shutdown import ends, operator
 
 from oarlock_operator import names
 from oarlock_operator.controller import reconcile_errors

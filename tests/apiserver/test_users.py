@@ -10,8 +10,8 @@ from datetime import UTC, datetime
 from tests.apiserver.conftest import Port
 from tests.apiserver.test_contract import cluster, manifest, refused
 from tests.apiserver.test_watch import Passes, until
-from tests.operator.simaccess import Book
-from tests.operator.worlds import NAME, answer, configuration, world
+from tests.operator.builders import NAME, answer, configuration, world
+from tests.operator.fake.auth import Book
 
 from oarlock.wire.auth import AccessRequest, TokenModel, TokenRequest, TokensAnswer
 from oarlock_operator import names

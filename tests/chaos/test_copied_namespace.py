@@ -16,7 +16,15 @@ import sys
 from collections.abc import AsyncIterator, Sequence
 
 import pytest
-from tests.integration.copying import copy_directory, digests, events, eventually, keys_of, metric, writing
+from tests.integration.support.copied_directories import (
+    copy_directory,
+    digests,
+    events,
+    eventually,
+    keys_of,
+    metric,
+    writing,
+)
 from tests.support.process_cluster import PROGRAM, Cluster, MemberProcess, free_ports
 from tests.support.releases import python
 

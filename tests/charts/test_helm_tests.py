@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from tests.charts.rendering import CLUSTER, OPERATOR, manifests
-from tests.operator.certificates import authority
+from tests.operator.fake.foreign_certificates import authority
 
 PROGRAMS = {"served": OPERATOR, "writes": CLUSTER}
 MOUNT, SERVER = "/var/run/secrets/kubernetes.io/serviceaccount", "https://kubernetes.default.svc/"

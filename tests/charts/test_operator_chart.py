@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 from tests.charts.rendering import MONITORING, OPERATOR, REFUSED, ROOT, manifests, notes, restricted, run
-from tests.operator.worlds import world
+from tests.operator.builders import world
 
 from oarlock_operator import names
 from oarlock_operator.k8s import client

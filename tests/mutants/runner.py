@@ -87,12 +87,12 @@ def coordination(seed: int) -> tuple[str, str]:
 
 
 def operator(seed: int) -> tuple[str, str]:
-    from tests.operator import storm
+    from tests.operator import fuzzer
 
-    storm.quiet_logs()
+    fuzzer.quiet_logs()
     try:
-        storm.tell(seed)
-    except storm.Oracle as oracle:
+        fuzzer.tell(seed)
+    except fuzzer.Oracle as oracle:
         return oracle.name, str(oracle)
     except Exception as error:
         return verdicts.CRASH, repr(error)

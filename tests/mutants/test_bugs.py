@@ -50,7 +50,7 @@ def test_enough_bugs_of_each_room_are_left_to_a_search_of_many_histories() -> No
 
 
 def test_what_must_catch_a_bug_is_there() -> None:
-    """Oracles of the simulation, by the calls that raise them, and tests. The operator's are in its `test_proof.py`."""
+    """Oracles of the simulation, by the calls that raise them, and tests. The operator's are in its `test_fuzz_coverage.py`."""
     calls = [
         node
         for path in (ROOT / "tests/simulation").glob("*.py")

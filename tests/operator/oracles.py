@@ -10,9 +10,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from tests.operator import simtls
-from tests.operator.simcontrollers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
-from tests.operator.simraft import Disk, Group, Oracle
+from tests.operator.fake import tls
+from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
+from tests.operator.fake.raft import Disk, Group, Oracle
 
 from oarlock.wire import admin
 from oarlock.wire.admin import State
@@ -22,7 +22,7 @@ from oarlock_operator.resources.services import POD_NAME
 from oarlock_operator.state.observed import quorum
 
 if TYPE_CHECKING:
-    from tests.operator.sim import Sim
+    from tests.operator.fake.cluster import Sim
 
 Manifest = dict[str, Any]
 NAME = "demo"
@@ -455,7 +455,7 @@ def _reach(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
         return
     for name, pod in up.items():
         for other, asked in up.items():
-            if name != other and (why := simtls.reaches(sim, pod, asked, there[other].peer_url)):
+            if name != other and (why := tls.reaches(sim, pod, asked, there[other].peer_url)):
                 raise Oracle(f"N23: {name} does not reach {other} at {there[other].peer_url}: {why}")
 
 

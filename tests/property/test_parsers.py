@@ -24,7 +24,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel
 from tests.support.state_machine_driver import Driver
-from tests.unit.test_peers_messages import EXAMPLE_IDS, EXAMPLES
+from tests.unit.peers.test_messages import EXAMPLE_IDS, EXAMPLES
 
 from oarlock import Machine, Value, command
 from oarlock.api.http import parsing

@@ -220,7 +220,7 @@ def soak(hours: float) -> Result:
 
     began = time.time()
     longer = {**os.environ, "OARLOCK_RECIPES_SECONDS": str(hours * 3600)}
-    command = [sys.executable, "-m", "pytest", "-q", "-o", "timeout=0", "tests/integration/test_recipes.py"]
+    command = [sys.executable, "-m", "pytest", "-q", "-o", "timeout=0", "tests/integration/client/test_recipes.py"]
     recipes = subprocess.Popen(command, env=longer, cwd=tiers.ROOT)
     os.nice(10)  # the stories have no clock; the recipes' members must answer in time
     try:

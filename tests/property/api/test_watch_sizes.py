@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.support.models.kv_model import Model
-from tests.unit.test_api_watching import Client
+from tests.unit.api.test_watch import Client
 
 from oarlock.api.kv import watch_hub
 from oarlock.api.kv.responses import envelope

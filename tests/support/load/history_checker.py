@@ -1,7 +1,8 @@
 """The judge of a load: from what clients saw, was anything lost, doubled, promised away, or read too old?
 
 Rules of this module:
-* Pure functions of a history. Every kind of violation has a test in which it is found (unit/test_load_judge.py).
+* Pure functions of a history. Every kind of violation has a test in which it is found
+  (unit/tooling/test_history_checker.py).
 * A key has one writer. It numbers its values 1, 2, 3 ... and writes each with `If-Match` (the first with
   `If-None-Match: *`), so that of two writes on the same state at most one can ever take effect.
 * `not_applied` is a promise; a lost answer is `unknown` until a read or a later write tells.

@@ -1,0 +1,48 @@
+"""What the operator's process leaves behind at SIGTERM: Leases that its successor need not wait for."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from typing import Any
+
+import pytest
+from tests.apiserver.conftest import Port
+from tests.apiserver.server import ApiServer
+from tests.apiserver.test_contract import cluster
+from tests.operator.manager.test_shutdown import ends, operator
+
+
+async def holder(port: Port) -> Any:
+    lease = await port.kube.get("coordination.k8s.io/v1", "Lease", port.namespace, "oarlock-demo")
+    return lease["spec"]["holderIdentity"] if lease else ""
+
+
+async def held(port: Port) -> None:
+    async with asyncio.timeout(60):
+        while not await holder(port):  # noqa: ASYNC110  # nobody tells
+            await asyncio.sleep(0.1)
+
+
+async def test_leases_are_given_back(real: Port, server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OARLOCK_OPERATOR_WATCH_NAMESPACE", real.namespace)
+    await real.kube.create(cluster(real))
+    async with operator(server.kubeconfig) as process:
+        await held(real)
+        await ends(process)
+    assert await holder(real) == ""
+
+
+async def test_an_api_server_that_hangs_is_not_waited_for(
+    real: Port, server: ApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Longer than its pod has: it would be killed in the middle."""
+    monkeypatch.setenv("OARLOCK_OPERATOR_WATCH_NAMESPACE", real.namespace)
+    await real.kube.create(cluster(real))
+    async with operator(server.kubeconfig) as process:
+        await held(real)
+        server.signal("kube-apiserver", signal.SIGSTOP)
+        try:
+            await ends(process, within_seconds=25)
+        finally:
+            server.signal("kube-apiserver", signal.SIGCONT)

@@ -1,0 +1,64 @@
+"""All disks are lost, and a new cluster begins with a backup: by commands alone, as a person would do it (rule 35)."""
+
+from __future__ import annotations
+
+import pathlib
+
+import httpx
+import pytest
+from tests.integration.cli.test_cluster import Shell, _until_answers, running
+from tests.support.process_cluster import MemberProcess
+
+
+def begin_anew(members: list[MemberProcess]) -> None:
+    """On empty disks."""
+    for member in members:
+        member.kill()
+        member.wipe()
+        member.start()
+    for member in members:
+        _until_answers(member)
+
+
+@pytest.mark.slow
+def test_a_cluster_goes_on_from_its_backup(tmp_path: pathlib.Path) -> None:
+    backup = str(tmp_path / "backup")
+    with running(tmp_path, 3) as members, httpx.Client(base_url=members[0].client_url, trust_env=False) as http:
+        shell = Shell(tmp_path, members)
+
+        def bootstrap(*options: str) -> None:
+            shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--min-voters", "3", *options)
+            for member in members[1:]:
+                shell("member", "add", member.peer_url)
+
+        def items(member: MemberProcess) -> object:
+            return httpx.get(f"{member.client_url}/v1/kv", trust_env=False).json()["items"]
+
+        bootstrap()
+        for i in range(50):
+            http.put(f"/v1/kv/app/{i:03}", content=str(i)).raise_for_status()
+        lock = http.post("/v1/locks/nightly", json={"ttl_seconds": 600}).json()
+        http.put("/v1/kv/app/leased", content=b"x", params={"lease": lock["lease"]})
+        shell("snapshot", "save", backup)
+        kept = items(members[0])
+        lost = http.put("/v1/kv/app/000", content=b"lost")
+        assert lost.status_code == 200
+
+        begin_anew(members)
+        bootstrap("--from", backup)
+        assert [items(member) for member in members] == [kept] * 3
+        assert http.get("/v1/kv/app/000").text == "0"
+        late = http.put("/v1/kv/app/000", content=b"late", headers={"if-match": lost.headers["etag"]})
+        assert late.status_code == 412
+        watch = http.get("/v1/watch", params={"prefix": "app/", "from": lost.json()["revision"]})
+        assert (watch.status_code, watch.json()["code"]) == (410, "compacted")
+        assert http.post("/v1/locks/nightly", json={"ttl_seconds": 10}).json()["code"] == "held"
+        assert http.post("/v1/locks/nightly/keepalive", json={"token": lock["token"]}).status_code == 200
+        released = http.delete("/v1/locks/nightly", headers={"if-match": f'"{lock["token"]}"'})
+        assert released.status_code == 204
+        again = http.post("/v1/locks/nightly", json={"ttl_seconds": 10}).json()
+        assert again["token"] > lost.json()["revision"] + 2**40
+
+        begin_anew(members[:1])
+        shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--from", backup, "--prefix", "app/00")
+        assert shell("list", "--count", "-e", members[0].client_url) == "10"

@@ -1,0 +1,289 @@
+"""Awkward names, values, files and descriptors go through the commands, against a real member."""
+
+from __future__ import annotations
+
+import base64
+import fcntl
+import json
+import os
+import pathlib
+import pty
+import resource
+import shlex
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+import typer
+from tests.integration.support.commands import Shell, running
+from tests.support.process_cluster import OARLOCK
+from tests.unit.cli.test_formats import bytes_of_field
+
+from oarlock.cli.app import make
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE
+
+TEXTS = [
+    *("tenants/[acme]/", "routes[/api]", "app:lock:jobs", "a#b?c=d&e+f", "100%", "%2F", "../up", "a//b", "a b", "."),
+    *("cr\r", "two\nlines", "two\\nlines", "tab\t", "\x1b[2J", "\x9b2J", "a\u2028b", "\ufeffbom", "grün 鍵"),
+    *("base64:/w==", "9007199254740993", "1e400", "long " * 250),
+]
+AWKWARD = [*(text.encode() for text in TEXTS), b"caf\xe9", b"caf\\xe9", b"\xff\xfe"]
+VALUE_BYTES = 1536 * 1024
+
+
+@pytest.fixture(scope="module")
+def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
+    """One member with access rights, and an administrator's token."""
+    with running(tmp_path_factory.mktemp("member"), "m1") as members:
+        anonymous = Shell.of(members)
+        yield anonymous.having(OARLOCK_CLIENT_TOKEN=anonymous.output("auth", "enable").decode().strip())
+        assert members.complaints() == []
+
+
+def bytes_in(item: dict[str, Any], name: str) -> bytes:
+    return item[name].encode() if name in item else base64.b64decode(item[f"{name}_b64"])
+
+
+def pairs_of_json(output: bytes) -> list[tuple[bytes, bytes]]:
+    items = map(json.loads, output.decode().splitlines())
+    return [(bytes_in(item, "key"), bytes_in(item, "value")) for item in items]
+
+
+def pairs_of_text(output: bytes) -> list[tuple[bytes, ...]]:
+    return [tuple(map(bytes_of_field, line.split("\t")[-2:])) for line in output.decode().splitlines()]
+
+
+def in_new_interpreter(shell: Shell, *arguments: str | bytes, redirect: str = "") -> subprocess.CompletedProcess[bytes]:
+    """For what a forked process has decided already: its locale and its standard streams."""
+    command = ["sh", "-c", f'exec "$@" {redirect}', "sh", *OARLOCK, *arguments]
+    result = subprocess.run(command, env=shell.environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=120)
+    assert b"Traceback" not in result.stderr, result.stderr.decode(errors="replace")
+    return result
+
+
+def test_keys_and_values_survive_every_output_format(shell: Shell) -> None:
+    written = [(b"data/" + one, one) for one in AWKWARD]
+    revisions = [shell.output("put", key, value).strip() for key, value in written]
+    for key, value in written:
+        assert shell.output("get", key) == value
+    assert pairs_of_json(shell.output("get", "--json", b"data/caf\xe9")) == [(b"data/caf\xe9", b"caf\xe9")]
+    assert pairs_of_json(shell.output("list", "--json", "data/")) == sorted(written)
+    assert pairs_of_text(shell.output("list", "data/")) == sorted(written)
+    watch = ("watch", "--prefix", "data/", "--from", revisions[0])
+    assert pairs_of_json(shell.output(*watch, "--json", lines=len(written))) == written
+    assert pairs_of_text(shell.output(*watch, lines=len(written))) == written
+    for prefix in (b"data/caf\xe9", b"data/a#b?c=d&e+", b"data/%2"):
+        assert shell.output("list", "--count", prefix) == b"1\n"
+
+
+def test_list_crosses_pages_and_stops_at_its_limit(shell: Shell) -> None:
+    keys = [f"many/{number:04}" for number in range(1100)]
+    for start in range(0, len(keys), 110):
+        puts = [{"put": key, "value": ""} for key in keys[start : start + 110]]
+        shell.output("txn", stdin=json.dumps({"then": puts}).encode())
+    assert shell.output("list", "many/", "--keys-only").decode().split() == keys
+    assert shell.output("list", "many/", "--keys-only", "--stale", "--limit", "1001").decode().split() == keys[:1001]
+
+
+def test_token_list_shows_every_prefix(shell: Shell) -> None:
+    prefixes = [text for text in TEXTS if text.isprintable() and "\\" not in text]
+    shell.output("token", "create", "odd", *(f"--read={prefix}" for prefix in prefixes))
+    row = next(line for line in shell.output("token", "list").decode().splitlines() if line.startswith("odd "))
+    assert shlex.split(row) == ["odd", *prefixes, "never"]
+
+
+def test_name_never_selects_another_resource(shell: Shell) -> None:
+    shell.output("put", "kept", "1")
+    shell.output("token", "create", "web", "--read", "a")
+    for name in ("web#2", "web?x", "web/", "web\r", "w%65b", "../kv/kept", "..", ""):
+        assert shell.run("token", "revoke", name).returncode == USAGE
+        assert shell.run("lease", "revoke", name).returncode == USAGE
+    assert shell.output("get", "kept") == b"1"
+    shell.output("token", "revoke", "web")
+
+
+def test_seconds_keep_every_digit(shell: Shell) -> None:
+    shell.output("put", "timed", "1", "--ttl", "1234567.5")
+    assert b"\t1234567.5\n" in shell.output("lease", "list")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_transaction_is_sent_as_it_was_written(shell: Shell, encoding: str) -> None:
+    twice = '{"if": [{"key": "no", "exists": true}],\r\n "if": [], "then": [{"put": "guarded", "value": "1"}]}\r\n'
+    assert shell.run("txn", stdin=twice.encode(encoding)).returncode == FAILED
+    assert shell.run("get", "guarded").returncode == FAILED
+    shell.output("txn", "-", stdin=f'{{"then": [{{"put": "{encoding}", "value": "é"}}]}}\r\n'.encode(encoding))
+    assert shell.output("get", encoding) == "é".encode()
+
+
+@pytest.mark.parametrize("body", [b"", b"{", b"[" * 100_000, b'{"then": [{"put": "caf\xe9"}]}'], ids=len)
+def test_transaction_that_is_not_json_is_a_usage_error(shell: Shell, body: bytes) -> None:
+    assert shell.run("txn", stdin=body).returncode == USAGE
+
+
+# Each command with valid arguments, except for the one place that the awkward argument takes.
+PLACES = [
+    *("get {}", "get k --revision {}", "get k --token {}", "get k -e {}", "delete {}", "list {}", "list --limit {}"),
+    *("put k v --lease {}", "put k v --ttl {}", "put k v --idempotency-key {}", "put k --file {}", "txn {}"),
+    *("lease grant {}", "lease keepalive {}", "lease revoke {}", "lease list --token {}"),
+    *("token create {} --admin", "token create t --call {}", "token create t --admin --ttl {}", "token revoke {}"),
+    *("token list -o {}", "watch k --from 1 -e {}", "auth enable --name {}", "auth disable --token-file {}"),
+    *("member list --timeout {}", "member status -p {}", "member add {}", "member move {}", "member promote {}"),
+    *("member remove {}", "member transfer {}", "member replace m1 {}", "member reset {} http://127.0.0.1:1"),
+    *("cluster bootstrap --cluster-id {}", "cluster bootstrap --request-id {}", "cluster bootstrap --from {}"),
+    *("cluster recover --gone {}", "snapshot save {}/absent/file", "snapshot inspect {}"),
+]
+ARGUMENTS = [b"", b"caf\xe9[/b]\x1b[2J\r", b"nan", b"inf", b"1" + b"0" * 30, b".", b"x" * 70_000]
+
+
+def test_places_cover_every_command() -> None:
+    commands = typer.main.get_command(make()).commands  # type: ignore[attr-defined]
+    names = {f"{name} {sub}".strip() for name, one in commands.items() for sub in getattr(one, "commands", [""])}
+    missing = {name for name in names if not any(place.startswith(f"{name} ") for place in PLACES)}
+    assert missing == {"serve", "dev", "lock", "elect"}  # They run until they are stopped, and have their own tests.
+
+
+@pytest.mark.parametrize(
+    "argument",
+    [pytest.param(one, marks=[pytest.mark.slow] * (n > 1)) for n, one in enumerate(ARGUMENTS)],
+    ids=lambda one: repr(one[:8]),
+)
+def test_awkward_argument_gives_a_result_or_a_message(shell: Shell, argument: bytes) -> None:
+    for place in PLACES:
+        result = shell.run(*(word.replace(b"{}", argument) for word in place.encode().split()))
+        assert result.returncode in (0, FAILED, USAGE), (place, result.stderr[-500:])
+        assert result.returncode == 0 or result.stderr, place
+        assert not {0x1B, 0x0D} & set(result.stdout + result.stderr), place
+
+
+@pytest.mark.parametrize("command", [("get", "token"), ("lease", "list"), ("token", "list")])
+def test_token_from_a_windows_file_is_accepted(shell: Shell, command: tuple[str, ...]) -> None:
+    shell.output("put", "token", "1")
+    shell.having(OARLOCK_CLIENT_TOKEN=f"\ufeff{shell.variables['OARLOCK_CLIENT_TOKEN']}\r").output(*command)
+
+
+@pytest.mark.parametrize("output", ["text", "json"])
+def test_no_error_prints_a_secret(shell: Shell, output: str) -> None:
+    client = shell.variables["OARLOCK_CLIENT_TOKEN"]
+    cluster = pathlib.Path(shell.variables["OARLOCK_TOKEN_FILE"]).read_text()
+    other = shell.output("token", "create", f"other-{output}", "--admin").decode().strip()
+    with_password = "http://ann:hunter2@127.0.0.1:1"
+    for arguments in [
+        ("get", "k", "--token", f"{other}\nsecond line"),
+        ("lease", "list", "--token", f"Bearer {other}"),
+        ("get", "k", other),
+        ("get", "k", f"--token{client}"),
+        ("get", "k", "--revision", client),
+        ("token", "revoke", other),
+        ("member", "list", "--token-file", cluster),
+        ("member", "list", cluster),
+        (cluster,),
+        ("put", "k", "v", "-e", with_password),
+        ("member", "status", "-p", with_password),
+        ("snapshot", "save", os.devnull, "-e", with_password),
+    ]:
+        result = shell.run(*arguments, "-o", output)
+        printed = "".join(c for c in (result.stdout + result.stderr).decode() if c not in " \n│")  # Boxes wrap lines.
+        assert result.returncode != 0, arguments
+        assert not [one for one in (client[-20:], other[-20:], cluster, "hunter2") if one in printed], printed
+
+
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("put k --file /dev/zero", "too large"),
+        ("put k -", "too large"),
+        ("txn /dev/zero", "too large"),
+        ("txn", "too large"),
+        ("member list --token-file /dev/zero", "larger than"),
+        ("snapshot inspect /dev/zero", "no snapshot"),
+        ("cluster bootstrap --from -", "no snapshot"),
+    ],
+)
+def test_endless_input_is_rejected(shell: Shell, command: str, message: str) -> None:
+    def limit() -> None:
+        resource.setrlimit(resource.RLIMIT_DATA, (1 << 30, 1 << 30))
+        resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+
+    with open("/dev/zero", "rb") as zeros:
+        result = subprocess.run(
+            [*OARLOCK, *command.split()], env=shell.environment, stdin=zeros, capture_output=True, preexec_fn=limit
+        )
+    assert (result.returncode, message in result.stderr.decode()) == (FAILED, True), result.stderr
+
+
+def test_value_of_exactly_the_limit_is_stored(shell: Shell) -> None:
+    value = os.urandom(VALUE_BYTES)
+    shell.output("put", "largest", stdin=value)
+    refused = shell.run("put", "largest", "--json", stdin=value + b"x")
+    assert (refused.returncode, json.loads(refused.stderr)["code"]) == (FAILED, "request_too_large")
+    assert shell.output("get", "largest") == value
+
+
+def test_non_blocking_pipes_lose_no_bytes(shell: Shell) -> None:
+    value = os.urandom(1 << 20)
+    with tempfile.TemporaryFile() as other:
+        for command in ("put", "get"):
+            reading, writing = os.pipe()
+            with open(reading, "rb") as source, open(writing, "wb") as sink:
+                theirs = source if command == "put" else sink
+                fcntl.fcntl(theirs, fcntl.F_SETFL, os.O_NONBLOCK)
+                files = (source, other, other) if command == "put" else (other, sink, other)
+                process = shell.start(command, "piped", files=files)
+                theirs.close()
+                if command == "put":
+                    sink.write(value)
+                else:
+                    assert source.read() == value
+            assert process.wait(120) == 0
+
+
+def test_get_does_not_drive_a_terminal(shell: Shell) -> None:
+    shell.output("put", "escape", "a\x1b]0;title\x07\nb")
+    ours, theirs = pty.openpty()
+    with open(ours, "rb", buffering=0) as screen, open(theirs, "wb") as terminal:
+        assert shell.start("get", "escape", files=(terminal,) * 3).wait(120) == 0
+        assert screen.read(1000) == b"a\\x1b]0;title\\x07\r\nb\r\n"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "redirect", "code"),
+    [
+        (("put", "k"), "<&-", FAILED),
+        (("snapshot", "inspect", "-"), "<&-", FAILED),
+        (("list", "--count"), ">&-", FAILED),
+        (("put", "k", "v"), ">&-", UNKNOWN),
+        (("get", "--help"), ">/dev/full", FAILED),
+        (("snapshot", "save", os.devnull), "2>/dev/full", 0),
+    ],
+)
+def test_closed_or_full_stream_keeps_the_exit_code_true(
+    shell: Shell, arguments: tuple[str, ...], redirect: str, code: int
+) -> None:
+    assert in_new_interpreter(shell, *arguments, redirect=redirect).returncode == code
+
+
+def test_backup_can_have_any_file_name(shell: Shell, tmp_path: pathlib.Path) -> None:
+    file = tmp_path / os.fsdecode(b"caf\xe9 [b].snapshot")
+    shell.output("snapshot", "save", file)
+    assert json.loads(shell.output("snapshot", "inspect", file, "--json"))["size_bytes"] == file.stat().st_size
+
+
+@pytest.mark.parametrize(
+    "option", [b"--listen-ops=a..b:0", b"--data-dir=caf\xe9", b"--pod-uid=\xe9", b"--peer-url=http://127.0.0.1:1\xe9"]
+)
+def test_member_rejects_a_setting_that_it_cannot_encode(shell: Shell, tmp_path: pathlib.Path, option: bytes) -> None:
+    settings = [f"--listen-{port}=127.0.0.1:0" for port in ("client", "peer", "ops")]
+    settings += ["--name=m9", f"--data-dir={tmp_path}", f"--cluster-token-file={shell.variables['OARLOCK_TOKEN_FILE']}"]
+    option = option.replace(b"=caf", b"=%s/caf" % bytes(tmp_path))
+    assert shell.run("serve", *settings, option).returncode == USAGE
+
+
+def test_ascii_locale_changes_no_bytes(shell: Shell) -> None:
+    ascii_only = shell.having(LC_ALL="C", PYTHONUTF8="0", PYTHONCOERCECLOCALE="0")
+    assert in_new_interpreter(ascii_only, "put", "locale/grün", "鍵").returncode == 0
+    assert in_new_interpreter(ascii_only, "list", "locale/grü").stdout.decode() == "locale/grün\t鍵\n"
+    assert in_new_interpreter(ascii_only, "token", "create", "locale", "--read", "grün/").returncode == 0
+    assert " grün/ " in in_new_interpreter(ascii_only, "token", "list").stdout.decode()

@@ -1,0 +1,152 @@
+"""Every program of docs/recipes.md, as it stands there, while members and programs are killed.
+
+Nothing is lost, nothing doubled, and nothing stays held by a dead process. `OARLOCK_RECIPES_SECONDS` makes it last
+longer (`make test-long PART=soak`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import pathlib
+import random
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+
+import pytest
+from tests.support.process_cluster import Cluster, cluster
+
+from oarlock.client import Client, uuid7
+
+PAGE = (pathlib.Path(__file__).resolve().parents[3] / "docs/recipes.md").read_text()
+PROGRAMS = {re.match(r'"""(\w+)\.py', text)[1]: text for text in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)}  # type: ignore[index]
+SECONDS = float(os.environ.get("OARLOCK_RECIPES_SECONDS", "12"))
+PATIENCE_SECONDS = 120.0
+
+
+class Programs:
+    def __init__(self, root: pathlib.Path, endpoints: str) -> None:
+        self.root = root
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self._environment = {**os.environ, "OARLOCK_ENDPOINTS": endpoints}
+        for name, text in PROGRAMS.items():
+            (root / f"{name}.py").write_text(text)
+
+    def start(self, program: str, *arguments: str, name: str = "") -> subprocess.Popen[bytes]:
+        label = f"{program}-{name or len(self.running)}"
+        with (self.root / f"{label}.log").open("ab") as log:
+            command = [sys.executable, str(self.root / f"{program}.py"), *arguments]
+            self.running[label] = subprocess.Popen(command, env=self._environment, stdout=log, stderr=log)
+        return self.running[label]
+
+    def output(self, label: str) -> list[str]:
+        return (self.root / f"{label}.log").read_text().splitlines()
+
+    def end(self) -> None:
+        for process in self.running.values():
+            process.kill()
+            process.wait()
+
+
+@contextlib.contextmanager
+def programs(root: pathlib.Path, running: Cluster) -> Iterator[Programs]:
+    made = Programs(root, ",".join(member.client_url for member in running.members.values()))
+    try:
+        yield made
+    finally:
+        made.end()
+
+
+async def disturb(running: Cluster, made: Programs, rng: random.Random) -> None:
+    """Members die and come back, the leader first; so do programs that others can replace."""
+    end = time.monotonic() + SECONDS
+    while time.monotonic() < end:
+        await asyncio.sleep(rng.uniform(1.0, 2.0))
+        name = await running.leader() if rng.random() < 0.6 else rng.choice(list(running.members))
+        running.members[name].kill()
+        label = rng.choice(["leader-a", "leader-b", "worker-a", "worker-b", "service-b"])
+        made.running[label].kill()
+        made.running[label].wait()
+        await asyncio.sleep(rng.uniform(0.2, 1.5))
+        running.members[name].start()
+        program, _, who = label.partition("-")
+        made.start(program, who, *(["10.0.0.2:80"] if program == "service" else []), name=who)
+        await running.participating(name, seconds=PATIENCE_SECONDS)
+
+
+def test_they_are_short() -> None:
+    assert len(PROGRAMS) == 7
+    for name, text in PROGRAMS.items():
+        assert len(text.splitlines()) <= 30, name
+
+
+@pytest.mark.slow
+async def test_every_recipe_while_members_and_programs_die(tmp_path: pathlib.Path) -> None:
+    file = tmp_path / "ledger"
+    file.write_text("0 0")
+    rounds = int(SECONDS)
+    often = ("--snapshot-entries", "1000")  # or in an hour each start would read a longer log
+    async with cluster(tmp_path, "a", "b", "c", options=often) as running:
+        with programs(tmp_path, running) as made, Client(*made._environment["OARLOCK_ENDPOINTS"].split(",")) as store:
+            for who in ("a", "b"):
+                made.start("leader", who, name=who)
+                made.start("worker", who, name=who)
+                made.start("service", who, "10.0.0.2:80", name=who)
+                made.start("lock", str(file), str(rounds), name=who)
+                made.start("count", str(5 * rounds), name=who)
+                made.start("transfer", str(5 * rounds), name=who)
+            made.start("config", name="a")
+            feeding = asyncio.create_task(asyncio.to_thread(feed, store, 4 * rounds))
+            await disturb(running, made, random.Random(1))
+            jobs = await feeding
+            for label in [f"{program}-{who}" for program in ("lock", "count", "transfer") for who in ("a", "b")]:
+                code = await asyncio.to_thread(made.running[label].wait, PATIENCE_SECONDS + SECONDS)
+                assert code == 0, made.output(label)[-20:]
+            await asyncio.to_thread(judge, store, made, jobs, file, rounds)
+        assert running.complaints() == []
+
+
+def feed(store: Client, count: int) -> list[str]:
+    """Jobs, and changes of the configuration."""
+    patient = Client(*store._calls.urls, timeout=60)
+    jobs = []
+    with patient:
+        for number in range(count):
+            jobs.append(f"jobs/{uuid7()}")
+            patient.put(jobs[-1], f"job {number}")
+            patient.put("config/number", str(number))
+            time.sleep(SECONDS / count)
+    return jobs
+
+
+def until(true: object, what: str) -> None:
+    end = time.monotonic() + PATIENCE_SECONDS
+    while not true():  # type: ignore[operator]
+        assert time.monotonic() < end, what
+        time.sleep(0.1)
+
+
+def judge(store: Client, made: Programs, jobs: list[str], file: pathlib.Path, rounds: int) -> None:
+    until(lambda: not store.list("jobs/"), "jobs are left")
+    assert {item.key: item.text for item in store.list("done/")} == {
+        f"done/{job}": f"JOB {number}" for number, job in enumerate(jobs)
+    }
+    assert store.get("visits").text == str(10 * rounds)  # type: ignore[union-attr]
+    assert sum(int(item.text) for item in store.list("accounts/")) == 300
+    assert file.read_text().split()[1] == str(2 * rounds)
+    wanted = [str({"config/number": str(number)}) for number in range(len(jobs))]
+    until(lambda: (made.output("config-a") or [""])[-1].endswith(wanted[-1]), "the configuration is not told")
+    told = [line.partition(" ")[2] for line in made.output("config-a")]
+    assert told == wanted[-len(told) :], "each change once, from the first one that it knew"
+    assert len(told) > len(wanted) / 2
+
+    leader = made.running["leader-a" if store.leader("billing") == "a" else "leader-b"]
+    for process in (leader, made.running["service-a"]):
+        process.kill()
+    other = "b" if leader is made.running["leader-a"] else "a"
+    until(lambda: store.leader("billing") == other, "nobody leads after the leader's death")
+    until(lambda: [item.key for item in store.list("services/web/")] == ["services/web/b"], "a dead service is listed")

@@ -1,0 +1,147 @@
+"""Copied data directories of real members without Kubernetes (rules 38 and 39)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import pathlib
+import shutil
+from collections.abc import AsyncIterator
+
+import pytest
+from tests.integration.support.copied_directories import copy_directory, events, eventually, keys_of, metric, writing
+from tests.support import fork_server
+from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.releases import python
+
+NAMES = ("a", "b", "c")
+pytestmark = pytest.mark.slow
+
+
+@contextlib.asynccontextmanager
+async def copy_of(original: Cluster, *options: str) -> AsyncIterator[Cluster]:
+    """Runs copies of all directories on other ports. The copies are told where to find each other."""
+    (root := original.root / "copy").mkdir()
+    copy = Cluster(root)
+    shutil.copy(original.token_file, copy.token_file)
+    copy.http.headers = original.http.headers
+    try:
+        for name, member in original.members.items():
+            copy.members[name] = MemberProcess(name, root, copy.token_file)
+            await copy_directory(member, copy.members[name].directory)
+        for member in copy.members.values():
+            member.options = [*options, "--peers", urls_of(copy)]
+            member.start()
+        for name in copy.members:
+            await copy.answering(name)
+        yield copy
+    finally:
+        await copy.close()
+
+
+def urls_of(*clusters: Cluster) -> str:
+    return ",".join(member.peer_url for one in clusters for member in one.members.values())
+
+
+async def oarlock(running: Cluster, *arguments: str, peers: str = "") -> tuple[int, str]:
+    """Returns the exit code, and the output followed by the messages."""
+    options = "--token-file", str(running.token_file), "--peer", peers or urls_of(running)
+    done = await asyncio.to_thread(fork_server.run, *arguments, *options)
+    return done.returncode, f"{done.stdout}\n{done.stderr}"
+
+
+async def restart(running: Cluster, name: str, *options: str) -> dict[str, object]:
+    member = running.members[name]
+    assert await asyncio.to_thread(member.stop) == 0
+    member.options = list(options)
+    member.start()
+    return await running.answering(name)
+
+
+@pytest.mark.parametrize("scoped", [True, False], ids=["with scopes", "without scopes"])
+async def test_a_whole_copy_on_other_ports_becomes_an_independent_cluster(tmp_path: pathlib.Path, scoped: bool) -> None:
+    async with cluster(tmp_path, *NAMES, options=["--scope=prod"] if scoped else []) as original:
+        async with writing(original) as writes:
+            await writes.more()
+            copied = set(writes.acknowledged)
+            async with copy_of(original, *(["--scope=staging"] if scoped else [])) as copy:
+                for name, member in original.members.items():
+                    status = await copy.status(name)
+                    origin = "prod" if scoped else member.peer_url.removeprefix("http://")
+                    assert (status["state"], status["copied_from"]) == ("Copied", origin)
+                    assert (await original.status(name))["duplicates"] == ([] if scoped else [status["node_id"]])
+                    assert await metric(original, name, "oarlock_peer_duplicates") == (0 if scoped else 1)
+                _, shown = await oarlock(original, "member", "status", peers=urls_of(original, copy))
+                assert (shown.count(" Copied "), "rejected a duplicate of a-" in shown) == (3, not scoped), shown
+
+                code, why = await oarlock(copy, "member", "move", copy.members["a"].peer_url, peers=urls_of(original))
+                assert (code, "is a copy" in why) == (1, True), why
+                code, why = await oarlock(copy, "cluster", "recover", "--yes", peers=urls_of(original, copy))
+                assert (code, "is a copy and" in why) == (2, True), why
+                code, output = await oarlock(copy, "cluster", "recover", "--yes", "--json")
+                assert code == 0, output
+                assert len(json.JSONDecoder().raw_decode(output)[0]["voters"]) == 3
+                assert copied <= await keys_of(copy, "b")
+                await writes.more()
+                assert writes.acknowledged - await keys_of(copy, "b"), "the copy does not receive new writes"
+        for name, member in original.members.items():
+            assert writes.acknowledged <= await keys_of(original, name)
+            assert events(member, "member_frozen") == []
+        assert original.complaints() == []
+
+
+async def test_a_duplicate_that_runs_a_release_is_rejected(tmp_path: pathlib.Path) -> None:
+    """A release does not look for its own id, so only the other members can stop it."""
+    released = python("c3a9aec", tmp_path / "released")
+    async with cluster(tmp_path, *NAMES) as original:
+        (root := tmp_path / "copy").mkdir()
+        second = MemberProcess("c", root, original.token_file, python=released)
+        async with writing(original) as writes:
+            await copy_directory(original.members["c"], second.directory)
+            await original.participating(*NAMES)
+            await writes.more()
+            second.start()
+            try:
+                await eventually(lambda: all(events(original.members[name], "member_duplicated") for name in "ab"))
+                assert events(original.members["a"], "member_duplicated")[0]["one_of_them_at"] == second.peer_url
+                original.members["c"].kill()
+                await writes.more()
+                original.members["c"].start()
+                await original.participating(*NAMES)
+                refused = await original.http.put(f"{second.client_url}/v1/kv/copy", content=b"1")
+                assert refused.status_code == 503
+            finally:
+                second.kill()
+        assert writes.acknowledged <= await keys_of(original, "c")
+        assert original.complaints() == []
+
+
+async def test_a_release_opens_a_bound_directory_and_the_scope_survives_the_rollback(tmp_path: pathlib.Path) -> None:
+    """The release rewrites the identity file without the scope, because it gets a new pod uid."""
+    async with cluster(tmp_path, "a", "b", options=["--scope=prod"]) as running:
+        member, current = running.members["b"], running.python
+        member.python = python("c3a9aec", tmp_path / "released")
+        await restart(running, "b", "--pod-uid=new")
+        await running.participating("a", "b")
+        assert b"scope" not in (member.directory / "identity").read_bytes()
+        member.python = current
+        await restart(running, "b", "--scope=prod")
+        await running.participating("a", "b")
+        assert (await restart(running, "b", "--scope=staging"))["copied_from"] == "prod"
+
+
+async def test_a_scope_is_set_by_a_rolling_restart_and_then_binds_the_directory(tmp_path: pathlib.Path) -> None:
+    async with cluster(tmp_path, *NAMES) as running:
+        async with writing(running) as writes:
+            for name in NAMES:
+                await restart(running, name, "--scope=prod")
+                await running.participating(*NAMES)
+                await writes.more(10)
+            for options in (["--scope=staging"], []):
+                status = await restart(running, "c", *options)
+                assert (status["state"], status["copied_from"]) == ("Copied", "prod")
+            await restart(running, "c", "--scope=prod")
+            await running.participating(*NAMES)
+        assert writes.acknowledged <= await keys_of(running, "c")
+        assert [(await running.status(name))["duplicates"] for name in NAMES] == [[], [], []]

@@ -1,0 +1,143 @@
+"""Real members on an interpreter that has the system calls of macOS instead of those of Linux (see `tests/macos`)."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import httpx
+import pytest
+from tests import macos
+from tests.support.process_cluster import PROGRAM, Cluster, cluster, free_ports
+
+ROOT = Path(__file__).parents[3]
+NAMES = ("m1", "m2", "m3")
+PATIENCE_SECONDS = 120
+STORAGE_TESTS = ("test_storage_*", "test_machine_environment", "test_runtime_recovery", "test_cli_snapshots")
+
+
+@pytest.fixture
+def drive(tmp_path: Path) -> Path:
+    (tmp_path / "drive").mkdir()
+    return tmp_path / "drive"
+
+
+def wait_until(condition: Callable[[], object], what: str) -> None:
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.05)
+
+
+async def put(members: Cluster, keys: range) -> None:
+    url = members.members[await members.leader()].client_url
+    for key in keys:
+        response = await members.http.put(f"{url}/v1/kv/{key}", content=f"value {key}")
+        assert response.status_code == 201, response.text
+
+
+async def restart_and_check(members: Cluster, keys: range) -> None:
+    for member in members.members.values():
+        member.start()
+    await members.participating(*NAMES)
+    await members.ready(*NAMES)
+    for member in members.members.values():
+        values = [(await members.http.get(f"{member.client_url}/v1/kv/{key}")).text for key in keys]
+        assert values == [f"value {key}" for key in keys]
+
+
+async def test_cluster_keeps_its_data_through_kill_and_power_loss(tmp_path: Path, drive: Path) -> None:
+    async with cluster(tmp_path, *NAMES, python=macos.python(drive)) as members:
+        await put(members, range(10))
+        for member in members.members.values():
+            await members.http.get(f"{member.client_url}/v1/kv/9")  # The member has applied all ten writes after this.
+            snapshot = await members.http.get(f"{member.peer_url}/admin/snapshot")
+            assert snapshot.status_code == 200, snapshot.text
+            assert int(snapshot.headers["oarlock-snapshot-revision"]) >= 10
+        await put(members, range(10, 20))
+        for member in members.members.values():
+            member.kill()
+        await restart_and_check(members, range(20))
+
+        await put(members, range(20, 30))
+        assert members.members["m1"].stop() == 0  # After a clean stop, the next start trusts the LMDB file.
+        for member in members.members.values():
+            member.kill()
+        for member in members.members.values():
+            inode, snapshots = member.directory.stat().st_ino, list(member.directory.glob("snapshots/*/state.mdb"))
+            shutil.rmtree(member.directory)
+            macos.after_power_loss(drive, inode, member.directory)
+            assert snapshots
+            assert all(path.stat().st_size for path in snapshots)
+        assert (members.members["m1"].directory / "clean-stop").exists()
+        await restart_and_check(members, range(30))
+        assert members.complaints() == []
+        events = {line["event"] for member in members.members.values() for line in member.log_lines()}
+        assert not events & {"snapshot_damaged", "connections_reduced", "full_sync_unsupported"}
+
+
+async def test_write_is_not_acknowledged_before_full_sync_returns(tmp_path: Path, drive: Path) -> None:
+    async with cluster(tmp_path, "m1", python=macos.python(drive), options=["--request-timeout-ms=60000"]) as members:
+        member = members.members["m1"]
+        (drive / "hold").write_text("the held value")
+        request = members.http.put(f"{member.client_url}/v1/kv/key", content="the held value", timeout=60)
+        write = asyncio.create_task(request)
+        await asyncio.to_thread(wait_until, (drive / "held").exists, "F_FULLFSYNC of the log")
+        for _ in range(5):  # The member's event loop runs, so an early response would have been sent by now.
+            await members.status("m1")
+        assert not write.done()
+        (drive / "hold").unlink()
+        assert (await write).status_code == 201
+
+
+@pytest.mark.slow
+def test_storage_unit_tests_pass(tmp_path: Path) -> None:
+    files = [str(path) for name in STORAGE_TESTS for path in (ROOT / "tests/unit").glob(f"{name}.py")]
+    command = [*macos.python(), "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", *files]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout[-8000:] + done.stderr
+    assert re.search(r"^\d{3,} passed(, \d+ warnings?)? in ", done.stdout, re.M), done.stdout[-2000:]
+
+
+@pytest.mark.slow
+async def test_leader_contact_age_does_not_mix_clocks(tmp_path: Path) -> None:
+    """A member that has not found a leader since its start reports the time since its start."""
+    options = ["--election-timeout-ms=300"]
+    async with cluster(tmp_path, "m1", "m2", python=macos.python(), options=options) as members:
+        for member in members.members.values():
+            member.kill()
+        began, member = time.monotonic(), members.members["m1"]
+        member.start()
+        while (await members.answering("m1"))["leader_contact_age_seconds"] is not None:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        metrics = (await members.http.get(f"{member.ops_url}/metrics")).text
+        (age,) = re.findall(r"^oarlock\w*_leader_contact_age_seconds (.*)", metrics, re.M)
+        assert 0 < float(age) < time.monotonic() - began
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def test_dev_serves_and_its_members_stop_when_it_is_killed(tmp_path: Path) -> None:
+    (port,), log = free_ports(1), tmp_path / "log"
+    command = [*macos.python(), *PROGRAM, "dev", "--members=2", f"--dir={tmp_path / 'dev'}", f"--port={port}"]
+    with log.open("wb") as out:
+        dev = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
+    try:
+        wait_until(lambda: " leads" in log.read_text() or dev.poll() is not None, "a leader")
+        assert dev.poll() is None, log.read_text()
+        response = httpx.put(f"http://127.0.0.1:{port + 10}/v1/kv/key", content=b"value", timeout=30, trust_env=False)
+        assert response.status_code == 201
+    finally:
+        dev.kill()
+        dev.wait()
+    wait_until(lambda: not is_listening(port) and not is_listening(port + 10), "the members to stop")
+    assert all((tmp_path / "dev" / name / "clean-stop").exists() for name in ("m1", "m2"))

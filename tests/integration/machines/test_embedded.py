@@ -1,0 +1,239 @@
+"""Members inside other programs, under plain uvicorn, at a path of their own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, MutableMapping
+from typing import Any
+
+import httpx
+import pytest
+import structlog
+from examples.bank import Bank
+from examples.counter import Counter
+from tests.support.process_cluster import OARLOCK, free_ports
+
+import oarlock
+from oarlock import Member
+from oarlock.embedded.member import WATCH_SECONDS
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+PATIENCE_SECONDS = 60.0
+TOKEN = "a-secret-of-all"
+
+
+class Programs:
+    """Up to three programs with a member each, ended with the test."""
+
+    def __init__(self, home: pathlib.Path) -> None:
+        self.home = home
+        self.ports = free_ports(3)
+        self.urls = [f"http://127.0.0.1:{port}/x/y" for port in self.ports]
+        self.running: dict[int, subprocess.Popen[bytes]] = {}
+        self.http = httpx.Client(timeout=20, trust_env=False)
+
+    def start(self, number: int, *options: str, token: str = TOKEN) -> subprocess.Popen[bytes]:
+        about = {"URLS": ",".join(self.urls), "NUMBER": str(number), "HOME_DIR": str(self.home), "TOKEN": token}
+        command = [
+            sys.executable,
+            "-m",
+            "uvicorn",
+            "tests.integration.support.embedded_app:app",
+            "--port",
+            str(self.ports[number]),
+        ]
+        with self.log(number).open("ab") as log:
+            process = subprocess.Popen(
+                [*command, *options],
+                cwd=ROOT,
+                env={**os.environ, **about},
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        self.running[number] = process
+        return process
+
+    def log(self, number: int) -> pathlib.Path:
+        return self.home / f"b{number}.log"
+
+    def ask(self, number: int, method: str, path: str) -> Any:
+        answer = self.http.request(method, f"http://127.0.0.1:{self.ports[number]}{path}")
+        return answer.json() if answer.status_code == 200 else (answer.status_code, answer.json()["code"])
+
+    def until(self, true: Callable[[], object], what: str) -> None:
+        end = time.monotonic() + PATIENCE_SECONDS
+        while True:
+            try:
+                if true():
+                    return
+            except httpx.HTTPError:
+                pass
+            assert time.monotonic() < end, what + "".join(self.log(n).read_text()[-3000:] for n in self.running)
+            time.sleep(0.05)
+
+    def voters(self, number: int) -> list[str]:
+        return sorted(one[0].partition("-")[0] for one in self.ask(number, "GET", "/members") if one[2])
+
+    def leader(self, number: int) -> int:
+        return next(self.urls.index(one[1]) for one in self.ask(number, "GET", "/members") if one[3])
+
+
+@pytest.fixture
+def programs(tmp_path: pathlib.Path) -> Iterator[Programs]:
+    made = Programs(tmp_path)
+    try:
+        yield made
+    finally:
+        for process in made.running.values():
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # with the processes that uvicorn has started
+            process.wait()
+        made.http.close()
+
+
+@pytest.mark.slow
+def test_three_programs_are_a_cluster(programs: Programs) -> None:
+    for number in range(3):
+        programs.start(number)
+    programs.until(lambda: programs.voters(2) == ["b0", "b1", "b2"], "three voters")
+    assert programs.ask(1, "POST", "/open?who=ann&amount=5") == 5
+    assert programs.ask(2, "POST", "/open?who=ann&amount=5") == (409, "account_exists")
+    assert [programs.ask(0, "POST", "/once/k?who=bob&amount=7") for _ in range(2)] == [7, 7]
+    assert [programs.ask(n, "GET", "/balance/bob") for n in range(3)] == [7, 7, 7]
+    assert "no `await` inside" in programs.ask(0, "GET", "/late")
+
+    (programs.home / "token").write_text(TOKEN)
+    about = {**os.environ, "OARLOCK_TOKEN_FILE": str(programs.home / "token")}
+    listed = subprocess.run(
+        [*OARLOCK, "member", "list", "--peer", programs.urls[1]], env=about, capture_output=True, text=True, timeout=60
+    )
+    assert listed.returncode == 0, listed.stderr
+    assert listed.stdout.count("/x/y") >= 3
+
+    before = programs.leader(0)
+    assert programs.ask(before, "POST", "/transfer") is None
+    programs.until(lambda: programs.leader(before) != before, "another leads")
+
+    # It hands the leadership over while its server waits for the open streams: no election.
+    leader = programs.leader(0)
+    other = (leader + 1) % 3
+    with programs.http.stream("GET", f"http://127.0.0.1:{programs.ports[other]}/events") as stream:
+        told = stream.iter_lines()
+        programs.running[leader].send_signal(signal.SIGTERM)
+        assert programs.running.pop(leader).wait(10) in (0, -signal.SIGTERM)
+        leaders = (line for line in told if line.startswith("LeaderChanged") and "None" not in line)
+        assert f"b{leader}-" in next(leaders)
+        assert f"b{leader}-" not in next(leaders)
+    assert programs.ask(other, "POST", "/open?who=eve&amount=1") == 1
+
+    programs.start(leader)
+    programs.until(lambda: programs.ask(leader, "GET", "/balance/eve") == 1, "the one that came back has all")
+    third = (leader + 2) % 3
+    assert programs.ask(third, "POST", "/leave") is None
+    programs.until(lambda: len(programs.voters(other)) == 2, "one has left")
+
+
+@pytest.mark.slow
+def test_a_wrong_token_and_a_second_process_are_named(programs: Programs) -> None:
+    programs.start(0)
+    programs.start(1)
+    programs.start(2, token="another")
+    programs.until(lambda: "refuses the token" in programs.log(2).read_text(), "the token")
+    programs.running.pop(2).kill()
+    programs.running.pop(0).kill()
+    second = programs.start(0, "--workers", "2")
+    programs.until(lambda: "--workers 1" in programs.log(0).read_text(), "one process")
+    second.terminate()
+
+
+async def test_a_member_takes_nothing_of_its_program(tmp_path: pathlib.Path) -> None:
+    def settings() -> object:
+        signals = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]
+        return gc.get_threshold(), gc.get_freeze_count(), signals, logging.root.handlers[:], structlog.is_configured()
+
+    before = settings()
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    async with Member(Bank, name="b", data_dir=tmp_path / "b", url=url).lifespan():
+        assert settings() == before
+    assert settings() == before
+
+
+async def test_another_machines_data_is_left_alone(tmp_path: pathlib.Path) -> None:
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    first = Member(Bank, name="b", data_dir=tmp_path / "b", url=url)
+    async with first.lifespan():
+        assert first._node is not None
+        while first._node.status().state != "Idle":  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        await first._node.bootstrap("r", "bank", 1)  # nobody serves its URL here
+        first._joined.set()
+        assert await first.do(Bank.open, "ann", 1) == 1
+    second = Member(Counter, name="b", data_dir=tmp_path / "b", url=url)
+    async with second.lifespan():
+        async for event in second.events():
+            if "Outdated" in str(event):
+                assert "belongs to the machine 'Bank'" in str(event)
+                break
+    with pytest.raises(ValueError, match="needs the same token"):
+        Member(Bank, name="b", data_dir=tmp_path, url="http://10.0.0.1:8000")
+    with pytest.raises(oarlock.Error, match="has not been started"):
+        await Member(Bank, name="b", data_dir=tmp_path, url=url).do(Bank.open, "ann", 1)
+
+
+async def test_a_member_that_has_ended_leaves_nothing(tmp_path: pathlib.Path) -> None:
+    """Whether its start was cancelled, or two asked it to stop: the next one finds its directory free."""
+
+    def member() -> Member[Bank]:
+        urls = [f"http://127.0.0.1:{port}" for port in free_ports(2)]
+        return Member(Bank, name="b", data_dir=tmp_path / "b", url=urls[0], join=urls[::-1])
+
+    for turns in range(4):
+        starting = asyncio.create_task(member().start())
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        starting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await starting
+    threads = threading.active_count()
+    for _ in range(2):
+        one = member()
+        await one.start()
+        began = time.monotonic()
+        await asyncio.gather(one.stop(), one.stop())
+        assert time.monotonic() - began < 5
+    await asyncio.sleep(1.2)  # a thread looks once a second whether it is needed
+    assert not [thread for thread in threading.enumerate() if thread.name == "commands"], threads
+    with pytest.raises(ValueError, match="idempotency key"):
+        member().once(5)  # type: ignore[arg-type]
+
+
+async def test_a_server_that_closes_at_once_ends_the_streams_too(tmp_path: pathlib.Path) -> None:
+    """It may have been told to terminate before the member ever looked whether its port is open."""
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"  # closed
+    member = Member(Bank, name="b", data_dir=tmp_path / "b", url=url)
+
+    async def receive() -> dict[str, Any]:
+        return {"type": "http.disconnect"}
+
+    async def send(message: MutableMapping[str, Any]) -> None:
+        pass
+
+    async with member.lifespan():
+        assert member._node is not None
+        await asyncio.sleep(2 * WATCH_SECONDS)
+        assert not member._node.stopping, "the port opens after the member has started"
+        await member.asgi({"type": "http", "method": "GET", "path": "/x", "headers": []}, receive, send)
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while not member._node.stopping:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)

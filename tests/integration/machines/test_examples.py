@@ -1,0 +1,91 @@
+"""Each program in examples/ does what its first lines show: they are run as they stand, on other ports."""
+
+from __future__ import annotations
+
+import os
+import pathlib
+import re
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from tests.support.process_cluster import free_ports
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+BIN = pathlib.Path(sys.executable).parent
+PATIENCE_SECONDS = 60.0
+ELLIPSIS = "..."
+SERVERS = ("oarlock dev", "python ")
+
+
+def lines_of(example: str) -> list[tuple[str, str]]:
+    """(command, what it prints) of each line with a dollar sign."""
+    text = (ROOT / "examples" / example).read_text().split('"""')[1]
+    found: list[tuple[str, str]] = []
+    for line in (line.strip() for line in text.splitlines()):
+        if line.startswith("$ "):
+            found.append((line[2:], ""))
+        elif line and found:
+            found[-1] = (found[-1][0], line)
+    return found
+
+
+def moved(command: str, home: pathlib.Path, port: int) -> str:
+    """The same command with its ports and directories in this test's own."""
+    command = re.sub(r"localhost:(23[789]9)", lambda m: f"localhost:{port + int(m[1]) - 2379}", command)
+    command = re.sub(r"\b400(\d)\b", lambda m: str(port + int(m[1])), command)
+    return command.replace("~/", f"{home}/").replace("oarlock dev", f"oarlock dev --port {port}")
+
+
+@contextmanager
+def server(command: str, log: pathlib.Path) -> Iterator[None]:
+    """Until it serves; its members end with it."""
+    with log.open("wb") as out:
+        process = subprocess.Popen(
+            shlex.split(command), cwd=ROOT, env=_environment(), stdin=subprocess.DEVNULL, stdout=out, stderr=out
+        )
+    try:
+        end = time.monotonic() + PATIENCE_SECONDS
+        while not re.search(" leads|Uvicorn running", log.read_text()):
+            assert process.poll() is None, log.read_text()
+            assert time.monotonic() < end, log.read_text()
+            time.sleep(0.05)
+        yield
+    finally:
+        process.terminate()
+        process.wait(40)
+
+
+def _environment() -> dict[str, str]:
+    return {**os.environ, "PATH": f"{BIN}:{os.environ['PATH']}", "no_proxy": "*"}
+
+
+def _fits(said: str, expected: str) -> bool:
+    return re.fullmatch(".*".join(map(re.escape, expected.split(ELLIPSIS))), said) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("example", sorted(path.name for path in (ROOT / "examples").glob("*.py")))
+def test_an_example_does_what_it_says(example: str, tmp_path: pathlib.Path) -> None:
+    assert len((ROOT / "examples" / example).read_text().splitlines()) < 100
+    port = free_ports(1)[0]
+    with ExitStack() as servers:
+        for number, (command, expected) in enumerate(lines_of(example)):
+            command = moved(command, tmp_path, port)
+            if command.startswith(SERVERS):
+                servers.enter_context(server(command, tmp_path / f"{number}.log"))
+                continue
+            end = time.monotonic() + PATIENCE_SECONDS
+            while True:  # a server answers a moment before its member has joined
+                done = subprocess.run(
+                    [*shlex.split(command), "-sS"], env=_environment(), capture_output=True, text=True, timeout=60
+                )
+                if _fits(done.stdout, expected):
+                    break
+                assert example == "raftd.py", f"{command}\nsays {done.stdout}{done.stderr}\nnot  {expected}"
+                assert time.monotonic() < end, done.stdout + done.stderr
+                time.sleep(0.2)

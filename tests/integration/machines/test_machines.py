@@ -1,0 +1,132 @@
+"""Users' machines with mistakes, on real members; and `oarlock dev --reload`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import pathlib
+import subprocess
+import time
+
+import httpx
+import pytest
+from tests.support.process_cluster import OARLOCK, Cluster, cluster, free_ports
+
+HERE = pathlib.Path(__file__).parent
+PATIENCE_SECONDS = 60.0
+
+
+async def reason(running: Cluster, name: str, state: str) -> str:
+    """What a member says once it is in that state."""
+    async with asyncio.timeout(PATIENCE_SECONDS):
+        while (status := (await running.statuses()).get(name, {})).get("state") != state:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+    said: str = status["reason"]
+    return said
+
+
+async def test_a_machine_that_is_not_deterministic_is_found(tmp_path: pathlib.Path) -> None:
+    async with cluster(
+        tmp_path, "a", "b", "c", options=("--machine", f"{HERE / 'support/buggy_machines.py'}:Odd")
+    ) as running:
+        leader = await running.leader()
+        odd = next(name for name in "abc" if name != leader)
+        url = f"{running.members[odd].client_url}/v1/commands/add"
+        process = running.members[odd].process
+        assert process is not None
+        answer = await running.http.post(url, json={"odd": process.pid})
+        assert answer.status_code == 200, answer.text
+        assert "a clock, `random`" in await reason(running, odd, "Corrupt")
+
+
+@pytest.mark.slow
+async def test_members_that_differ_take_the_leaders_state_with_the_next_version(tmp_path: pathlib.Path) -> None:
+    async with cluster(
+        tmp_path, "a", "b", "c", options=("--machine", f"{HERE / 'support/buggy_machines.py'}:Drift")
+    ) as running:
+
+        async def said() -> set[int]:
+            urls = [f"{member.client_url}/v1/queries/say?consistency=stale" for member in running.members.values()]
+            return {(await running.http.get(url)).json()["result"] for url in urls}
+
+        async def add() -> None:
+            leader = running.members[await running.leader()]
+            assert (await running.http.post(f"{leader.client_url}/v1/commands/add")).status_code == 200
+
+        async def differing() -> set[bool]:
+            peers = (await running.status(await running.leader()))["peers"].values()
+            return {peer["diverged"] for peer in peers}
+
+        await add()
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while await differing() != {True}:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        assert len(await said()) == 3
+        for name, member in running.members.items():
+            assert member.stop() == 0
+            member.options = ["--machine", f"{HERE / 'support/buggy_machines_fixed.py'}:Drift"]
+            member.start()
+            await running.participating(name)
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while len(await said()) > 1 or await differing() != {False}:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        (before,) = await said()
+        await add()
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while await said() != {before + 1}:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+
+
+@pytest.mark.slow
+async def test_a_command_that_does_not_end_can_be_skipped(tmp_path: pathlib.Path) -> None:
+    machine = ("--machine", f"{HERE / 'support/buggy_machines.py'}:Endless")
+    async with cluster(tmp_path, "a", options=machine) as running:
+        member = running.members["a"]
+        commands = f"{member.client_url}/v1/commands"
+        assert (await running.http.post(f"{commands}/add")).json()["result"] == 1
+        with pytest.raises(httpx.TimeoutException):
+            await running.http.post(f"{commands}/spin", timeout=1)
+        end = time.monotonic() + PATIENCE_SECONDS
+        while not (told := [line for line in member.log_lines() if line["event"] == "command_stuck"]):
+            assert time.monotonic() < end
+            await asyncio.sleep(0.2)
+        assert (told[0]["command"], told[0]["index"]) == ("spin", 2)
+        member.kill()
+        member.start()  # and again, from its log
+        assert "--skip 2" in await reason(running, "a", "Replaying")
+        member.kill()
+        member.options = [*machine, "--skip", "2"]
+        member.start()
+        await running.participating("a")
+        assert (await running.http.post(f"{commands}/add")).json()["result"] == 2
+
+
+@pytest.mark.slow
+def test_dev_restarts_its_members_when_the_file_changes(tmp_path: pathlib.Path) -> None:
+    file, log, port = tmp_path / "word.py", tmp_path / "log", free_ports(1)[0]
+    text = (
+        "from oarlock import Machine, query\nclass Word(Machine):\n    @query\n    def say(self) -> str: return 'one'\n"
+    )
+    file.write_text(text)
+    command = [*OARLOCK, "dev", "--machine", f"{file}:Word", "--reload", "--port", str(port)]
+    with log.open("wb") as out:
+        process = subprocess.Popen(command, stdout=out, stderr=out)
+    try:
+        for word in ("one", "two"):
+            file.write_text(text.replace("one", word))
+            end = time.monotonic() + PATIENCE_SECONDS
+            said: list[str] = []
+            while said != 3 * [word]:
+                assert time.monotonic() < end, f"{said}\n{log.read_text()}"
+                said = [_said(port + 10 * number) for number in range(3)]
+                time.sleep(0.1)
+    finally:
+        process.terminate()
+        assert process.wait(40) == 0
+
+
+def _said(port: int) -> str:
+    try:
+        return str(httpx.get(f"http://127.0.0.1:{port}/v1/queries/say", trust_env=False).json().get("result"))
+    except (httpx.HTTPError, json.JSONDecodeError):
+        return ""

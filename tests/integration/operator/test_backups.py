@@ -1,0 +1,158 @@
+"""The program of a backup's Job, over real members, into a directory and into a real S3 server."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import pathlib
+from collections.abc import AsyncIterator, Iterator
+from datetime import UTC, datetime
+
+import httpx
+import pytest
+from tests.integration.support.operator_harness import PORTS, free_network
+from tests.s3 import server
+from tests.support.process_cluster import Cluster, MemberProcess, free_ports
+
+from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.api.backup import Destination
+from oarlock_operator.backups.job_protocol import MANIFEST, Beginning, Order, Taken
+from oarlock_operator.backups.worker.run_backup import Failed, take
+from oarlock_operator.backups.worker.run_restore import restore
+from oarlock_operator.backups.worker.stored_backups import delete
+from oarlock_operator.backups.worker.stores import Store, StoreError, store
+from oarlock_operator.state.observed import Endpoint
+
+DIRECTORY = "demo/20260101T000000Z-01234567"
+CLAIM = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups", "path": "raft"}})
+
+
+class Street(Cluster):
+    """Each member at an address of its own, with the ports that the operator knows."""
+
+    network = ""
+
+    def add(self, name: str) -> MemberProcess:
+        host = f"{self.network}.{len(self.members) + 1}"
+        member = MemberProcess(name, self.root, self.token_file, self.options, self.python, host, ports=PORTS)
+        self.members[name] = member
+        member.start()
+        return member
+
+
+@contextlib.contextmanager
+def place(kind: str, root: pathlib.Path) -> Iterator[tuple[Store, pathlib.Path]]:
+    """The store of one backup, and where its files lie."""
+    if kind == "claim":
+        yield store(CLAIM, DIRECTORY, {}, str(root / "claim")), root / "claim/raft" / DIRECTORY
+        return
+    if not server.buildable():
+        pytest.skip("needs Go, to compile an S3 server")
+    with server.serving(root / "s3", free_ports(1)[0], "backups") as running:
+        where = {"bucket": "backups", "prefix": "raft/", "endpoint": running.url}
+        kept = store(Destination.model_validate({"s3": where}), DIRECTORY, running.environment)
+        yield kept, running.objects / "backups/raft" / DIRECTORY
+
+
+def order(uid: str = "uid") -> Order:
+    return Order(action="take", backup="default/one", uid=uid, cluster="demo", destination=CLAIM, directory=DIRECTORY)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("kind", ["claim", pytest.param("s3", marks=pytest.mark.slow)])
+async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
+    monkeypatch.setenv("NO_PROXY", "*")
+    street = Street(tmp_path)
+    street.network = free_network()
+    members = Members(httpx.AsyncClient(trust_env=False))
+    now, sent = datetime(2026, 1, 1, tzinfo=UTC), list[tuple[int, int]]()
+    try:
+        await street.begin("a", "b", "c")
+        leader = await street.leader()
+        for number in range(12):
+            url = f"{street.members[leader].client_url}/v1/kv/{number}"
+            assert (await street.http.put(url, content=number.to_bytes() * 1_000_000)).is_success
+        committed, revision = (await street.status(leader))["commit_index"], (await street.status(leader))["revision"]
+        endpoints = [Endpoint(one.host, street.token) for one in street.members.values()]
+
+        async def taken(kept: Store, uid: str = "uid") -> Taken:
+            return await take(order(uid), endpoints, members, kept, lambda: now, lambda *args: sent.append(args))
+
+        with place(kind, tmp_path) as (kept, files):
+            first = await taken(kept)
+            data = (files / first.file).read_bytes()
+            assert (len(data), hashlib.sha256(data).hexdigest()) == (first.size_bytes, first.sha256)
+            assert Taken.model_validate_json((files / MANIFEST).read_bytes()) == first
+            assert first.index >= committed
+            assert first.revision == revision
+            assert first.source != (await street.status(await street.leader()))["node_id"]
+            assert sent[-1] == (len(data), len(data))
+            assert len(data) > 12_000_000, "it went in one part"
+
+            seed = street.add("new")
+            wanted = order().model_copy(
+                update={"action": "restore", "uid": "", "beginning": await begins(street, seed)}
+            )
+            restored = await restore(wanted, Endpoint(seed.host, street.token), members, kept, str(tmp_path))
+            assert restored.keys == 12
+            answer = await street.http.get(f"{seed.client_url}/v1/kv/11")
+            assert answer.content == b"\x0b" * 1_000_000
+            seed.kill()
+            del street.members[seed.name]
+
+            assert await taken(kept) == first, "one whose last words were lost is taken for what it is"
+            with pytest.raises(Failed, match="holds another backup"):
+                await taken(kept, "another")
+            (files / first.file).write_bytes(data[:-1])
+            second = await taken(kept)
+            assert second.file != first.file
+            assert sorted(await kept.names()) == sorted([second.file, MANIFEST]), "what was left over is deleted"
+
+            await kept.delete(MANIFEST)
+            monkeypatch.setattr(members, "snapshot_file", broken_off(members))
+            with pytest.raises(MemberError, match="broke off"):
+                await taken(kept)
+            monkeypatch.undo()
+            monkeypatch.setenv("NO_PROXY", "*")
+            assert MANIFEST not in await kept.names()
+            await delete(order(), kept)
+            assert await kept.names() == []
+    finally:
+        await members.close()
+        await street.close()
+
+
+async def begins(street: Street, seed: MemberProcess) -> Beginning:
+    node_id = (await street.answering(seed.name))["node_id"]
+    return Beginning(node_id=node_id, request_id="r", cluster_id="new", min_voters=1)
+
+
+def broken_off(members: Members) -> object:
+    """The answer of a member that dies in the middle of it."""
+    whole = members.snapshot_file
+
+    class Half:
+        def __init__(self, response: httpx.Response):
+            self.headers, self._response = response.headers, response
+
+        async def aiter_raw(self, size: int) -> AsyncIterator[bytes]:
+            count = 0
+            async for chunk in self._response.aiter_raw(size):
+                yield chunk
+                count += 1
+                if count > 9:
+                    raise httpx.ReadError("connection reset")
+
+    @contextlib.asynccontextmanager
+    async def half(endpoint: Endpoint) -> AsyncIterator[Half]:
+        async with whole(endpoint) as response:
+            yield Half(response)
+
+    return half
+
+
+def test_nobody_asks_a_machine_for_its_identity() -> None:
+    """Without credentials it would be the Node's."""
+    where = Destination.model_validate({"s3": {"bucket": "backups", "endpoint": "http://127.0.0.1:1"}})
+    with pytest.raises(StoreError, match="no credentials"):
+        store(where, DIRECTORY, {})

@@ -1,0 +1,320 @@
+"""A real Node whose disk runs short: history expires while nobody writes, and what is left over makes room (rules 5,
+20, 24, 28). The member's clock is moved by hand, and each round of housekeeping is the test's own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import errno
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from time import monotonic
+
+import pytest
+from tests.integration.runtime.test_node import PATIENCE, founded, never, settings, until
+
+from oarlock.kv import KvMachine, compaction, encode_put
+from oarlock.kv.metadata import REVISIONS
+from oarlock.kv.retention import RETAIN_MS
+from oarlock.machine.errors import OutOfSpace
+from oarlock.runtime.errors import Refused
+from oarlock.runtime.host import Host
+from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
+from oarlock.runtime.settings import NodeSettings
+from oarlock.storage.files import FileSystem, RealFiles
+from oarlock.storage.wal import Wal
+
+MB = 1_000_000
+
+
+class Clock:
+    def __init__(self) -> None:
+        self.ahead = 0.0
+
+    def __call__(self) -> float:
+        return monotonic() + self.ahead
+
+
+class SmallDisk(RealFiles):
+    """It says what would be free if it had `capacity_bytes`."""
+
+    def __init__(self, home: Path, capacity_bytes: int) -> None:
+        self.home, self.capacity_bytes = home, capacity_bytes
+
+    def free_bytes(self, path: Path) -> int:
+        used = 0
+        for file in self.home.rglob("*"):
+            with contextlib.suppress(FileNotFoundError):
+                used += file.stat().st_blocks * 512
+        return max(0, self.capacity_bytes - used)
+
+
+class Store:
+    """A cluster of one member, which keeps house only when it is told to."""
+
+    def __init__(self, node: Node, clock: Clock) -> None:
+        self.node, self.clock = node, clock
+
+    @property
+    def last_index(self) -> int:
+        assert self.node.driver is not None
+        return self.node.driver.core.last_index
+
+    @property
+    def low(self) -> bool:
+        return self.node.status().storage.low_on_space
+
+    async def put(self, key: bytes, value: bytes) -> None:
+        async with asyncio.timeout(PATIENCE):
+            await self.node.propose(encode_put(key, value))
+
+    async def keep_house(self, seconds: float = HOUSEKEEPING_SECONDS) -> None:
+        """A round, and what it proposed is applied."""
+        driver = self.node.driver
+        assert driver is not None
+        async with asyncio.timeout(PATIENCE):  # a write that is under way would look like a disk that hangs
+            while driver.core._state.durability.owed_since is not None:  # noqa: ASYNC110
+                await asyncio.sleep(0.001)
+        self.clock.ahead += seconds
+        driver.replica.tick(self.clock())
+        await housekeep(self.node)
+        assert self.node.housekeeping_failures == {}
+        async with asyncio.timeout(PATIENCE):
+            while (  # noqa: ASYNC110
+                not driver.chore.done()
+                or driver.environment.applied.index < self.last_index
+                or driver.snapshots._taking is not None
+                or driver.snapshots._checking is not None
+            ):
+                await asyncio.sleep(0.001)
+            await driver.in_log_thread(Wal.bytes)  # what was let go of is gone
+
+    async def fill(self) -> int:
+        """Rewrites one key until that is refused; how many times."""
+        for written in range(1000):
+            if self.low:
+                with pytest.raises(Refused, match="low on disk space"):
+                    await self.put(b"hot", bytes(MB))
+                return written
+            await self.put(b"hot", bytes(MB))
+            await self.keep_house()
+        raise AssertionError("the disk never fills")
+
+    def revisions(self) -> int:
+        """That the file holds."""
+        with self.node.environment.reader() as trees:
+            return int(trees.txn.stat(trees.named[REVISIONS])["entries"])
+
+
+@contextlib.asynccontextmanager
+async def store(path: Path, told: NodeSettings | None = None, files: FileSystem | None = None) -> AsyncIterator[Store]:
+    clock = Clock()
+    host = Host(monotonic=clock, files=files or RealFiles())
+    node = await Node.start(told or settings(path), KvMachine(), never, host)
+    try:
+        await founded(node)
+        assert node._running is not None
+        node._running.cancel()
+        yield Store(node, clock)
+    finally:
+        await node.stop()
+
+
+async def test_history_expires_while_nobody_writes_and_then_nothing_is_written(tmp_path: Path) -> None:
+    """Rule 28: cluster time stands still without entries; the one that is due carries the time that makes it due."""
+    async with store(tmp_path) as m:
+        for n in range(20):
+            await m.put(b"hot", b"%d" % n)
+        await m.keep_house()
+        assert m.revisions() == 20
+        before = m.last_index
+        await m.keep_house(RETAIN_MS / 1000 + 1)
+        await m.keep_house()
+        assert m.revisions() == 1
+        assert m.last_index == before + 1
+        for _ in range(20):
+            await m.keep_house(1000)
+        assert m.last_index == before + 1
+
+
+async def test_a_sweep_without_space_gets_the_ballast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rule 5: to free pages, LMDB writes a few first."""
+    async with store(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as m:
+        await m.put(b"hot", b"1")
+        await m.put(b"hot", b"2")
+        await m.keep_house()
+        ballast = m.node.directory.ballast
+        assert ballast.held_bytes() == 4096
+        sweep_all = compaction.sweep
+
+        def needs_room(*args: object) -> None:
+            if ballast.held_bytes():
+                raise OutOfSpace("no room")
+            sweep_all(*args)  # type: ignore[arg-type]
+
+        monkeypatch.setattr(compaction, "sweep", needs_room)
+        await m.keep_house(RETAIN_MS / 1000 + 1)
+        await m.keep_house()
+        assert m.revisions() == 2
+        await m.keep_house()
+        assert m.low
+        assert m.revisions() == 1
+        await m.keep_house()
+        assert not m.low
+        await m.keep_house()
+        assert ballast.held_bytes() == 4096
+
+
+async def test_a_sweep_for_which_the_ballast_is_too_small_gets_the_older_snapshots_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with store(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as m:
+        assert m.node.driver is not None
+        for value in (b"1", b"2"):
+            await m.put(b"hot", value)
+            await m.node.take_snapshot()
+        snapshots = tmp_path / "m/snapshots"
+        newest = m.node.driver.snapshots.newest
+        assert len(list(snapshots.iterdir())) == 2
+        sweep_all = compaction.sweep
+
+        def needs_room(*args: object) -> None:
+            if len(list(snapshots.iterdir())) > 1:
+                raise OutOfSpace("no room")
+            sweep_all(*args)  # type: ignore[arg-type]
+
+        monkeypatch.setattr(compaction, "sweep", needs_room)
+        await m.keep_house(RETAIN_MS / 1000 + 1)
+        for _ in range(6):
+            await m.keep_house()
+        assert m.revisions() == 1
+        assert m.node.driver.snapshots.newest is not None
+        assert newest is not None
+        assert m.node.driver.snapshots.newest.index >= newest.index, "the newest never goes"
+
+
+@pytest.mark.parametrize("live", [0, 5, 12], ids=lambda live: f"{live} MB of 100 are live")
+async def test_puts_are_taken_again_once_the_history_that_filled_the_disk_has_expired(
+    tmp_path: Path, live: int
+) -> None:
+    """Rules 5 and 20. What is live fits more than once: cleaning up may need the room of the older snapshot, and a
+    second time it finds a store whose file is large and empty."""
+    told = dataclasses.replace(
+        settings(tmp_path), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=MB
+    )
+    async with store(tmp_path, told, SmallDisk(tmp_path, 100 * MB)) as m:
+        driver = m.node.driver
+        assert driver is not None
+        await m.keep_house()
+        for n in range(live):
+            await m.put(b"live/%d" % n, bytes(MB))
+        for _ in range(3):
+            assert await m.fill() > 5
+            assert m.node.directory.files.free_bytes(tmp_path) > 8 * MB
+            await m.keep_house(RETAIN_MS / 1000 + 1)
+            for _ in range(30):
+                newest = driver.snapshots.newest
+                assert newest is not None
+                file = driver.snapshots.file_for(newest.digest)
+                assert file is not None
+                assert file.exists()
+                await m.keep_house()
+            taken = m.node.metrics.snapshots_taken
+            await m.put(b"hot", b"")
+            for _ in range(8):
+                await m.keep_house()
+            assert m.node.metrics.snapshots_taken == taken, "nothing is gained by another"
+
+
+async def test_what_a_removed_member_left_goes_before_puts_are_refused(tmp_path: Path) -> None:
+    """A volume that has been through four lives: the oldest goes first, no more than is needed, and what may be the
+    only correct copy stays, however full the disk."""
+    told = dataclasses.replace(settings(tmp_path), low_space_bytes=10 * MB, ballast_bytes=0)
+    files = SmallDisk(tmp_path, 1000 * MB)
+    async with store(tmp_path, told, files) as m:
+        node = m.node
+        for life, removed in enumerate((True, False, True, True)):
+            (node.directory.wal / "kept").write_bytes(bytes(20 * MB))
+            assert node.driver is not None
+            node.driver.replica.reports.states_alike = True  # as a leader says where there are others
+            await m.keep_house()
+            assert node.noting is not None
+            await node.noting
+            if removed:
+                node._told_removed("somebody")
+            else:
+                node.stale = "it is of another cluster"
+            await node.reset(f"reset {life}", node.node_id)
+            await founded(node, f"life {life}")
+            assert node._running is not None
+            node._running.cancel()
+
+        async def left() -> list[str]:
+            await m.keep_house()
+            return [one.name for one in node.status().storage.quarantines]
+
+        assert await left() == ["quarantine-1", "quarantine-2", "quarantine-3", "quarantine-4"]
+        files.capacity_bytes -= files.free_bytes(tmp_path) - 15 * MB
+        assert await left() == ["quarantine-2", "quarantine-3", "quarantine-4"]
+        assert not m.low
+        files.capacity_bytes -= 70 * MB
+        assert await left() == ["quarantine-2"]
+        assert (tmp_path / "m/quarantine-2/wal/kept").exists()
+
+
+class FullUntilDiscarded(RealFiles):
+    """No room for a directory as long as there is a quarantine."""
+
+    def __init__(self, home: Path) -> None:
+        self.home = home
+        self.refused = 0
+
+    def mkdir(self, path: Path) -> None:
+        if path.name == "snapshots" and (self.home / "quarantine-1").exists():
+            self.refused += 1
+            raise OSError(errno.ENOSPC, "full")
+        super().mkdir(path)
+
+
+async def test_a_start_on_a_full_disk_lets_go_of_what_a_removed_member_left(tmp_path: Path) -> None:
+    """Housekeeping begins only after it."""
+    async with store(tmp_path) as m:
+        assert m.node.driver is not None
+        m.node.driver.replica.reports.states_alike = True
+        await m.keep_house()
+        m.node._told_removed("somebody")
+        await m.node.reset("reset", m.node.node_id)
+        await until(m.node, "Idle")
+    (tmp_path / "m/snapshots").rmdir()
+    files = FullUntilDiscarded(tmp_path / "m")
+    async with store(tmp_path, files=files) as m:
+        assert files.refused == 1
+        await m.put(b"hot", b"1")
+
+
+class FullLog(RealFiles):
+    """While it is full, nothing more can be written to the log."""
+
+    full = False
+
+    def write_durably(self, handle: int, parts: Sequence[bytes], offset: int) -> None:
+        if self.full:
+            raise OSError(errno.ENOSPC, "full")
+        super().write_durably(handle, parts, offset)
+
+
+async def test_housekeeping_goes_on_while_a_write_waits_for_space(tmp_path: Path) -> None:
+    """Rule 5: what makes room is let go of there."""
+    files = FullLog()
+    async with store(tmp_path, files=files) as m:
+        files.full = True
+        write = m.node.propose(encode_put(b"hot", b"1"))
+        async with asyncio.timeout(PATIENCE):
+            while not m.node.driver.disk_full:  # noqa: ASYNC110
+                await asyncio.sleep(0.001)
+            await housekeep(m.node)
+            assert not write.done()
+            files.full = False
+            await write

@@ -1,0 +1,212 @@
+"""A member that is frozen for the recovery of a lost quorum takes part in nothing, whatever happens to it (rule 37)."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from tests.integration.runtime.test_node import add, count, founded, hello, never, running, settings, until
+
+from oarlock.kv import query
+from oarlock.kv.commands import encode_put
+from oarlock.kv.machine import KvMachine
+from oarlock.machine import Batch, Command, encode_batch
+from oarlock.machine.restore import LEAP
+from oarlock.peers.handshake import Verdict
+from oarlock.raft.types import Entry, EntryKind
+from oarlock.runtime import peer_admission
+from oarlock.runtime.admin import freeze as freezing
+from oarlock.runtime.admin.freeze import Frozen
+from oarlock.runtime.errors import Refused
+from oarlock.runtime.node import Node
+from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import Corrupt, NewerFormat
+from oarlock.storage.files import RealFiles
+from oarlock.storage.frame import Frame
+from oarlock.storage.wal import Wal
+
+
+async def freeze(node: Node, request_id: str, survivor: str | None = None) -> Frozen:
+    return await node.freeze(request_id, node.cluster_id or "", survivor)
+
+
+def written_format(path: Path) -> int:
+    return int(json.loads((path / "m" / "identity").read_bytes().partition(b"\n")[0])["format"])
+
+
+async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_path: Path) -> None:
+    async with running(tmp_path) as node:
+        await founded(node)
+        for _ in range(3):
+            await add(node, b"x")
+        acknowledged = node.status().applied_index
+        with pytest.raises(Refused, match="belongs to the cluster"):
+            await node.freeze("f1", "main+0")
+        frozen = await freeze(node, "f1")
+        assert not frozen.before
+        assert (await freeze(node, "f1")).before
+        held = frozen.held
+        assert (held.last_term, held.failure) == (node.status().term, None)
+        assert held.last_index >= acknowledged
+        assert [m.id for m in held.configurations[-1].configuration.voters] == [node.node_id]
+        status = node.status()
+        assert (status.state, status.ready, status.last_index) == ("Frozen", False, held.last_index)
+        assert "--cancel" in status.reason
+        with pytest.raises(Refused, match="frozen"):
+            await add(node, b"x")
+        assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
+    assert written_format(tmp_path) == 2, "an older version, which does not know the latch, must not start here"
+
+    async with running(tmp_path) as node:
+        await until(node, "Frozen")
+        assert (await freeze(node, "f2")).held == held
+        with pytest.raises(Refused, match="frozen by the request f2"):
+            await node.unfreeze("f1")
+        await node.unfreeze("f2")
+        await node.unfreeze("f2")
+        await until(node, "Participating")
+        assert written_format(tmp_path) == 1
+        assert await count(node, b"x") == 3
+        assert await add(node, b"x") == 4
+
+
+async def test_members_without_a_vote_are_not_frozen(tmp_path: Path) -> None:
+    async with running(tmp_path) as node:
+        await until(node, "Idle")
+        with pytest.raises(Refused, match="belongs to no cluster"):
+            await freeze(node, "f1")
+
+
+@contextlib.asynccontextmanager
+async def storing(path: Path) -> AsyncIterator[Node]:
+    node = await Node.start(settings(path), KvMachine(), never)
+    try:
+        yield node
+    finally:
+        await node.stop()
+
+
+async def put(node: Node, key: bytes, value: bytes) -> int:
+    return (await node.propose(encode_put(key, value))).revision
+
+
+async def value_of(node: Node, key: bytes) -> bytes | None:
+    await node.read()
+    with node.environment.reader() as trees:
+        found = query.get(trees, key)
+    return found.value if found else None
+
+
+async def test_a_cluster_is_recovered_from_its_frozen_member_once(tmp_path: Path) -> None:
+    async with storing(tmp_path) as node:
+        await founded(node)
+        before = await put(node, b"a", b"1")
+        await node.take_snapshot()
+        before = await put(node, b"b", b"2")
+        with pytest.raises(Refused, match="has not frozen this member"):
+            await node.recover_cluster("f1", "main", 1)
+        old_id, old_cluster = node.node_id, node.cluster_id
+        await freeze(node, "f1")
+        with pytest.raises(Refused, match="may be the last"):
+            await node.reset("r1", node.node_id)
+        with pytest.raises(Refused, match="still one of that very cluster"):
+            await node.reset("r1", node.node_id, node.cluster_id)
+        with pytest.raises(Refused, match="was not told that its data shall go on"):
+            await node.recover_cluster("f1", "main", 1)
+        assert (await freeze(node, "f1", old_id)).survivor == old_id
+        done = await node.recover_cluster("f1", "main", 1)
+        assert await node.recover_cluster("f1", "main", 1) == done
+        await until(node, "Participating")
+        assert (done.node_id, done.cluster_id) == (node.node_id, node.cluster_id)
+        assert (done.node_id != old_id, done.cluster_id != old_cluster) == (True, True)
+        assert node.status().recovered_from == old_cluster
+        assert [await value_of(node, key) for key in (b"a", b"b")] == [b"1", b"2"]
+        assert await put(node, b"c", b"3") > before + LEAP, "a revision of the lost tail would be given out again"
+        with pytest.raises(Refused, match="was recovered as"):
+            await node.unfreeze("f1")
+    async with storing(tmp_path) as node:
+        await until(node, "Participating")
+        assert (node.node_id, await value_of(node, b"c")) == (done.node_id, b"3")
+        assert (tmp_path / "m" / done.quarantine / "wal").is_dir()
+
+
+@pytest.mark.parametrize(("error", "outdated"), [(NewerFormat("it is newer"), True), (Corrupt("damaged"), False)])
+async def test_a_frozen_member_says_whether_a_newer_version_can_read_its_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception, outdated: bool
+) -> None:
+    def unreadable(*_: object) -> None:
+        raise error
+
+    async with running(tmp_path) as node:
+        await founded(node)
+        monkeypatch.setattr(freezing, "read_held", unreadable)
+        held = (await freeze(node, "f1")).held
+        assert held.failure is not None
+        assert held.outdated is outdated
+
+
+async def test_what_cannot_be_applied_is_refused_and_the_member_stays_frozen(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with storing(tmp_path) as node:
+        await founded(node)
+        await put(node, b"a", b"1")
+        while node.status().cluster_version < KvMachine.version:
+            await node.changed.wait()
+        await freeze(node, "f1")
+        await freeze(node, "f1", node.node_id)
+        with monkeypatch.context() as older:
+            older.setattr(KvMachine, "version", 1)
+            with pytest.raises(Refused, match="run a newer version"):
+                await node.recover_cluster("f1", "main", 1)
+        assert (await freeze(node, "f1")).before
+        assert not node.directory.successor.exists()
+        await node.unfreeze("f1")
+        await until(node, "Participating")
+        assert await value_of(node, b"a") == b"1"
+
+
+@pytest.mark.parametrize("error", [errno.EIO, errno.ENOSPC])
+async def test_a_disk_that_refuses_the_new_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: int) -> None:
+    """Rule 5: what a full disk refused was not done; after any other error, only the next start can tell."""
+    ended: list[str] = []
+
+    def broken(*_: object) -> None:
+        raise OSError(error, "no")
+
+    node = await Node.start(settings(tmp_path), KvMachine(), ended.append)
+    try:
+        await founded(node)
+        await freeze(node, "f1")
+        await freeze(node, "f1", node.node_id)
+        monkeypatch.setattr(DataDirectory, "succeed", broken)
+        with pytest.raises(Refused, match="could not take the place"):
+            await node.recover_cluster("f1", "main", 1)
+        assert len(ended) == (error == errno.EIO)
+        if not ended:
+            monkeypatch.undo()
+            await freeze(node, "f1")
+            assert (await node.recover_cluster("f1", "main", 1)).node_id == node.node_id
+    finally:
+        await node.stop()
+
+
+async def test_what_may_have_been_acknowledged_beyond_the_commit_index_survives(tmp_path: Path) -> None:
+    """A leader that is lost may have told its client, and not yet the others."""
+    async with storing(tmp_path) as node:
+        await founded(node)
+        last = (await freeze(node, "f1")).held
+        await freeze(node, "f1", node.node_id)
+    wal, found = Wal.open(tmp_path / "m" / "wal", RealFiles(), segment_bytes=1 << 20)
+    batch = encode_batch(Batch(0, (Command(encode_put(b"late", b"1")),)))
+    wal.append([Frame(found.hard_state, (Entry(last.last_index + 1, last.last_term, EntryKind.COMMANDS, 0, batch),))])
+    wal.close()
+    async with storing(tmp_path) as node:
+        assert (await freeze(node, "f1")).held.commit_index <= last.last_index
+        await node.recover_cluster("f1", "main", 1)
+        await until(node, "Participating")
+        assert await value_of(node, b"late") == b"1"

@@ -1,0 +1,349 @@
+"""RaftBackups and their schedules, as stories: once for each time, whole or not at all, and the newest stays."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from tests.operator.fake.backups import Crash, Land
+
+from oarlock_operator import names
+from oarlock_operator.api.backup import BackupRetention, ScheduleSpec
+from oarlock_operator.backups.schedules import FAILED_KEPT, Made, expired, following, missed, mistake
+
+PLACE = {"persistentVolumeClaim": {"claimName": "backups"}}
+BACKUP: dict[str, Any] = {"cluster": {"name": "demo"}, "destination": PLACE}
+ZONES = ("Etc/UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe")
+CRONS = ("*/7 * * * *", "30 2 * * *", "0 */6 * * *", "15 1,2,3 * * SUN", "0 0 1 * *")
+
+
+def schedule(cron: str = "0 * * * *", **fields: Any) -> ScheduleSpec:
+    return ScheduleSpec.model_validate({**BACKUP, "schedule": cron, **fields})
+
+
+moments = st.integers(0, 366 * 24 * 60).map(
+    lambda minutes: datetime(2026, 1, 1, tzinfo=UTC) + timedelta(minutes=minutes)
+)
+
+
+@settings(deadline=None, max_examples=50)
+@given(cron=st.sampled_from(CRONS), zone=st.sampled_from(ZONES), since=moments, minutes=st.integers(0, 60 * 24))
+def test_what_was_missed_is_the_last_time_that_has_come(cron: str, zone: str, since: datetime, minutes: int) -> None:
+    """Reading the schedule forwards and backwards says the same, also where clocks are put forward or back."""
+    spec, now, last = schedule(cron, timeZone=zone), since + timedelta(minutes=minutes), None
+    at = following(spec, since)
+    while at <= now:
+        last, at = at, following(spec, at)
+    assert missed(spec, since, now) == last
+
+
+def test_a_backup_at_a_certain_hour_is_made_once_a_day_when_clocks_change() -> None:
+    spec, at = schedule("30 2 * * *", timeZone="Europe/Berlin"), datetime(2026, 1, 1, tzinfo=UTC)
+    days = []
+    while at < datetime(2026, 12, 31, tzinfo=UTC):
+        at = following(spec, at)
+        days.append(at)
+    assert len(days) == 365
+    assert all(timedelta(hours=22) < b - a < timedelta(hours=26) for a, b in itertools.pairwise(days))
+
+
+def test_what_was_missed_too_long_ago_is_left_out() -> None:
+    spec, since = schedule(startingDeadlineSeconds=600), datetime(2026, 1, 1, 0, 30, tzinfo=UTC)
+    assert missed(spec, since, since + timedelta(minutes=40)) == since + timedelta(minutes=30)
+    assert missed(spec, since, since + timedelta(minutes=41)) is None
+
+
+@pytest.mark.parametrize(
+    ("cron", "zone"),
+    [("0 2 * JAN", "Etc/UTC"), ("0 0 2 * * *", "Etc/UTC"), ("0 2 30 2 *", "Etc/UTC"), ("0 2 * * *", "Moon")],
+)
+def test_a_schedule_that_names_no_times_says_so(cron: str, zone: str) -> None:
+    assert mistake(schedule(cron, timeZone=zone)).endswith(".")
+    assert not mistake(schedule())
+
+
+@given(
+    ages=st.lists(
+        st.tuples(st.integers(0, 100), st.sampled_from(["verified", "failed", ""])),
+        max_size=12,
+        unique_by=lambda one: one[0],
+    ),
+    keep=st.none() | st.integers(1, 5),
+    hours=st.none() | st.integers(1, 50),
+)
+def test_retention_keeps_what_it_is_told_to(ages: list[tuple[int, str]], keep: int | None, hours: int | None) -> None:
+    now = datetime(2026, 1, 10, tzinfo=UTC)
+    made = [
+        Made(str(age), now - timedelta(hours=age), verified=what == "verified", failed=what == "failed")
+        for age, what in ages
+    ]
+    retention = BackupRetention(keep_last=keep, max_age_seconds=hours and hours * 3600)
+    gone = expired(made, retention, now)
+    whole = sorted((one for one in made if one.verified), key=lambda one: one.at, reverse=True)
+    left = [one for one in whole if one not in gone]
+    assert left[:1] == whole[:1], "the newest verified one is gone"
+    assert left == whole[: len(left)], "an older one was kept in the place of a newer"
+    assert keep is None or len(left) <= keep
+    assert hours is None or all(now - one.at <= timedelta(hours=hours) for one in left[1:])
+    if keep is None and hours is None:
+        assert left == whole
+    assert not any(one.under_way for one in gone)
+    assert sum(one.failed for one in made if one not in gone) <= FAILED_KEPT
+
+
+def test_retention_keeps_the_last_backup_of_a_cluster_that_was_lost() -> None:
+    """One that began empty under its name is backed up by the same schedule."""
+    now = datetime(2026, 1, 10, tzinfo=UTC)
+    made = [
+        Made(f"{of}-{age}", now - timedelta(hours=age), verified=True, cluster_id=of)
+        for of, ages in (("new", range(9)), ("lost", range(9, 12)))
+        for age in ages
+    ]
+    gone = expired(made, BackupRetention(keep_last=2, max_age_seconds=3600), now)
+    assert [one.name for one in made if one not in gone] == ["new-0", "new-1", "lost-9"]
+
+
+async def live(land: Land, minutes: int, *, step: int = 1, until: Callable[[], bool] = lambda: False) -> None:
+    """The operator's passes while time goes by; it starts anew where it dies."""
+    passes = land.passes()
+    for _ in range(0, minutes, step):
+        land.now += timedelta(minutes=step)
+        land.work()
+        for _ in range(2):
+            try:
+                await passes.one_pass(woken=True)
+            except Crash:
+                passes = land.passes()
+        if until():
+            return
+
+
+async def test_a_backup_is_taken_and_stays_as_a_record() -> None:
+    land = Land()
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(land, 5)
+    assert land.condition("one")["reason"] == "ClusterNotFound"
+    land.add_cluster()
+    await live(land, 20)
+    said = land.condition("one")
+    assert (said["status"], said["reason"]) == ("True", "Verified"), said
+    status = land.objects[names.BACKUP_KIND, "one"]["status"]
+    assert (status["sizeBytes"], status["index"], status["clusterID"]) == (10, 7, "c")
+    land.now += timedelta(days=1)
+    await live(land, 5)
+    assert not land.of("Job"), "it was taken again"
+    land.remove((names.BACKUP_KIND, "one"))
+    await live(land, 5)
+    assert [files for files in land.stored.values() if files] == [{"data", "manifest"}], "what is stored shall stay"
+
+
+async def test_what_is_stored_goes_with_a_backup_that_says_so() -> None:
+    land = Land()
+    land.add_cluster()
+    land.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
+    await live(land, 20)
+    land.remove((names.BACKUP_KIND, "one"))
+    assert land.of(names.BACKUP_KIND), "it went before what is stored"
+    await live(land, 20)
+    assert not land.of(names.BACKUP_KIND)
+    assert not any(land.stored.values())
+
+
+async def test_its_pod_is_let_in_where_members_are() -> None:
+    """Taints, registries and policies are the same for it; the members' own labels are not."""
+    land = Land()
+    land.add_cluster()
+    pod = {"labels": {"team": "a"}, "tolerations": [{"key": "db"}], "imagePullSecrets": [{"name": "registry"}]}
+    land.objects[names.KIND, "demo"]["spec"]["pod"] = pod
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    await land.passes().one_pass(woken=True)
+    (job,) = land.of("Job")
+    template = job["spec"]["template"]
+    assert template["metadata"]["labels"]["team"] == "a"
+    assert {key: template["spec"][key] for key in ("tolerations", "imagePullSecrets")} == {
+        key: pod[key] for key in ("tolerations", "imagePullSecrets")
+    }
+    labels = template["metadata"]["labels"]
+    assert any(labels.get(key) != value for key, value in names.selector("demo").items()), "it looks like a member"
+
+
+async def test_a_second_pod_waits_for_the_end_of_the_first() -> None:
+    """Else one that was thought dead could delete what the other has just read back."""
+    land = Land()
+    land.add_cluster()
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(land, 20, until=lambda: ("Job", "one-take") in land.objects)
+    job = land.objects["Job", "one-take"]
+    assert job["spec"]["podReplacementPolicy"] == "Failed"
+    owner = {"kind": "Job", "uid": job["metadata"]["uid"]}
+    pod = land.put("Pod", "one-take-x", {"nodeName": "node-7"}, "v1", ownerReferences=[owner])
+    pod["status"] = {"phase": "Running"}
+    pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
+    await land.passes().one_pass(woken=True)
+    said = land.condition("one")
+    assert said["reason"] == "PodWaiting"
+    assert "kubectl delete node node-7." in said["message"]
+
+
+async def test_a_namespace_that_ends_is_not_held_up() -> None:
+    land = Land()
+    land.add_cluster()
+    land.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
+    await live(land, 20)
+    land.terminating = True
+    land.remove((names.BACKUP_KIND, "one"))
+    await live(land, 5)
+    assert not land.of(names.BACKUP_KIND)
+    assert [files for files in land.stored.values() if files] == [{"data", "manifest"}]
+
+
+async def test_a_failure_is_told_in_the_words_of_the_program() -> None:
+    land = Land(seed=1, trouble=1.0)
+    land.add_cluster()
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(land, 200, until=lambda: land.condition("one").get("status") == "False")
+    assert land.condition("one")["status"] == "False"
+    assert not any("manifest" in files for files in land.stored.values())
+
+
+async def test_a_schedule_is_silent_while_its_cluster_is_paused() -> None:
+    land = Land()
+    land.add_cluster()
+    land.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
+    land.objects[names.KIND, "demo"]["metadata"]["annotations"] = {names.PAUSED_ANNOTATION: "true"}
+    await live(land, 300, step=5)
+    said = land.objects[names.SCHEDULE_KIND, "hourly"]["status"]
+    assert not land.of(names.BACKUP_KIND)
+    assert "nextScheduleTime" not in said
+    assert said["conditions"][0]["reason"] == "ClusterPaused"
+    due = "oarlock_operator_backup_due_timestamp_seconds"
+    labels = {"namespace": "default", "cluster": "demo", "schedule": "hourly"}
+    assert land.metrics.registry.get_sample_value(due, labels) is None
+    land.objects[names.KIND, "demo"]["metadata"]["annotations"] = {}
+    await live(land, 30)
+    assert len(land.begun) == 1, "of five that were missed the last is made up for"
+    assert land.metrics.registry.get_sample_value(due, labels) is not None
+
+
+async def test_a_backup_is_overdue_from_its_time_until_one_succeeds() -> None:
+    """What OarlockBackupTooOld counts from; the remedy is room where backups are stored."""
+    land = Land(seed=1, trouble=1.0)
+    land.add_cluster()
+    land.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
+    first = land.now + timedelta(hours=1)
+    labels = {"namespace": "default", "cluster": "demo", "schedule": "hourly"}
+
+    def due() -> float | None:
+        return land.metrics.registry.get_sample_value("oarlock_operator_backup_due_timestamp_seconds", labels)
+
+    await live(land, 200)
+    assert land.of(names.BACKUP_KIND), "none was tried"
+    assert due() == first.timestamp(), "one that failed counts for none"
+    land.trouble = 0.0
+    await live(land, 90)
+    assert (due() or 0) > land.now.timestamp()
+
+
+async def test_a_cluster_begins_with_a_backup() -> None:
+    """Once `found` has written down who begins; another backup that is named meanwhile takes the place of the first."""
+    land = Land()
+    land.add_cluster()
+    cluster = land.objects[names.KIND, "demo"]
+    cluster["spec"]["bootstrap"] = {"restore": {**PLACE, "keyPrefix": "app/"}}
+    await live(land, 5)
+    assert not land.of("Job"), "nobody knows yet who begins"
+    latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
+    cluster["status"] = {"bootstrap": latch}
+    await land.passes().one_pass(woken=True)
+    (first,) = land.of("Job")
+    cluster["spec"]["bootstrap"]["restore"]["keyPrefix"] = ""
+    await land.passes().one_pass(woken=True)
+    assert "deletionTimestamp" in land.of("Job")[0]["metadata"]
+    await live(land, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restored")
+    assert land.began == ["r"]
+    assert first["metadata"]["uid"] not in {job["metadata"]["uid"] for job in land.of("Job")}
+    assert (cluster["status"]["restore"]["keys"], cluster["status"]["bootstrap"]) == (3, latch)
+    latch["clusterID"] = "c+1"
+    await live(land, 30)
+    assert land.began == ["r"]
+
+
+@pytest.mark.parametrize(("lost", "told"), [(False, ("Restored", 3)), (True, ("ResultLost", 0))])
+async def test_what_was_restored_is_told_though_the_cluster_exists_before_its_job_has_ended(
+    lost: bool, told: tuple[str, int]
+) -> None:
+    land = Land()
+    land.add_cluster()
+    cluster = land.objects[names.KIND, "demo"]
+    cluster["spec"]["bootstrap"] = {"restore": PLACE}
+    latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
+    cluster["status"] = {"bootstrap": latch}
+    await live(land, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restoring")
+    while not land.began:
+        land.work()
+    latch["clusterID"] = "c+1"
+    if lost:
+        land.remove(("Job", "demo-restore"))
+    await land.passes().one_pass(woken=True)
+    assert (cluster["status"]["restore"]["reason"], cluster["status"]["restore"]["keys"]) == told
+
+
+async def test_a_backup_stays_until_the_cluster_that_begins_with_it_exists() -> None:
+    land = Land()
+    land.add_cluster()
+    land.put(names.SCHEDULE_KIND, "often", {**BACKUP, "schedule": "*/10 * * * *", "retention": {"keepLast": 1}})
+    await live(land, 60, until=lambda: any("manifest" in files for files in land.stored.values()))
+    directory, files = next(iter(land.stored.items()))
+    where = {"persistentVolumeClaim": {"claimName": "backups", "path": f"{directory}/"}}
+    copy = land.put(names.KIND, "copy", {"replicas": 1, "bootstrap": {"restore": where}})
+    await live(land, 60)
+    assert len(land.stored) > 2
+    assert files == {"manifest", "data"}
+    copy["status"] = {"bootstrap": {"seed": "copy-0", "nodeID": "copy-0-a", "clusterID": "c+1"}}
+    await live(land, 60)
+    assert not files, "it has had its time"
+
+
+@pytest.mark.parametrize("seed", range(16))
+async def test_stories_of_schedules(seed: int) -> None:
+    """Failing Jobs, lost answers, an operator that dies anywhere: `Land` objects to what may never be."""
+    rng, land = random.Random(seed), Land(seed, trouble=0.2)
+    land.add_cluster()
+    spec = {
+        **BACKUP,
+        "schedule": rng.choice(["*/10 * * * *", "0 * * * *"]),
+        "concurrencyPolicy": rng.choice(["Allow", "Forbid", "Replace"]),
+        "retention": rng.choice([{"keepLast": 2}, {"maxAgeSeconds": 3600}, {}]),
+    }
+    land.put(names.SCHEDULE_KIND, "often", spec)
+    for _ in range(6):
+        if rng.random() < 0.5:
+            land.crash_in = rng.randrange(1, 6)
+        if rng.random() < 0.2:
+            land.now += timedelta(minutes=rng.randrange(200))  # nobody was there
+        await live(land, rng.randrange(20, 90), step=rng.choice([2, 5]))
+    land.trouble, land.crash_in = 0.0, None
+    await live(land, 120, step=4)
+    labels = {"namespace": "default", "cluster": "demo", "schedule": "often"}
+    last = land.metrics.registry.get_sample_value("oarlock_operator_backup_last_success_timestamp_seconds", labels)
+    assert last is not None
+    assert land.now.timestamp() - last < 2 * 3600, "it has come to rest without a backup"
+    whole = [files for files in land.stored.values() if "manifest" in files]
+    assert all(files == {"manifest", "data"} for files in whole)
+    if "keepLast" in spec["retention"]:
+        assert (
+            len(
+                [
+                    one
+                    for one in land.of(names.BACKUP_KIND)
+                    if land.condition(one["metadata"]["name"])["status"] == "True"
+                ]
+            )
+            <= 3
+        )

@@ -1,0 +1,322 @@
+"""`spec.finalBackup`: a RaftCluster goes once its last backup exists, and is never held up without a way out."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+from tests.operator.backups.test_backups import PLACE, live
+from tests.operator.fake.backups import Land
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
+from tests.operator.planner.test_volumes import healthy, ids, told
+
+from oarlock_operator import names
+from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.manager.backup_watch import BackupNews
+from oarlock_operator.metrics import Metrics
+
+CLUSTER, CLAIM = (names.KIND, "demo"), ("PersistentVolumeClaim", "data-demo-0")
+FOUNDED = {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
+ASKED = {"finalBackup": "Required", "finalBackupDestination": {**PLACE, "serviceAccountName": "writer"}}
+
+
+def settled(land: Land, *, when_deleted: str = "Delete", status: Any = FOUNDED, **spec: Any) -> None:
+    """A cluster with a pod, its StatefulSet and a claim."""
+    land.add_cluster()
+    cluster = land.objects[CLUSTER]
+    cluster["spec"] = {"replicas": 1, "storage": {"retention": {"whenDeleted": when_deleted}}, **ASKED, **spec}
+    cluster["status"] = dict(status)
+    uid = cluster["metadata"]["uid"]
+    owners = [names.owner("demo", uid)]
+    land.put("StatefulSet", "demo", {"replicas": 1}, "apps/v1", ownerReferences=owners)
+    land.objects["Pod", "demo-0"]["metadata"]["ownerReferences"] = owners
+    land.put(*CLAIM, {}, "v1", labels={names.CLUSTER_UID_LABEL: uid})
+
+
+def last(land: Land) -> list[dict[str, Any]]:
+    return [one for one in land.of(names.BACKUP_KIND) if names.FINAL_LABEL in one["metadata"].get("labels", {})]
+
+
+def said(land: Land) -> dict[str, str]:
+    return dict(land.objects[CLUSTER]["status"]["finalBackup"])
+
+
+def whole(land: Land) -> bool:
+    return any("manifest" in files for files in land.stored.values())
+
+
+@pytest.mark.parametrize("policy", ["Retain", "Delete"])
+async def test_a_cluster_goes_once_its_last_backup_exists(policy: str) -> None:
+    land = Land()
+    settled(land, when_deleted=policy)
+    await live(land, 3)
+    assert not last(land)
+    land.remove(CLUSTER)
+    await land.passes().one_pass(woken=True)
+    assert last(land)[0]["spec"]["serviceAccountName"] == "writer"
+    assert not land.objects[CLAIM]["metadata"].get("ownerReferences"), "it could go before its backup"
+    await live(land, 30)
+    assert CLUSTER not in land.objects
+    assert whole(land)
+    assert (CLAIM in land.objects) == (policy == "Retain")
+    assert land.condition(last(land)[0]["metadata"]["name"])["status"] == "True", "the record stays"
+
+
+async def test_a_backup_that_fails_is_tried_again_until_nobody_wants_it() -> None:
+    land = Land(seed=1, trouble=1.0)
+    settled(land)
+    land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+    land.remove(CLUSTER)
+    await live(land, 3 * 1440, step=5)
+    assert CLUSTER in land.objects
+    assert 5 < len(last(land)) < 20, "they pile up"
+    land.trouble = 0.0
+    await live(land, 60, until=lambda: said(land)["reason"] == "Failed")
+    assert "set spec.finalBackup to None" in said(land)["message"]
+    land.objects[CLUSTER]["spec"]["finalBackup"] = "None"
+    await live(land, 20)
+    assert CLUSTER not in land.objects
+    assert CLAIM not in land.objects, "as whenDeleted says"
+    assert not any(land.condition(one["metadata"]["name"])["status"] == "Unknown" for one in last(land))
+
+
+async def test_a_cluster_without_pods_keeps_its_claims() -> None:
+    """`--cascade=foreground` took them. A backup that was begun does not wait for the next cluster of this name."""
+    land = Land()
+    settled(land)
+    await live(land, 3)
+    land.remove(CLUSTER)
+    await land.passes().one_pass(woken=True)
+    assert last(land)
+    for key in (("StatefulSet", "demo"), ("Pod", "demo-0")):
+        land.remove(key)
+    await live(land, 10)
+    assert CLUSTER not in land.objects
+    assert CLAIM in land.objects
+    assert [one["reason"] for one in land.of("Event")] == ["NoFinalBackup"]
+    assert not last(land)
+
+
+async def test_a_cluster_that_hibernates_says_what_it_waits_for() -> None:
+    land = Land()
+    settled(land, hibernated=True)
+    land.remove(("Pod", "demo-0"))
+    await live(land, 3)
+    land.remove(CLUSTER)
+    await live(land, 60)
+    assert "once spec.hibernated is false" in said(land)["message"]
+    land.objects[CLUSTER]["spec"]["hibernated"] = False
+    land.put("Pod", "demo-0", {}, "v1", labels={names.CLUSTER_LABEL: "demo"})["status"] = {"phase": "Running"}
+    await live(land, 30)
+    assert CLUSTER not in land.objects
+    assert whole(land)
+
+
+@pytest.mark.parametrize("status", [{}, {"bootstrap": {"seed": "demo-0", "nodeID": "a"}}])
+async def test_a_cluster_that_never_held_anything_goes_at_once(status: Any) -> None:
+    land = Land()
+    settled(land, status=status, bootstrap={"restore": PLACE})
+    land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+    land.remove(CLUSTER)
+    await live(land, 5)
+    assert CLUSTER not in land.objects
+    assert not last(land)
+
+
+@pytest.mark.parametrize("paused", [False, True])
+async def test_a_namespace_that_ends_is_not_held_up(paused: bool) -> None:
+    land = Land()
+    settled(land)
+    await live(land, 3)
+    land.objects[CLUSTER]["metadata"]["annotations"] = {names.PAUSED_ANNOTATION: str(paused).lower()}
+    land.terminating = True
+    land.remove(CLUSTER)
+    await live(land, 3)
+    assert CLUSTER not in land.objects
+
+
+async def test_children_that_are_to_stay_are_left_alone() -> None:
+    """`--cascade=orphan`: Kubernetes has taken their owners away."""
+    land = Land()
+    settled(land)
+    await live(land, 3)
+    for (kind, _), one in land.objects.items():
+        if kind in ("StatefulSet", "Pod"):
+            one["metadata"]["ownerReferences"] = []
+    land.remove(CLUSTER)
+    await live(land, 5)
+    assert CLUSTER not in land.objects
+    assert {("StatefulSet", "demo"), ("Pod", "demo-0"), CLAIM} <= land.objects.keys()
+    assert not land.objects[CLAIM]["metadata"].get("ownerReferences")
+
+
+async def test_the_finalizer_stands_only_while_it_is_asked_for() -> None:
+    land = Land()
+    settled(land)
+    await live(land, 3)
+    assert land.objects[CLUSTER]["metadata"]["finalizers"] == [names.FINAL_FINALIZER]
+    land.objects[CLUSTER]["spec"]["finalBackup"] = "None"
+    await live(land, 3)
+    assert not land.objects[CLUSTER]["metadata"]["finalizers"]
+
+
+def test_whoever_asks_for_it_is_heard_once() -> None:
+    """A change of the status is no news, and a cluster without it needs no loop."""
+    woken = []
+
+    class Heard:
+        def cluster_seen(self, namespace: str, *_: Any) -> None:
+            woken.append(namespace)
+
+    news = BackupNews(Heard())  # type: ignore[arg-type]  # all that it calls
+    meta = {"namespace": "a", "uid": "u", "generation": 1}
+    asked: dict[str, Any] = {"metadata": meta, "spec": ASKED}
+    news.cluster({"metadata": meta, "spec": {"finalBackup": "None"}})
+    assert woken == []
+    for _ in range(2):
+        news.cluster(asked)
+    assert woken == ["a"]
+    news.cluster({**asked, "metadata": {**meta, "deletionTimestamp": "2026-01-01T00:00:00Z"}})
+    assert woken == ["a", "a"]
+
+
+@pytest.mark.parametrize("seed", range(12))
+async def test_stories_of_deletions(seed: int) -> None:
+    """Whatever fails meanwhile, and however often the operator dies: the claims go only after a backup is whole."""
+    rng, land = random.Random(seed), Land(seed, trouble=0.3)
+    settled(land)
+    await live(land, 10)
+    land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+    land.remove(CLUSTER)
+    for _ in range(30):
+        land.crash_in = rng.randrange(1, 5) if rng.random() < 0.7 else None
+        if rng.random() < 0.03 and CLUSTER in land.objects:
+            for key in (("StatefulSet", "demo"), ("Pod", "demo-0")):
+                land.objects.pop(key, None)
+        await live(land, 5)
+        assert whole(land) or CLAIM in land.objects, "the data is gone"
+    land.trouble, land.crash_in = 0.0, None
+    await live(land, 60)
+    assert CLUSTER not in land.objects
+    assert whole(land) or CLAIM in land.objects
+
+
+# ---- the loop of the cluster itself
+
+
+async def ending(**spec: Any) -> Sim:
+    sim = Sim(3, spec={**ASKED, **spec})
+    await sim.run(40)
+    cluster = sim.objects[(names.KIND, NAME)]
+    cluster["metadata"] |= {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [names.FINAL_FINALIZER]}
+    sim.touch(cluster)
+    return sim
+
+
+async def test_it_is_mended_until_its_last_backup_exists() -> None:
+    sim = await ending()
+    before = ids(sim)
+    sim.empty_disk(1)
+    await sim.run(40)
+    healthy(sim)
+    assert ids(sim) != before
+    last = {"reason": "Failed", "message": "The storage is full.", "name": "demo-last-1"}
+    sim.objects[(names.KIND, NAME)]["status"]["finalBackup"] = last
+    await sim.run(2)
+    said = told(sim, "Progressing")
+    assert (said.status, said.reason, said.message) == ("False", "FinalBackup", "The storage is full.")
+
+
+async def test_its_statefulset_stays_though_its_volumes_grow() -> None:
+    """Made anew for a larger claim template, it would be missing, and the cluster be carried by nobody."""
+    sim = await ending()
+    sim.edit(storage={"size": "50Gi"})
+    await sim.run(60)
+    assert ("StatefulSet", NAME) in sim.objects
+
+
+@pytest.mark.parametrize("why", ["orphan", "foregroundDeletion", "none"])
+async def test_nothing_is_made_again_for_a_cluster_that_is_not_waited_for(why: str) -> None:
+    sim = await ending()
+    cluster = sim.objects[(names.KIND, NAME)]
+    if why == "none":
+        sim.edit(finalBackup="None")
+    else:
+        cluster["metadata"]["finalizers"].append(why)
+        sim.touch(cluster)
+    del sim.objects[("Service", NAME)]
+    writes = len(sim.writes)
+    await sim.run(10)
+    assert len(sim.writes) == writes, sim.writes[writes:]
+
+
+async def test_claims_have_no_owner_before_the_last_backup() -> None:
+    """Kubernetes would delete them with `--cascade=foreground`."""
+    retention = {"whenDeleted": "Delete", "whenScaled": "Retain"}
+    sim = Sim(1, spec={"storage": {"size": "1Gi", "retention": retention}})
+    await sim.run(30)
+    claim = ("PersistentVolumeClaim", names.claim(NAME, 0))
+    assert sim.objects[claim]["metadata"]["ownerReferences"]
+    sim.edit(**ASKED)
+    await sim.run(10)
+    assert not sim.objects[claim]["metadata"].get("ownerReferences")
+
+
+class Both(FakeKube):
+    """As both loops see it. Of the RaftCluster itself, one writes the finalizer."""
+
+    async def apply(self, manifest: Manifest, **how: Any) -> Manifest:
+        key = (manifest["kind"], manifest["metadata"]["name"])
+        if key != (names.KIND, NAME) or how.get("subresource"):
+            return await super().apply(manifest, **how)
+        live = self.sim.objects[key]
+        live["metadata"]["finalizers"] = manifest["metadata"].get("finalizers", [])
+        self.sim.touch(live)
+        if "deletionTimestamp" in live["metadata"]:
+            self.sim.delete(key)
+        return live
+
+    async def merge(self, manifest: Manifest) -> Manifest:
+        live = self.sim.objects[manifest["kind"], manifest["metadata"]["name"]]
+        live["metadata"]["annotations"] = live["metadata"].get("annotations", {}) | manifest["metadata"]["annotations"]
+        return live
+
+
+async def test_both_loops_see_a_cluster_off() -> None:
+    """It is mended, backed up, and goes with its volumes, whatever the one does while the other looks."""
+    retention = {"whenDeleted": "Delete", "whenScaled": "Retain"}
+    sim = Sim(3, spec={**ASKED, "storage": {"size": "1Gi", "retention": retention}})
+    operator, cluster = sim.reconciler(), (names.KIND, NAME)
+
+    async def ask(ip: str) -> None:
+        return None
+
+    backups = BackupPasses(NAMESPACE, kube=Both(sim), image="a:1", metrics=Metrics(), wall=sim.wall, ask=ask)
+
+    async def both(passes: int) -> None:
+        for _ in range(passes):
+            if cluster in sim.objects:
+                await sim.run(1, operator)
+            await backups.one_pass(woken=True)
+
+    def owners() -> list[Any]:
+        return [one["metadata"].get("ownerReferences") for (kind, _), one in sim.objects.items() if kind == CLAIM[0]]
+
+    await both(40)
+    healthy(sim)
+    assert sim.objects[cluster]["metadata"]["finalizers"] == [names.FINAL_FINALIZER]
+    sim.delete(cluster)
+    sim.empty_disk(2)
+    await both(40)
+    healthy(sim)
+    assert not any(owners())
+    (last,) = [one for (kind, _), one in sim.objects.items() if kind == names.BACKUP_KIND]
+    times = {"observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z"}
+    done = {"type": "Succeeded", "status": "True", "reason": "Verified", "message": "It is stored.", **times}
+    last["status"] = {"conditions": [done]}
+    await both(10)
+    assert cluster not in sim.objects
+    sim.settle()
+    assert owners() == []

@@ -1,0 +1,427 @@
+"""The Jobs of backups in a restrictive namespace, and the statuses that report what keeps them from running."""
+
+from __future__ import annotations
+
+import json
+from datetime import timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from tests.operator.backups.test_backups import BACKUP, PLACE, live
+from tests.operator.backups.test_final_backup import CLUSTER, ending, last, said, settled
+from tests.operator.backups.test_records import DELETE, HOURLY, delete, finish, hours, kubernetes, stored, with_backup
+from tests.operator.backups.test_run_backup import Members
+from tests.operator.fake.backups import Land
+from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.planner.test_volumes import told
+
+from oarlock_operator import names
+from oarlock_operator.api.destination import Destination
+from oarlock_operator.backups import __main__ as program
+from oarlock_operator.backups import final_backup, plan
+from oarlock_operator.backups import status as statuses
+from oarlock_operator.backups.job_protocol import NAMESPACE_VARIABLE, Order, Outcome, Owner
+from oarlock_operator.backups.schedules import FAILED_KEPT
+from oarlock_operator.backups.worker.run_backup import take
+from oarlock_operator.backups.worker.stored_backups import Failed, find
+from oarlock_operator.backups.worker.stores import store
+from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.manager.backup_watch import BackupNews
+from oarlock_operator.state.observed import Endpoint
+
+QUOTA = "failed quota: small: must specify limits.cpu for: backup"
+LATCH = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
+
+
+async def passes(land: Land, count: int = 3) -> None:
+    """Runs the operator while no Job makes progress."""
+    loop = land.passes()
+    for _ in range(count):
+        land.now += timedelta(seconds=3)
+        await loop.one_pass(woken=True)
+
+
+def refuse(land: Land, job: str, pod: str = "x1") -> None:
+    """Posts the Event that the Job controller posts for a rejected pod."""
+    land.put("Event", f"{job}.{pod}", {}, "v1").update(
+        involvedObject={"uid": land.objects["Job", job]["metadata"]["uid"]},
+        reason="FailedCreate",
+        message=f'Error creating: pods "{job}-{pod}" is forbidden: {QUOTA}',
+        lastTimestamp=f"{land.now:%Y-%m-%dT%H:%M:%SZ}",
+    )
+
+
+def pod_of(land: Land, job: str, status: Manifest, containers: int = 1) -> Manifest:
+    owner = {"kind": "Job", "uid": land.objects["Job", job]["metadata"]["uid"]}
+    pod = land.put("Pod", f"{job}-x", {"containers": [{}] * containers}, "v1", ownerReferences=[owner])
+    pod["status"] = status
+    return pod
+
+
+def template(land: Land, job: str) -> Manifest:
+    return dict(land.objects["Job", job]["spec"]["template"]["spec"])
+
+
+async def taking(land: Land) -> None:
+    land.put(names.BACKUP_KIND, "one", dict(BACKUP))
+    await live(land, 20, until=lambda: ("Job", "one-take") in land.objects)
+
+
+async def restoring(**more: Any) -> tuple[Land, Manifest]:
+    land = kubernetes()
+    cluster = land.objects[CLUSTER]
+    cluster |= {"spec": {"bootstrap": {"restore": {**PLACE, **more}}}, "status": {"bootstrap": dict(LATCH)}}
+    await passes(land)
+    return land, cluster
+
+
+async def test_a_refused_pod_is_reported_and_new_settings_replace_its_job() -> None:
+    land = kubernetes()
+    await taking(land)
+    await passes(land)
+    assert land.condition("one")["reason"] == "Starting", "a Job without a pod is not running"
+    refuse(land, "one-take")
+    await passes(land)
+    stalled = land.condition("one", "Stalled")
+    assert (stalled["status"], stalled["reason"], land.condition("one")["reason"]) == (
+        "True",
+        "PodRefused",
+        "PodWaiting",
+    )
+    assert QUOTA in stalled["message"]
+    refuse(land, "one-take", "x2")
+    await passes(land)
+    assert land.condition("one", "Stalled") == stalled
+    resources = {"limits": {"cpu": "1"}}
+    land.objects[names.BACKUP_KIND, "one"]["spec"]["job"] = {"resources": resources}
+    await passes(land)
+    await finish(land)
+    assert template(land, "one-take")["containers"][0]["resources"] == resources
+    assert (land.condition("one")["status"], land.condition("one", "Stalled")) == ("True", {})
+
+
+async def test_a_pod_that_cannot_start_is_reported_with_its_cause() -> None:
+    land = kubernetes()
+    await taking(land)
+    waiting = {"reason": "CreateContainerConfigError", "message": 'secret "s3" not found'}
+    pod_of(
+        land, "one-take", {"phase": "Pending", "containerStatuses": [{"name": "backup", "state": {"waiting": waiting}}]}
+    )
+    await passes(land)
+    assert 'secret "s3" not found' in land.condition("one")["message"]
+    assert land.condition("one", "Stalled") == {}
+    land.now += timedelta(minutes=1)
+    await passes(land)
+    assert land.condition("one", "Stalled")["reason"] == "PodWaiting"
+
+
+async def test_a_refused_final_backup_is_reported_by_its_cluster() -> None:
+    land = Land()
+    settled(land)
+    await passes(land)
+    land.remove(CLUSTER)
+    await passes(land)
+    refuse(land, land.of("Job")[0]["metadata"]["name"])
+    await passes(land)
+    assert said(land)["reason"] == "JobStalled"
+    assert QUOTA in said(land)["message"]
+    land.objects[CLUSTER]["spec"]["finalBackupDestination"] = {**PLACE, "serviceAccountName": "corrected"}
+    await passes(land)
+    assert [one["spec"]["serviceAccountName"] for one in last(land)] == ["corrected"]
+
+
+async def test_a_refused_restore_is_reported_until_it_runs() -> None:
+    land, cluster = await restoring()
+    refuse(land, "demo-restore")
+    await passes(land)
+    assert cluster["status"]["restore"]["reason"] == "JobStalled"
+    assert QUOTA in cluster["status"]["restore"]["message"]
+    cluster["spec"]["job"] = {"resources": {}}
+    await passes(land)
+    await live(land, 10)
+    assert template(land, "demo-restore")["containers"][0]["resources"] == {}
+    assert cluster["status"]["restore"]["reason"] == "Restored"
+
+
+@pytest.mark.parametrize("field", ["restore", "finalBackup"])
+async def test_a_stalled_job_shows_in_the_conditions_of_the_cluster(field: str) -> None:
+    sim = await ending() if field == "finalBackup" else Sim(1, spec={"bootstrap": {"restore": PLACE}})
+    await sim.run(15)
+    sim.objects[names.KIND, NAME]["status"][field] = {"reason": "JobStalled", "message": QUOTA}
+    await sim.run(2)
+    found = told(sim, "Progressing")
+    assert (found.status, found.reason, found.message) == ("False", "JobStalled", QUOTA)
+
+
+async def test_the_deletion_job_keeps_the_settings_of_a_cluster_that_is_gone() -> None:
+    land = await with_backup()
+    land.objects[CLUSTER]["spec"] |= {
+        "pod": {"securityContext": {}, "nodeSelector": {"pool": "members"}, "tolerations": [{"key": "db"}]},
+        "job": {"nodeSelector": {"pool": "jobs"}, "labels": {names.CLUSTER_LABEL: "demo", "team": "a"}},
+    }
+    await passes(land)
+    land.remove(CLUSTER)
+    land.remove((names.BACKUP_KIND, "one"))
+    await live(land, 10, until=lambda: ("Job", "one-delete") in land.objects)
+    pod = template(land, "one-delete")
+    assert (pod["securityContext"], pod["nodeSelector"], pod["tolerations"]) == ({}, {"pool": "jobs"}, [{"key": "db"}])
+    labels = land.objects["Job", "one-delete"]["spec"]["template"]["metadata"]["labels"]
+    assert (labels["team"], labels.get(names.CLUSTER_LABEL)) == ("a", None)
+
+
+async def test_a_job_drops_its_user_id_where_that_is_rejected() -> None:
+    class OpenShift(Land):
+        async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest:
+            if dry_run and {"runAsUser", "fsGroup"} & manifest["spec"]["securityContext"].keys():
+                raise KubeError(403, "unable to validate against any security context constraint")
+            return await super().create(manifest, dry_run=dry_run)
+
+    for land, user in ((Land(), 65532), (OpenShift(), None)):
+        land.put(names.BACKUP_KIND, "one", BACKUP)
+        await passes(land)
+        context = template(land, "one-find")["securityContext"]
+        assert (context.get("runAsUser"), context["runAsNonRoot"]) == (user, True)
+
+
+def beside_sidecar(outcome: Outcome) -> Manifest:
+    ended = {"exitCode": int(bool(outcome.reason)), "message": outcome.model_dump_json()}
+    states = [{"name": "proxy", "state": {"running": {}}}, {"name": "backup", "state": {"terminated": ended}}]
+    return {"phase": "Running", "containerStatuses": states}
+
+
+async def test_a_sidecar_does_not_keep_a_backup_from_succeeding() -> None:
+    (taken,) = (await with_backup()).manifests.values()
+    land = kubernetes()
+    await taking(land)
+    pod_of(land, "one-take", beside_sidecar(Outcome(location="here", taken=taken)), containers=2)
+    await passes(land)
+    assert land.condition("one")["reason"] == "Verified"
+    assert "deletionTimestamp" in land.objects["Job", "one-take"]["metadata"], "the sidecar runs on"
+
+
+@pytest.mark.parametrize(("failed_before", "result"), [(0, "Unknown"), (3, "False")])
+async def test_a_sidecar_does_not_keep_a_failed_attempt_from_ending(failed_before: int, result: str) -> None:
+    land = kubernetes()
+    await taking(land)
+    land.objects["Job", "one-take"]["status"] = {"failed": failed_before}
+    pod_of(land, "one-take", beside_sidecar(Outcome(reason="StorageFailed", message="full")), containers=2)
+    await passes(land)
+    assert land.condition("one")["status"] == result
+    assert (("Pod", "one-take-x") in land.objects) == (result == "False")
+
+
+async def test_a_backup_waits_for_its_cluster_and_for_the_end_of_an_outage() -> None:
+    land = kubernetes()
+    land.unavailable = "AwaitingBootstrap"
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(land, 8)
+    assert land.condition("one")["reason"] == "ClusterUnavailable"
+    assert ("Job", "one-take") not in land.objects
+    land.unavailable = ""
+    await passes(land)
+    assert ("Job", "one-take") in land.objects
+    land.unavailable = "Hibernated"
+    await live(land, 8)
+    assert land.condition("one")["status"] == "Unknown"
+    land.unavailable = ""
+    await finish(land)
+    assert land.condition("one")["status"] == "True"
+
+
+async def test_failing_backups_show_in_their_schedule_and_do_not_pile_up() -> None:
+    land = kubernetes()
+    schedule = land.put(names.SCHEDULE_KIND, "hourly", HOURLY)
+    land.storage_error = "InvalidAccessKeyId"
+    await hours(land, FAILED_KEPT + 2)
+    await live(land, 6)
+    (ready,) = schedule["status"]["conditions"]
+    assert (ready["status"], ready["reason"]) == ("False", "BackupFailed")
+    assert "InvalidAccessKeyId" in ready["message"]
+    assert len(land.of(names.BACKUP_KIND)) == FAILED_KEPT
+    land.storage_error = ""
+    await hours(land, 1)
+    assert schedule["status"]["conditions"][0]["reason"] == "Scheduled"
+
+
+@pytest.mark.parametrize("cause", ["refused", "QuorumLost"])
+async def test_a_backup_that_cannot_start_shows_in_its_schedule(cause: str) -> None:
+    land = kubernetes()
+    schedule = land.put(names.SCHEDULE_KIND, "hourly", HOURLY)
+    land.unavailable = "" if cause == "refused" else cause
+    land.now += timedelta(hours=1)
+    await passes(land)
+    if cause == "refused":
+        refuse(land, land.of("Job")[0]["metadata"]["name"])
+    else:
+        land.now += timedelta(hours=1)
+    await passes(land)
+    (ready,) = schedule["status"]["conditions"]
+    assert (ready["status"], ready["reason"]) == ("False", "BackupStalled")
+    assert cause.replace("refused", QUOTA) in ready["message"]
+
+
+async def test_a_verified_backup_stays_until_its_stored_backup_is_deleted() -> None:
+    land = await with_backup()
+    land.storage_error = "AccessDenied"
+    land.remove((names.BACKUP_KIND, "one"))
+    await live(land, 8)
+    assert land.condition("one", "Stalled")["reason"] == "DeletionFailed"
+    land.storage_error = ""
+    await delete(land)
+    assert not stored(land)
+
+
+@pytest.mark.parametrize("fault", ["rejected", "ignored"])
+@pytest.mark.parametrize("write", ["create", "apply", "status"])
+async def test_no_write_repeats_without_backoff(write: str, fault: str) -> None:
+    attempts = []
+
+    class Faulty(Land):
+        def fault(self, manifest: Manifest) -> Manifest:
+            attempts.append(self.now)
+            if fault == "rejected":
+                raise KubeError(403, "exceeded quota: count/jobs.batch")
+            return {"metadata": manifest["metadata"]}
+
+        async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest:
+            faulty = write == "create" and not dry_run
+            return self.fault(manifest) if faulty else await super().create(manifest, dry_run=dry_run)
+
+        async def apply(self, manifest: Manifest, **how: Any) -> Manifest:
+            faulty = write == (how.get("subresource") or "apply")
+            return self.fault(manifest) if faulty else await super().apply(manifest, **how)
+
+    land = Faulty()
+    land.put(names.BACKUP_KIND, "one", DELETE)
+    loop, end, count = land.passes(), land.now + timedelta(minutes=10), 0
+    while land.now < end:
+        land.now += timedelta(seconds=await loop.one_pass(woken=True) or 0)
+        count += 1
+    assert 5 < len(attempts) < 15
+    assert write == "status" or count < 100, "the loop polls as if a Job were running"
+    if (write, fault) == ("create", "rejected"):
+        assert land.condition("one", "Stalled")["reason"] == "JobRefused"
+        assert "count/jobs.batch" in land.condition("one")["message"]
+
+
+@pytest.mark.parametrize("job_exists", [True, False])
+async def test_a_restore_whose_job_failed_after_the_cluster_started_is_finished(job_exists: bool) -> None:
+    land, cluster = await restoring()
+    land.objects["Job", "demo-restore"]["status"] = {"conditions": [{"type": "Failed", "status": "True"}]}
+    await passes(land)
+    assert cluster["status"]["restore"]["reason"] == "RestoreFailed"
+    cluster["status"]["bootstrap"]["clusterID"] = "c+1"
+    if not job_exists:
+        land.remove(("Job", "demo-restore"))
+    await passes(land)
+    assert cluster["status"]["restore"]["reason"] == "ResultLost"
+
+
+def test_a_restore_without_a_result_starts_the_loop_after_a_restart() -> None:
+    woken = []
+    loops: Any = SimpleNamespace(cluster_seen=lambda namespace, *_: woken.append(namespace))
+    for reason in ("Restored", "RestoreFailed"):
+        status = {"bootstrap": {"clusterID": "c"}, "restore": {"reason": reason}}
+        BackupNews(loops).cluster({"metadata": {"namespace": reason, "uid": "u"}, "status": status})
+    assert woken == ["RestoreFailed"]
+
+
+async def test_an_unexpected_exception_shows_in_the_status_and_stops_no_other_object(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def failing(function: Any) -> Any:
+        return lambda view, one, *more, **named: 1 / 0 if one.name == "bad" else function(view, one, *more, **named)
+
+    land = kubernetes()
+    land.put(names.BACKUP_KIND, "bad", BACKUP)
+    land.put(names.BACKUP_KIND, "one", BACKUP)
+    schedule = land.put(names.SCHEDULE_KIND, "bad", HOURLY)
+    with monkeypatch.context() as patch:
+        patch.setattr(plan, "of_backup", failing(plan.of_backup))
+        patch.setattr(statuses, "of_schedule", failing(statuses.of_schedule))
+        await finish(land)
+    assert land.condition("one")["status"] == "True"
+    assert "ZeroDivisionError" in land.condition("bad", "Stalled")["message"]
+    assert schedule["status"]["conditions"][0]["reason"] == "ReconcileError"
+    await passes(land)
+    assert (land.condition("bad", "Stalled"), schedule["status"]["conditions"][0]["reason"]) == ({}, "Scheduled")
+
+
+async def test_corrected_settings_of_a_schedule_reach_its_existing_backups() -> None:
+    land = kubernetes()
+    schedule = land.put(names.SCHEDULE_KIND, "hourly", {**HOURLY, "job": {"priorityClassName": "misspelt"}})
+    land.now += timedelta(hours=1)
+    await passes(land)
+    name = land.of("Job")[0]["metadata"]["name"]
+    refuse(land, name)
+    schedule["spec"]["job"] = {"nodeSelector": {"pool": "jobs"}}
+    await passes(land)
+    land.remove((names.SCHEDULE_KIND, "hourly"))
+    await finish(land, name.removesuffix("-take"))
+    assert (template(land, name).get("priorityClassName"), template(land, name)["nodeSelector"]) == (
+        None,
+        {"pool": "jobs"},
+    )
+
+
+async def test_a_restore_that_is_no_longer_wanted_is_cancelled() -> None:
+    land, cluster = await restoring()
+    del cluster["spec"]["bootstrap"]
+    await passes(land)
+    assert cluster["status"]["restore"]["reason"] == "Cancelled"
+    assert "deletionTimestamp" in land.objects["Job", "demo-restore"]["metadata"]
+
+
+async def test_a_key_prefix_is_not_expanded_by_the_kubelet() -> None:
+    prefix = r"a$$b/\$(HOME)"
+    land, _ = await restoring(keyPrefix=prefix)
+    value = template(land, "demo-restore")["containers"][0]["env"][0]["value"]
+    assert "$" not in value
+    assert json.loads(value)["beginning"]["key_prefix"] == prefix
+    assert "deletionTimestamp" not in land.objects["Job", "demo-restore"]["metadata"]
+
+
+def order(action: Any, namespace: str = "prod", **more: Any) -> Order:
+    owner = Owner(namespace=namespace, cluster="demo", backup="one")
+    place = Destination.model_validate(PLACE)
+    return Order(action=action, cluster="demo", destination=place, owner=owner, namespace=namespace, **more)
+
+
+@pytest.mark.parametrize("action", ["take", "delete", "restore"])
+async def test_a_job_that_was_copied_to_another_namespace_does_nothing(action: str) -> None:
+    members: Any = None
+    outcome = await program.carry_out(order(action), {NAMESPACE_VARIABLE: "staging"}, members, program.Speaker())
+    assert outcome.reason == "Copied"
+
+
+async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_the_backup(tmp_path: Path) -> None:
+    members: Any = Members()
+    place, endpoints = Destination.model_validate(PLACE), [Endpoint("a", "token")]
+    kept, land = store(place, "demo/20260101T000000Z-a", {}, str(tmp_path)), Land()
+    with pytest.raises(Failed) as failed:
+        await take(order("take", cluster_id="lost"), endpoints, members, kept, lambda: land.now, lambda *_: None)
+    assert (failed.value.reason, await kept.names()) == ("ClusterChanged", [])
+    wanted = order("take", cluster_id="c", kubernetes="k")
+    taken = await take(wanted, endpoints, members, kept, lambda: land.now, lambda *_: None)
+    root = store(place, "", {}, str(tmp_path))
+    assert (await find(order("find", "staging"), root)).not_found
+    assert (await find(order("find", "staging", any_namespace=True), root)).taken == taken
+    assert taken.kubernetes == "k"
+
+
+async def test_an_unexpected_exception_shows_on_a_cluster_that_waits_for_its_last_backup(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    land = Land()
+    settled(land)
+    await live(land, 3)
+    land.remove(CLUSTER)
+    with monkeypatch.context() as patch:
+        patch.setattr(final_backup, "step", lambda *_: 1 / 0)
+        await live(land, 3)
+    assert said(land)["reason"] == "JobStalled"
+    assert "ZeroDivisionError" in said(land)["message"]
+    await live(land, 30)
+    assert CLUSTER not in land.objects

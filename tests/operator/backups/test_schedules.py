@@ -1,0 +1,73 @@
+"""Schedules mean what they mean in a CronJob, also when the clocks change."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from tests.operator.backups.test_backups import BACKUP, schedule
+from tests.operator.fake.backups import Land
+
+from oarlock_operator import names
+from oarlock_operator.api.backup import BackupRetention
+from oarlock_operator.backups.schedules import Made, expired, following, missed, mistake
+
+THURSDAY = datetime(2026, 1, 1, 12, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("cron", "days"),
+    [
+        ("@daily", [2, 3, 4, 5]),
+        ("@weekly", [4, 11, 18, 25]),
+        ("0 3 ? * MON", [5, 12, 19, 26]),
+        ("0 3 */10 * ?", [11, 21, 31, 1]),
+        ("0 3 */10 * 1", [5, 11, 12, 19]),
+        ("0 3 2 * */6", [2, 3, 4, 10]),
+        ("0 3 */1 * 1", [5, 12, 19, 26]),
+    ],
+)
+def test_days_are_those_of_a_cronjob(cron: str, days: list[int]) -> None:
+    spec, at, found = schedule(cron), THURSDAY, []
+    assert not mistake(spec)
+    for _ in days:
+        at = following(spec, at)
+        found.append(at.day)
+    assert found == days
+
+
+def test_an_unsupported_macro_names_the_supported_ones() -> None:
+    assert "@hourly" in mistake(schedule("@every 1h"))
+
+
+@pytest.mark.parametrize("minute", [0, 10, 29, 30, 45])
+def test_the_repeated_autumn_hour_has_no_second_backup(minute: int) -> None:
+    spec = schedule("30 2 * * *", timeZone="Europe/Berlin")
+    first, now = datetime(2026, 10, 25, 0, 30, tzinfo=UTC), datetime(2026, 10, 25, 1, minute, tzinfo=UTC)
+    assert following(spec, now) == first + timedelta(hours=25)
+    assert missed(spec, first - timedelta(hours=1), now) == first
+    assert missed(spec, first, now) is None
+
+
+def test_the_largest_durations_do_not_overflow() -> None:
+    most = 2**63 - 1
+    assert missed(schedule(startingDeadlineSeconds=most), THURSDAY - timedelta(days=1), THURSDAY) == THURSDAY
+    made = [Made(str(age), THURSDAY - timedelta(days=age), verified=True) for age in range(2)]
+    assert expired(made, BackupRetention(max_age_seconds=most), THURSDAY) == []
+
+
+@pytest.mark.parametrize(("existing", "day"), [(True, 11), (False, 5)])
+async def test_an_existing_schedule_keeps_its_days_until_it_is_edited(existing: bool, day: int) -> None:
+    land = Land()
+    land.now = datetime(2026, 5, 4, 12, tzinfo=UTC)
+    land.add_cluster()
+    made = land.put(names.SCHEDULE_KIND, "odd", {**BACKUP, "schedule": "0 3 */2 * 1"})
+    await land.passes().one_pass(woken=True)
+    if existing:
+        del made["status"]["effectiveSchedule"]
+    for _ in range(2):
+        await land.passes().one_pass(woken=True)
+        assert made["status"]["nextScheduleTime"] == f"2026-05-{day:02}T03:00:00Z"
+    made["spec"]["schedule"] = "0 4 */2 * 1"
+    await land.passes().one_pass(woken=True)
+    assert made["status"]["nextScheduleTime"] == "2026-05-05T04:00:00Z"

@@ -1,0 +1,444 @@
+"""`spec.tls`: a cluster goes over to TLS and back, and its certificates are replaced, while members reach each other.
+
+What the stories never may do is judged in `oracles` after every effect: N23 that a member does not reach another.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from tests.operator import oracles
+from tests.operator.fake import tls as simtls
+from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, Oracle, Sim
+from tests.operator.fuzzer import quiet_logs
+
+from oarlock.ca import Pair, issue, new_authority
+from oarlock.tls import shown_by
+from oarlock_operator import names
+from oarlock_operator.api.status import Status
+from oarlock_operator.controller import observe
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.planner.certificates import OLD_UNTIL, WriteCertificate, next_step
+from oarlock_operator.state.observed import pair_of
+from oarlock_operator.state.tls_stage import TlsStage, of_template
+
+DAY = 24 * 3600.0
+HOSTS = [f"*.{NAME}-peers.default.svc", f"{NAME}.default.svc"]
+
+
+@pytest.fixture(autouse=True)
+def _quiet() -> None:
+    quiet_logs()
+
+
+def stages(sim: Sim) -> set[str]:
+    return {of_template(pod).value for (kind, _), pod in sim.objects.items() if kind == "Pod"}
+
+
+def urls(sim: Sim) -> set[str]:
+    group = sim.group()
+    assert group is not None
+    return {member.peer_url.partition(":")[0] for member in group.voters}
+
+
+def tls(sim: Sim) -> Any:
+    return Status.model_validate(sim.objects[(names.KIND, NAME)]["status"]).tls
+
+
+def said(sim: Sim, kind: str) -> str:
+    status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
+    one = next(one for one in status.conditions if one.type == kind)
+    return f"{one.status} {one.reason}: {one.message}"
+
+
+def pods(sim: Sim) -> set[str]:
+    return {pod["metadata"]["uid"] for (kind, _), pod in sim.objects.items() if kind == "Pod"}
+
+
+def shown(sim: Sim) -> set[str]:
+    """Ids of the certificates that the members show."""
+    return {simtls.said(sim.certificates[uid]).id for uid in pods(sim)}  # type: ignore[union-attr]  # they have some
+
+
+def believed(sim: Sim) -> list[str]:
+    """Ids in what applications read."""
+    data = sim.objects[("ConfigMap", names.authority_map(NAME))]["data"]["ca.crt"]
+    return [one.id for one in shown_by(data.encode())]
+
+
+def give(sim: Sim, authority: Pair, hosts: list[str], *, name: str = "mine", days: float = 90, **others: bytes) -> str:
+    """A Secret as cert-manager writes it, or with `others` in it; the certificate's id."""
+    made = issue(authority, NAME, hosts, sim.wall(), days)
+    files = {"tls.crt": made.certificate, "tls.key": made.key, "ca.crt": authority.certificate}
+    files |= {key.replace("_", "."): value for key, value in others.items()}
+    data = {key: base64.b64encode(value).decode() for key, value in files.items()}
+    sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": "default"}, "data": data})
+    return shown_by(made.certificate)[0].id
+
+
+def authority(sim: Sim) -> Pair:
+    return new_authority("cert-manager", sim.wall(), 3650)
+
+
+async def test_a_new_cluster_speaks_tls_from_the_start() -> None:
+    sim = Sim(3, spec={"tls": {}})
+    await sim.run(40)
+    assert (stages(sim), urls(sim), tls(sim).mode) == ({"Required"}, {"https"}, "Required")
+    sim.scale(5)
+    await sim.run(40)
+    assert (len(pods(sim)), urls(sim)) == (5, {"https"})
+
+
+@pytest.mark.parametrize("mode", ["Permissive", "Required"])
+async def test_a_running_cluster_goes_over_and_back(mode: str) -> None:
+    sim = Sim(3)
+    await sim.run(40)
+    sim.edit(tls={"mode": mode})
+    await sim.run(150)
+    assert (stages(sim), urls(sim), tls(sim).mode) == ({mode}, {"https"}, mode)
+    sim.writes.clear()
+    await sim.run(10)
+    assert sim.writes == [], "a quiet cluster causes no writes"
+    sim.edit(tls=None)
+    await sim.run(150)
+    assert (stages(sim), urls(sim), tls(sim)) == ({""}, {"http"}, None)
+
+
+async def test_an_operator_that_dies_after_each_effect_finishes_the_change() -> None:
+    sim = Sim(3)
+    await sim.run(40)
+    sim.edit(tls={})
+    deaths = 0
+    while tls(sim) is None or tls(sim).mode != "Required":
+        sim.fail_after = 1
+        try:
+            await sim.run(60)
+        except Crash:
+            deaths += 1
+        assert deaths < 200, said(sim, "Progressing")
+    assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
+    assert deaths > 20
+
+
+async def test_a_certificate_is_renewed_without_a_restart() -> None:
+    sim = Sim(3, spec={"tls": {"alternativeNames": ["db.example.com", "FD00::1"]}})
+    reconciler = await sim.run(40)
+    there, before, signer = pods(sim), shown(sim), tls(sim).authority
+    sim.now += 61 * DAY
+    await sim.run(10, reconciler)
+    assert (pods(sim), tls(sim).authority) == (there, signer)
+    assert len(shown(sim) - before) == 1
+    files = simtls.files_of(sim, NAME)
+    assert files is not None
+    assert {"db.example.com", "fd00::1", "localhost"} <= set(shown_by(files.certificate)[0].names)
+
+
+@pytest.mark.parametrize("told", [True, False], ids=["by word", "after a day"])
+async def test_a_new_authority_is_believed_before_it_signs(told: bool) -> None:
+    sim = Sim(3, spec={"tls": {}})
+    reconciler = await sim.run(40)
+    there, certificate, old = pods(sim), shown(sim), tls(sim).authority
+    sim.old_files = {f"{NAME}-2"}
+    sim.annotate(names.ROTATE_CA_ANNOTATION, "2026-12")
+    await sim.run(10, reconciler)
+    new = tls(sim).next_authority
+    assert set(believed(sim)) == {old, new}
+    assert shown(sim) == certificate
+    assert "All 3 voters participate" in said(sim, "Degraded"), "who does not believe the new one answers still"
+    if told:
+        sim.annotate(names.TRUSTED_ANNOTATION, new)
+    else:
+        sim.now += DAY
+    await sim.run(10, reconciler)
+    assert tls(sim).authority == old, "one member does not believe the new one yet"
+    sim.old_files.clear()
+    await sim.run(10, reconciler)
+    assert (tls(sim).authority, tls(sim).next_authority, pods(sim)) == (new, "", there)
+    assert shown(sim).isdisjoint(certificate)
+    assert set(believed(sim)) == {old, new}, "what the old one has signed is valid still"
+    sim.now += 91 * DAY
+    await sim.run(10, reconciler)
+    assert believed(sim) == [new]
+
+
+async def test_without_a_word_a_new_authority_waits_for_a_day() -> None:
+    sim = Sim(3, spec={"tls": {}})
+    reconciler = await sim.run(40)
+    old = tls(sim).authority
+    sim.annotate(names.ROTATE_CA_ANNOTATION, "2026-12")
+    await sim.run(100, reconciler)
+    assert tls(sim).authority == old
+    assert tls(sim).next_authority
+
+
+async def test_an_authority_is_replaced_a_year_before_its_end() -> None:
+    sim = Sim(1, spec={"tls": {}})
+    reconciler = await sim.run(40)
+    old = tls(sim).authority
+    for _ in range(12):
+        sim.now += 61 * DAY
+        await sim.run(10, reconciler)
+        assert tls(sim).authority == old
+    sim.now += 10 * DAY
+    await sim.run(10, reconciler)
+    sim.now += DAY
+    await sim.run(10, reconciler)
+    assert tls(sim).authority != old
+
+
+async def test_a_certificate_of_cert_manager_and_its_next_authority() -> None:
+    """It replaces the authority and the certificate together: members see the one before the other."""
+    sim = Sim(3, spec={"tls": {"secretName": "mine"}})
+    reconciler = await sim.run(20)
+    assert sim.group() is None
+    assert "CertificateMissing: Secret mine (spec.tls.secretName) does not exist yet" in said(sim, "Degraded")
+    give(sim, authority(sim), ["somebody.example"])
+    await sim.run(5, reconciler)
+    assert f"members need *.{NAME}-peers.default.svc in it" in said(sim, "Degraded")
+    first = give(sim, authority(sim), HOSTS)
+    await sim.run(40, reconciler)
+    assert (urls(sim), shown(sim)) == ({"https"}, {first})
+    there = pods(sim)
+    sim.old_files = {f"{NAME}-1"}
+    second = give(sim, authority(sim), HOSTS)
+    await sim.run(10, reconciler)
+    assert shown(sim) == {first}
+    sim.old_files.clear()
+    await sim.run(10, reconciler)
+    assert (shown(sim), pods(sim)) == ({second}, there)
+    sim.now += 80 * DAY
+    await sim.run(5, reconciler)
+    assert "CertificateExpires: The members' certificate is valid until" in said(sim, "Degraded")
+    assert "renew Secret mine" in said(sim, "Degraded")
+
+
+async def test_a_running_cluster_says_that_it_waits_for_a_certificate() -> None:
+    sim = Sim(3)
+    reconciler = await sim.run(40)
+    sim.edit(tls={"secretName": "nope"})
+    await sim.run(10, reconciler)
+    assert said(sim, "Progressing").startswith("False CertificateMissing: Secret nope (spec.tls.secretName) does not")
+    assert (stages(sim), urls(sim)) == ({""}, {"http"})
+
+
+async def test_what_somebody_deletes_is_made_again() -> None:
+    sim = Sim(3, spec={"tls": {}})
+    reconciler = await sim.run(40)
+    for kind, name in (
+        ("ConfigMap", names.authority_map(NAME)),
+        ("Secret", names.certificate_secret(NAME)),
+        ("Secret", names.authority_secret(NAME)),
+    ):
+        del sim.objects[(kind, name)]
+        sim.managed.pop((kind, name, names.MANAGER), None)
+        await sim.run(10, reconciler)
+        assert (kind, name) in sim.objects
+        assert said(sim, "Available").startswith("True")
+
+
+@pytest.mark.parametrize("naming", [names.certificate_secret, names.authority_secret])
+@pytest.mark.parametrize("spoilt", ["tls.crt", "tls.key", "ca.crt", "annotations"])
+async def test_what_somebody_spoils_is_made_again(naming: Callable[[str], str], spoilt: str) -> None:
+    sim = Sim(3, spec={"tls": {}})
+    reconciler = await sim.run(30)
+    there, live = pods(sim), sim.objects[("Secret", naming(NAME))]
+    live["data"] |= {spoilt: base64.b64encode(b"x").decode()} if spoilt != "annotations" else {}
+    if spoilt == "annotations":
+        live["metadata"]["annotations"] = dict.fromkeys(live["metadata"]["annotations"], "x")
+    sim.touch(live)
+    await sim.run(10, reconciler)
+    assert "All 3 voters participate" in said(sim, "Degraded")
+    assert pods(sim) == there
+    assert simtls.files_of(sim, NAME) is not None
+    for secret in (names.certificate_secret, names.authority_secret):
+        assert pair_of(sim.objects[("Secret", secret(NAME))]) is not None
+
+
+@pytest.mark.parametrize(
+    ("kind", "naming"),
+    [
+        ("Secret", names.certificate_secret),
+        ("Secret", names.authority_secret),
+        ("ConfigMap", names.authority_map),
+    ],
+)
+async def test_what_belongs_to_others_is_left_alone(kind: str, naming: Callable[[str], str]) -> None:
+    """Someone's `demo-certificate` may be cert-manager's, and `demo-ca` may be another application's."""
+    sim = Sim(3)
+    reconciler = await sim.run(30)
+    meta = {"name": naming(NAME), "namespace": "default", "ownerReferences": [{"uid": "another"}]}
+    data = {"ca.crt": base64.b64encode(b"x").decode()}
+    sim.put({"apiVersion": "v1", "kind": kind, "metadata": meta, "data": dict(data)})
+    sim.edit(tls={})
+    await sim.run(60, reconciler)
+    assert sim.objects[(kind, naming(NAME))]["data"] == data
+    assert f"NameTaken: {kind}/{naming(NAME)} exists already" in said(sim, "Available")
+    assert stages(sim) == ({""} if kind == "Secret" else {"Required"})
+
+
+async def test_keys_that_were_orphaned_get_an_owner_again() -> None:
+    spec = {"tls": {}, "storage": {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}}
+    sim = Sim(3, spec=spec)
+    await sim.run(30)
+    sim.delete_cluster(orphan=True)
+    sim.make_cluster(3, spec)
+    await sim.run(40)
+    for naming in (names.certificate_secret, names.authority_secret):
+        (owner,) = sim.objects[("Secret", naming(NAME))]["metadata"]["ownerReferences"]
+        assert owner["uid"] == sim.objects[(names.KIND, NAME)]["metadata"]["uid"]
+
+
+@pytest.mark.parametrize("lost", ["RaftCluster", "StatefulSet"])
+async def test_members_that_know_each_other_by_https_come_back_without_spec_tls(
+    lost: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Their disks hold https URLs: pods that speak plain HTTP do not reach each other, and need a certificate."""
+    monkeypatch.setattr(oracles, "_reach", lambda *_: None)  # at first they do not
+    sim = Sim(3, spec={"tls": {}})
+    reconciler = await sim.run(30)
+    if lost == "RaftCluster":
+        sim.delete_cluster()
+        sim.make_cluster(3)
+        reconciler = sim.reconciler()
+    else:
+        sim.edit(tls=None)
+        for key in [key for key in sim.objects if key[0] in ("StatefulSet", "Pod")]:
+            del sim.objects[key]
+        sim.managed.pop(("StatefulSet", NAME, names.MANAGER))
+    await sim.run(100, reconciler)
+    assert (stages(sim), urls(sim)) == ({""}, {"http"})
+
+
+async def test_a_given_certificate_that_would_cut_members_off_is_refused() -> None:
+    sim = Sim(3, spec={"tls": {"secretName": "mine"}})
+    mine = authority(sim)
+    first = give(sim, mine, HOSTS)
+    reconciler = await sim.run(40)
+    give(sim, mine, HOSTS, tls_key=mine.key)
+    await sim.run(5, reconciler)
+    assert "has no tls.crt and tls.key in PEM that belong together" in said(sim, "Degraded")
+    give(sim, mine, HOSTS, ca_crt=authority(sim).certificate)
+    await sim.run(5, reconciler)
+    assert "has a ca.crt that has not signed its tls.crt" in said(sim, "Degraded")
+    assert shown(sim) == {first}
+
+
+async def test_a_given_bundle_may_hold_an_authority_that_has_expired() -> None:
+    """No member says that it believes that one."""
+    sim = Sim(3, spec={"tls": {"secretName": "mine"}})
+    give(sim, authority(sim), HOSTS)
+    reconciler = await sim.run(40)
+    expired, new = new_authority("old", sim.wall() - timedelta(days=9), 8), authority(sim)
+    second = give(sim, new, HOSTS, ca_crt=expired.certificate + new.certificate)
+    await sim.run(10, reconciler)
+    assert (shown(sim), tls(sim).next_authority) == ({second}, "")
+
+
+async def test_an_authority_that_was_forgotten_does_not_sign_again() -> None:
+    """Applications had their day to believe it long ago, and have read the ConfigMap since."""
+    sim = Sim(3, spec={"tls": {}})
+    reconciler = await sim.run(40)
+    old, there = tls(sim).authority, pods(sim)
+    given = give(sim, authority(sim), HOSTS, days=900)
+    sim.edit(tls={"secretName": "mine"})
+    await sim.run(10, reconciler)
+    sim.now += 100 * DAY
+    await sim.run(10, reconciler)
+    assert shown(sim) == {given}
+    assert "All 3 voters participate" in said(sim, "Degraded"), "the operator shows nothing of the old one"
+    assert old not in believed(sim)
+    sim.edit(tls={})
+    await sim.run(10, reconciler)
+    assert shown(sim) == {given}
+    assert tls(sim).next_authority not in ("", old)
+    sim.now += DAY
+    await sim.run(10, reconciler)
+    assert shown(sim) != {given}
+    assert pods(sim) == there
+
+
+async def test_what_is_rolled_back_follows_the_urls() -> None:
+    """They became https, then nobody led, and a bad image came: the last good template spoke plain HTTP."""
+    sim = Sim(3)
+    reconciler = await sim.run(30)
+    sim.edit(tls={})
+    while urls(sim) != {"https"}:
+        await sim.run(1, reconciler)
+    sim.cut_off = {names.pod(NAME, ordinal) for ordinal in range(3)}
+    group = sim.group()
+    assert group is not None
+    group.leader = ""
+    sim.edit(image="oarlock/node:bad")
+    await sim.run(150, reconciler)
+    sim.cut_off.clear()
+    await sim.run(30, reconciler)
+    assert "RolledBack" in said(sim, "Progressing")
+    assert "All 3 voters participate" in said(sim, "Degraded")
+    assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
+
+
+async def test_what_signed_the_present_certificate_stays_whatever_was_noted_before() -> None:
+    sim = Sim(3, spec={"tls": {}})
+    reconciler = await sim.run(30)
+    live = sim.objects[("Secret", names.certificate_secret(NAME))]
+    live["metadata"]["annotations"][OLD_UNTIL] = sim.wall().isoformat()
+    sim.touch(live)
+    sim.now += DAY
+    await sim.run(5, reconciler)
+    old = tls(sim).authority
+    sim.annotate(names.ROTATE_CA_ANNOTATION, "2026-12")
+    await sim.run(10, reconciler)
+    assert set(believed(sim)) == {old, tls(sim).next_authority}
+
+
+async def test_no_key_is_shown_by_what_a_pass_knows() -> None:
+    """It would stand in a log, as soon as somebody writes such a value there."""
+    sim = Sim(1, spec={"tls": {"secretName": "mine"}})
+    give(sim, authority(sim), HOSTS)
+    world = await observe.objects(FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
+    assert world is not None
+    step = next_step(replace(world, now=sim.wall().timestamp()))
+    assert isinstance(step, WriteCertificate)
+    assert step.shown is not None
+    for key in (step.shown.key.splitlines()[1].decode(), base64.b64encode(step.shown.key).decode()[:60]):
+        assert key not in f"{world}{step}"
+
+
+async def test_without_rights_for_config_maps_all_else_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = Sim(3, spec={"tls": {}})
+
+    async def before(verb: str, kind: str, name: str) -> None:
+        if kind == "ConfigMap":
+            raise KubeError(403, f"cannot {verb} configmaps")
+
+    monkeypatch.setattr(sim, "before", before)
+    await sim.run(60)
+    assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
+    assert "cannot apply configmaps" in said(sim, "Progressing")
+
+
+async def test_a_plain_cluster_is_asked_and_made_as_ever() -> None:
+    sim = Sim(3)
+    await sim.run(40)
+    assert not any("certificate" in str(key) or "-ca" in str(key) for key in sim.objects)
+    template = sim.objects[("StatefulSet", NAME)]["spec"]["template"]
+    assert of_template(template) is TlsStage.PLAIN
+    assert "tls" not in str(template)
+
+
+async def test_the_model_knows_who_does_not_get_through() -> None:
+    """N23 can fail: a member that speaks TLS alone, at an address of plain HTTP."""
+    sim = Sim(3)
+    reconciler = await sim.run(40)
+    sim.edit(tls={"mode": "Permissive"})
+    await sim.run(150, reconciler)
+    group = sim.group()
+    assert group is not None
+    group.voters = [one.model_copy(update={"peer_url": one.peer_url.replace("https", "http")}) for one in group.voters]
+    with pytest.raises(Oracle, match=r"N23: demo-0 does not reach demo-1 at http://.*: it speaks TLS alone"):
+        await sim.run(10, reconciler)

@@ -1,0 +1,284 @@
+"""A lost quorum is recovered on request, whatever comes back meanwhile, and whenever the operator dies.
+
+The oracles of `simrecovery` and `oracles.state` watch: nobody asked, nobody frozen who may come back, two clusters that
+accept writes, another one with more data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from typing import Any
+
+import pytest
+from hypothesis import HealthCheck, example, given, settings
+from hypothesis import strategies as st
+from tests.operator import oracles
+from tests.operator.fake.cluster import NAME, Crash, Oracle, Sim
+from tests.operator.planner.test_volumes import told
+
+from oarlock_operator import names
+from oarlock_operator.controller.reconcile import Reconciler
+
+
+def uid(sim: Sim) -> str:
+    return str(sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
+
+
+def ask(sim: Sim) -> None:
+    sim.annotate(names.RECOVER_ANNOTATION, uid(sim))
+
+
+def founded(sim: Sim) -> dict[str, Any]:
+    return dict(sim.objects[(names.KIND, NAME)]["status"]["bootstrap"])
+
+
+def latch(sim: Sim) -> dict[str, Any]:
+    return dict(sim.objects[(names.KIND, NAME)]["status"].get("recovery") or {})
+
+
+def frozen(sim: Sim) -> list[str]:
+    return [pod["metadata"]["name"] for pod, disk in sim.running() if disk.frozen]
+
+
+def voters(sim: Sim) -> list[int]:
+    group = sim.group()
+    assert group is not None
+    return sorted(names.ordinal_of_member(NAME, m.id) or 0 for m in group.voters)
+
+
+async def running(replicas: int = 3) -> tuple[Sim, Reconciler]:
+    sim = Sim(replicas)
+    return sim, await sim.run()
+
+
+async def lost(replicas: int = 3, *ordinals: int) -> tuple[Sim, Reconciler]:
+    """These are, with their pods; the pods come back empty."""
+    sim, operator = await running(replicas)
+    for ordinal in ordinals or (1, 2):
+        sim.empty_disk(ordinal)
+    await sim.run(5, operator)
+    return sim, operator
+
+
+async def test_a_cluster_goes_on_with_its_last_disk_once_for_each_request() -> None:
+    sim, operator = await lost(3)
+    before = founded(sim)["clusterID"]
+    assert f"kubectl raft recover {NAME}" in told(sim, "Available").message
+    ask(sim)
+    await sim.run(40, operator)
+    assert voters(sim) == [0, 1, 2]
+    assert told(sim, "Available").reason == "QuorumHealthy"
+    assert founded(sim)["recoveredFrom"] == before != founded(sim)["clusterID"]
+    assert latch(sim)["outcome"] == "Recovered"
+    events = {event["reason"] for (kind, _), event in sim.objects.items() if kind == "Event"}
+    assert {"RecoveryStarted", "ClusterRecovered", "RecoveryFinished"} <= events
+
+    sim.empty_disk(0)
+    sim.empty_disk(1)
+    await sim.run(10, operator)
+    assert told(sim, "Available").reason == "QuorumLost", "the annotation stands there still, and was carried out"
+    sim.annotate(names.RECOVER_ANNOTATION, None)
+    await sim.run(3, operator)
+    assert not latch(sim)
+    ask(sim)
+    await sim.run(40, operator)
+    assert voters(sim) == [0, 1, 2]
+    assert told(sim, "Available").reason == "QuorumHealthy"
+
+
+async def test_an_annotation_that_was_copied_from_another_cluster_does_nothing() -> None:
+    sim, operator = await lost(3)
+    sim.annotate(names.RECOVER_ANNOTATION, "uid-of-another")
+    await sim.run(10, operator)
+    assert not latch(sim)
+    assert not frozen(sim)
+
+
+async def test_a_request_is_void_where_there_is_a_quorum() -> None:
+    sim, operator = await running()
+    ask(sim)
+    await sim.run(5, operator)
+    assert latch(sim)["outcome"] == "NotNeeded"
+    for ordinal in (1, 2):
+        sim.empty_disk(ordinal)
+    await sim.run(10, operator)
+    assert told(sim, "Available").reason == "QuorumLost"
+    assert not frozen(sim)
+
+
+async def test_a_member_that_is_silent_is_not_lost_until_a_person_says_so() -> None:
+    sim, operator = await running(5)
+    group = sim.group()
+    assert group is not None
+    silent = next(m.id for m in group.voters if names.ordinal_of_member(NAME, m.id) == 1)
+    sim.down.add(names.pod(NAME, 1))
+    for ordinal in (2, 3, 4):
+        sim.empty_disk(ordinal)
+    ask(sim)
+    await sim.run(10, operator)
+    said = told(sim, "Progressing")
+    assert said.reason == "RecoveryBlocked"
+    assert f"oarlock.dev/replace={silent}" in said.message
+    assert not frozen(sim), "nobody is frozen before it can come to an end"
+
+    sim.annotate(names.REPLACE_ANNOTATION, silent)
+    await sim.run(20, operator)
+    assert told(sim, "Available").reason == "QuorumHealthy"
+    sim.down.clear()  # it runs again all the same, with the data of the lost cluster
+    await sim.run(40, operator)
+    assert voters(sim) == [0, 1, 2, 3, 4]
+
+
+async def test_members_that_are_back_go_on_by_themselves() -> None:
+    sim, operator = await running()
+    sim.down |= {names.pod(NAME, 1), names.pod(NAME, 2)}
+    ask(sim)
+    await sim.run(5, operator)
+    assert told(sim, "Progressing").reason == "RecoveryBlocked"
+    before = founded(sim)
+    sim.down.clear()
+    await sim.run(10, operator)
+    assert latch(sim)["outcome"] == "NotNeeded"
+    assert founded(sim) == before
+
+
+async def test_a_request_that_is_taken_back_wakes_whoever_was_frozen() -> None:
+    sim, operator = await lost(5, 2, 3, 4)
+    ask(sim)
+    await sim.run(1, operator)
+    sim.fail_after = 1
+    with pytest.raises(Crash):
+        await sim.run(5, operator)
+    assert frozen(sim)
+    sim.annotate(names.RECOVER_ANNOTATION, None)
+    sim.now += 60
+    await sim.run(40, sim.reconciler("operator-2"))
+    assert not frozen(sim)
+    assert not latch(sim)
+    assert told(sim, "Available").reason == "QuorumLost"
+
+
+@pytest.mark.parametrize("annotation", ["paused", "hibernated"])
+async def test_a_cluster_that_is_to_be_left_alone_is(annotation: str) -> None:
+    sim, operator = await lost(3)
+    if annotation == "paused":
+        sim.annotate(names.PAUSED_ANNOTATION, "true")
+    else:
+        sim.edit(hibernated=True)
+    ask(sim)
+    await sim.run(10, operator)
+    assert not latch(sim)
+
+
+async def recovered(sim: Sim, operator: Reconciler) -> None:
+    for _ in range(80):
+        if latch(sim).get("outcome"):
+            return
+        await sim.run(1, operator)
+
+
+async def test_the_operator_may_die_after_any_step() -> None:
+    steps, (before, _) = 0, await lost(4, 2, 3)
+    ask(before)
+    while True:
+        steps += 1
+        sim = copy.deepcopy(before)
+        sim.fail_after = steps
+        try:
+            await recovered(sim, sim.reconciler())
+        except Crash:
+            await recovered(sim, sim.reconciler())
+        else:
+            break
+        assert voters(sim) == [0, 1, 2, 3], steps
+        assert latch(sim)["outcome"] == "Recovered", steps
+    assert steps > 10
+
+
+ORDINALS = st.integers(0, 4)
+DEED = st.one_of(
+    st.tuples(st.sampled_from(["empty", "corrupt", "silence", "wake", "delete pod", "give up"]), ORDINALS),
+    st.tuples(st.sampled_from(["ask", "take back"]), st.none()),
+    st.tuples(st.just("crash after"), st.integers(1, 8)),
+    st.tuples(st.just("passes"), st.integers(1, 8)),
+)
+
+
+REMOVED_THEN_LOST = [("corrupt", 1), ("corrupt", 0), ("passes", 8), ("ask", None)]
+
+
+@settings(max_examples=8, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@given(replicas=st.sampled_from([3, 5]), deeds=st.lists(DEED, min_size=4, max_size=14), seed=st.integers(0, 2**16))
+@example(replicas=3, deeds=REMOVED_THEN_LOST, seed=24)
+def test_no_order_of_events_makes_two_clusters(replicas: int, deeds: list[Any], seed: int) -> None:
+    asyncio.run(tell(replicas, deeds, seed))
+
+
+async def tell(replicas: int, deeds: list[Any], seed: int) -> None:
+    sim = Sim(replicas, seed=seed)
+    operator, hired = await sim.run(15), 1
+
+    async def passes(count: int) -> None:
+        nonlocal operator, hired
+        for _ in range(count):
+            try:
+                await sim.run(1, operator)
+            except Crash:
+                hired += 1
+                sim.now += 60
+                operator = sim.reconciler(f"operator-{hired}")
+
+    for deed, argument in deeds:
+        pod = names.pod(NAME, (argument or 0) % replicas)
+        disk = sim.disk_of(pod)
+        match deed:
+            case "empty":
+                sim.empty_disk(argument % replicas)
+            case "corrupt" if disk is not None and disk.cluster_id:
+                disk.corrupt = True
+            case "silence":
+                sim.down.add(pod)
+            case "wake":
+                sim.down.discard(pod)
+            case "delete pod":
+                sim.delete_pod(argument % replicas)
+            case "give up" if disk is not None and pod in sim.down:
+                sim.annotate(names.REPLACE_ANNOTATION, disk.node_id)
+            case "ask":
+                ask(sim)
+            case "take back":
+                sim.annotate(names.RECOVER_ANNOTATION, None)
+            case "crash after":
+                sim.fail_after = argument
+            case "passes":
+                await passes(argument)
+        await passes(1)
+    sim.down.clear()
+    sim.fail_after = None
+    sim.annotate(names.RECOVER_ANNOTATION, None)
+    await passes(30)
+    ask(sim)
+    await passes(60)
+    if any(disk.cluster_id and not disk.corrupt for _, disk in sim.running()):
+        assert told(sim, "Available").reason == "QuorumHealthy", told(sim, "Progressing")
+        assert voters(sim) == list(range(replicas))
+
+
+async def test_the_oracles_see_two_clusters_and_an_early_recovery() -> None:
+    sim, _ = await running()
+    group = sim.group()
+    assert group is not None
+    disk = sim.disk_of(names.pod(NAME, 0))
+    assert disk is not None
+    sim.objects[(names.KIND, NAME)]["status"]["recovery"] = {"clusterID": group.cluster_id}
+    with pytest.raises(Oracle, match="N27"):
+        oracles.recovers(sim, disk, group)
+    sim.requests = 1
+    with pytest.raises(Oracle, match="N28"):
+        oracles.recovers(sim, disk, group)
+    for _, one in sim.running():
+        one.frozen = "somebody"
+    disk.log, sim.requests = -1, 1
+    with pytest.raises(Oracle, match="N29"):
+        oracles.recovers(sim, disk, group)

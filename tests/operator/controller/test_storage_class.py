@@ -1,0 +1,142 @@
+"""Another storage class on a running cluster: one more member first, then one volume after the other."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from tests.operator.fake import controllers
+from tests.operator.fake.cluster import NAME, Crash, Sim
+from tests.operator.planner.test_volumes import ids, told
+
+from oarlock_operator import names
+
+RETENTION = {"whenDeleted": "Retain", "whenScaled": "Retain"}
+
+
+def storage(name: str | None, **more: Any) -> dict[str, Any]:
+    return {"size": "1Gi", "retention": RETENTION, **({"storageClassName": name} if name else {}), **more}
+
+
+def classes(sim: Sim) -> list[str]:
+    """Of all claims there are, by ordinal."""
+    found = sorted((name, one) for (_, name), one in sim.objects.items() if name.startswith("data-"))
+    return [one["spec"]["storageClassName"] for _, one in found]
+
+
+def voters(sim: Sim) -> int:
+    group = sim.group()
+    return len(group.voters) if group else 0
+
+
+async def running(replicas: int) -> Sim:
+    sim = Sim(replicas, nodes=4)
+    await sim.run(40)
+    assert classes(sim) == ["standard"] * replicas
+    return sim
+
+
+def watched(sim: Sim) -> Iterator[int]:
+    """How many voters there were after each act."""
+    seen: list[int] = []
+    sim.watch.append(lambda _: seen.append(voters(sim)))
+    return iter(seen)
+
+
+@pytest.mark.parametrize("replicas", [1, 2, 3])
+async def test_each_member_gets_a_new_volume_and_none_too_few_vote(replicas: int) -> None:
+    sim = await running(replicas)
+    before, seen = ids(sim), watched(sim)
+    sim.edit(storage=storage("fast"))
+    await sim.run(60 * replicas)
+    assert classes(sim) == ["fast"] * replicas
+    assert voters(sim) == replicas
+    assert not ids(sim) & before
+    assert set(seen) == {replicas, replicas + 1}
+    assert told(sim, "Available").status == "True"
+    assert told(sim, "Progressing").reason == "Idle"
+    writes = len(sim.writes)
+    await sim.run(5)
+    assert len(sim.writes) == writes, sim.writes[writes:]
+
+
+@pytest.mark.parametrize("after", [2, 7, 12, 17, 22, 27, 32, 37])
+async def test_an_operator_that_dies_is_no_end(after: int) -> None:
+    """And a person who changes their mind."""
+    sim = await running(3)
+    sim.edit(storage=storage("fast"))
+    sim.fail_after = after
+    try:
+        await sim.run(100)
+    except Crash:
+        sim.now += 60.0
+    sim.fail_after = None
+    last = "fast" if after % 2 else "standard"
+    sim.edit(storage=storage(last))
+    await sim.run(180)
+    assert classes(sim) == [last] * 3
+    assert voters(sim) == 3
+
+
+@pytest.mark.parametrize("back", ["standard", None])
+async def test_a_class_that_there_is_not_changes_nothing(back: str | None) -> None:
+    sim = await running(3)
+    before = ids(sim)
+    sim.edit(storage=storage("typo"))
+    await sim.run(30)
+    assert ids(sim) == before
+    assert told(sim, "Degraded").reason == "StorageClassDiffers"
+    assert '"typo" not found' in told(sim, "Progressing").message
+    sim.edit(storage=storage(back))
+    await sim.run(30)
+    assert ids(sim) == before
+    assert classes(sim) == ["standard"] * 3
+    sim.scale(4)
+    await sim.run(30)
+    assert classes(sim) == ["standard"] * 4
+
+
+async def test_a_volume_that_was_kept_stays() -> None:
+    """That of a member which was scaled in lends its place to the further one."""
+    sim = await running(4)
+    sim.scale(3)
+    await sim.run(30)
+    assert len(classes(sim)) == 4
+    kept = sim.objects[("PersistentVolumeClaim", names.claim(NAME, 3))]["metadata"]["uid"]
+    sim.edit(storage=storage("fast"))
+    await sim.run(180)
+    assert classes(sim) == ["fast"] * 3 + ["standard"]
+    assert sim.objects[("PersistentVolumeClaim", names.claim(NAME, 3))]["metadata"]["uid"] == kept
+
+
+async def test_a_size_that_the_old_class_refuses_comes_with_the_new_one() -> None:
+    sim = await running(3)
+    old = [one for (_, name), one in sim.objects.items() if name.startswith("data-")]
+    sim.edit(storage=storage("fast", size="2Gi"))
+    await sim.run(180)
+    assert {one["spec"]["resources"]["requests"]["storage"] for one in old} == {"1Gi"}
+    sizes = {
+        one["spec"]["resources"]["requests"]["storage"]
+        for (_, name), one in sim.objects.items()
+        if name.startswith("data-")
+    }
+    assert (classes(sim), sizes) == (["fast"] * 3, {"2Gi"})
+
+
+async def test_a_class_that_a_policy_replaces_is_not_asked_for_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An admission policy gives each claim the class that the team may use."""
+    make = controllers._make_claim
+
+    def ruled(sim: Sim, sts: Any, ordinal: int) -> None:
+        make(sim, sts, ordinal)
+        sim.objects[("PersistentVolumeClaim", names.claim(NAME, ordinal))]["spec"]["storageClassName"] = "standard"
+
+    monkeypatch.setattr(controllers, "_make_claim", ruled)
+    sim = await running(3)
+    sim.edit(storage=storage("fast"))
+    await sim.run(180)
+    before = ids(sim)
+    await sim.run(60)
+    assert (ids(sim), voters(sim)) == (before, 3)
+    assert told(sim, "Progressing").reason == "Idle"

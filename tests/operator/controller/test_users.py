@@ -1,0 +1,484 @@
+"""`spec.auth` and RaftUsers, as stories: a Secret first, then its token; whatever happens in between, and to both."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from typing import Any
+
+import pytest
+import structlog
+from structlog.testing import capture_logs
+from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
+
+from oarlock.wire.auth import TokenModel
+from oarlock_operator import names
+from oarlock_operator.api.status import Condition, Status
+from oarlock_operator.controller.auth import LOOKS, RETRY_SECONDS
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.manager.main import users_served
+from oarlock_operator.manager.user_watch import UserNews
+
+ADMIN = ("Secret", names.client_admin(NAME))
+
+
+class Land(Sim):
+    """A cluster with access rights, and namespaces around it. `refuses`: (verb, kind, name) and the status for it."""
+
+    def __init__(self, replicas: int = 3, **auth: Any):
+        self.refuses: dict[tuple[str, str, str], int] = {}
+        self.asked: list[tuple[str, str, str]] = []
+        super().__init__(replicas, spec={"auth": auth})
+
+    async def before(self, verb: str, kind: str, name: str) -> None:
+        self.asked.append((verb, kind, name))
+        if status := self.refuses.get((verb, kind, name)):
+            raise KubeError(status, "no")
+
+    def add_user(self, name: str, namespace: str = NAMESPACE, cluster: str = NAME, **rights: list[str]) -> None:
+        spec = {"cluster": {"name": cluster, "namespace": NAMESPACE}, **rights}
+        meta = {"name": name, "namespace": namespace, "generation": 1}
+        self.put({"apiVersion": names.API_VERSION, "kind": names.USER_KIND, "metadata": meta, "spec": spec})
+
+    def edit_user(self, name: str, **fields: Any) -> None:
+        user = self.objects[(names.USER_KIND, name)]
+        user["spec"] |= fields
+        user["metadata"]["generation"] += 1
+        self.touch(user)
+
+    def secret(self, name: str) -> dict[str, str]:
+        data = self.objects[("Secret", name)]["data"]
+        return {key: base64.b64decode(text).decode() for key, text in data.items()}
+
+    def lets_in(self, name: str) -> TokenModel | None:
+        """Whom the members let in with the token in this Secret."""
+        return self.book.knows(self.secret(name)["token"])
+
+    async def grows(self, reconciler: Reconciler) -> None:
+        """It is carried as ever."""
+        self.scale(5)
+        await self.run(30, reconciler)
+        group = self.group()
+        assert group is not None
+        assert len(group.voters) == 5
+
+    def ready(self, name: str) -> tuple[str, str, str]:
+        (one,) = self.objects[(names.USER_KIND, name)]["status"]["conditions"]
+        assert one["observedGeneration"] == self.objects[(names.USER_KIND, name)]["metadata"]["generation"]
+        return one["status"], one["reason"], one["message"]
+
+    def progressing(self) -> Condition:
+        status = Status.model_validate(self.objects[(names.KIND, NAME)]["status"])
+        return next(one for one in status.conditions if one.type == "Progressing")
+
+
+async def test_the_administrators_secret_comes_first_and_then_its_token() -> None:
+    sim = Land()
+    reconciler = await sim.run()
+    assert [one for one in sim.writes + sim.calls if "client-admin" in one or "switch" in one] == [
+        "create Secret/demo-client-admin",
+        "switch on",
+    ]
+    assert sim.secret(ADMIN[1])["endpoint"] == "http://demo.default.svc:2379"
+    found = sim.lets_in(ADMIN[1])
+    assert found is not None
+    assert found.admin
+    assert sim.book.on
+    assert sim.progressing().reason == "Idle"
+    sim.writes.clear()
+    sim.calls.clear()
+    await sim.run(10, reconciler)
+    assert sim.writes + sim.calls == []
+
+
+@pytest.mark.parametrize("after", range(1, 7))
+async def test_an_operator_that_dies_on_the_way_is_followed_by_one_that_ends_it(after: int) -> None:
+    """After each of the steps that make an administrator's token, and a user's."""
+    sim = Land(1)
+    sim.objects[(names.KIND, NAME)]["spec"].pop("auth")
+    await sim.run()
+    sim.edit(auth={})
+    sim.add_user("web", read=["a/"])
+    sim.fail_after = after
+    with pytest.raises(Crash):
+        await sim.run(20)
+    drawn = {name: sim.secret(name) for name in (ADMIN[1], "web") if ("Secret", name) in sim.objects}
+    sim.now += 60
+    await sim.run(20)
+    assert sim.lets_in(ADMIN[1])
+    assert sim.lets_in("web")
+    assert {name: sim.secret(name) for name in drawn} == drawn, "a Secret is written once"
+    assert len(sim.book.tokens) == 2
+
+
+async def test_a_secret_that_is_gone_is_made_anew_with_another_token() -> None:
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    before = {name: sim.secret(name)["token"] for name in (ADMIN[1], "web")}
+    for name in before:
+        del sim.objects[("Secret", name)]
+        sim.managed.pop(("Secret", name, names.MANAGER), None)
+    await sim.run(10, reconciler)
+    for name, token in before.items():
+        assert sim.lets_in(name)
+        assert sim.book.knows(token) is None, "the old one may be in the wrong hands"
+
+
+async def test_a_secret_that_was_written_over_is_put_right() -> None:
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    token = sim.secret("web")["token"]
+    secret = sim.objects[("Secret", "web")]
+    secret["data"]["endpoint"] = ""
+    await sim.run(5, reconciler)
+    assert sim.secret("web") == {"token": token, "endpoint": "http://demo.default.svc:2379"}
+    secret = sim.objects[("Secret", "web")]
+    secret["data"]["token"] = base64.b64encode(b"raftuser.default.web.guess").decode()
+    await sim.run(5, reconciler)
+    assert sim.lets_in("web")
+    assert len(sim.secret("web")["token"]) > 40
+
+
+async def test_rights_are_edited_while_the_secret_stays() -> None:
+    sim = Land(userNamespaces=["team"])
+    sim.add_user("web", "team", read=["a/"], lock=["l/"])
+    reconciler = await sim.run()
+    secret, said = sim.objects[("Secret", "web")], sim.ready("web")
+    assert said == ("True", "TokenIssued", "Secret web holds the endpoint, and a token with these rights.")
+    assert secret["metadata"]["namespace"] == "team"
+    assert secret["metadata"]["ownerReferences"][0]["uid"] == sim.objects[(names.USER_KIND, "web")]["metadata"]["uid"]
+    token, changes = sim.secret("web")["token"], len(sim.calls)
+    sim.edit_user("web", read=["b/", "a/"], lock=[], write=["c/"])
+    await sim.run(5, reconciler)
+    assert sim.calls[changes:] == ["issue raftuser.team.web"], "a token is replaced in one step: nobody is locked out"
+    found = sim.book.knows(token)
+    assert found is not None
+    assert (found.read, found.write, found.lock, found.admin) == (["b/", "a/"], ["c/"], [], False)
+    assert sim.ready("web")[:2] == ("True", "TokenIssued")
+
+
+async def test_a_token_ends_with_its_user() -> None:
+    sim = Land(userNamespaces=["team"])
+    sim.add_user("web", "team", read=["a/"])
+    sim.add_user("jobs", lock=["a/"])
+    reconciler = await sim.run()
+    assert {"raftuser.team.web", "raftuser.default.jobs"} < sim.book.tokens.keys()
+    del sim.objects[(names.USER_KIND, "jobs")]
+    await sim.run(3, reconciler)
+    assert "raftuser.default.jobs" not in sim.book.tokens
+    token = sim.secret("web")["token"]
+    sim.edit(auth={"userNamespaces": []})
+    await sim.run(5, reconciler)
+    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+    status, reason, why = sim.ready("web")
+    assert (status, reason) == ("False", "NotAccepted")
+    assert "namespace team" in why
+    assert "spec.auth.userNamespaces" in why
+    sim.edit(auth={"userNamespaces": ["team"]})
+    await sim.run(5, reconciler)
+    assert sim.book.knows(token)
+
+
+async def test_nobody_is_accepted_from_elsewhere() -> None:
+    sim = Land()
+    sim.add_user("stranger", "team", write=[""])
+    sim.add_user("neighbour", cluster="another", write=[""])
+    await sim.run()
+    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+    assert not {("Secret", "stranger"), ("Secret", "neighbour")} & sim.objects.keys()
+    assert sim.ready("stranger")[:2] == ("False", "NotAccepted")
+    assert "status" not in sim.objects[(names.USER_KIND, "neighbour")], "another operator may carry that one's cluster"
+
+
+async def test_a_user_goes_over_to_another_cluster() -> None:
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    sim.edit_user("web", cluster={"name": "another"})
+    await sim.run(3, reconciler)
+    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+
+
+@pytest.mark.parametrize(("status", "why"), [(404, "are not served"), (403, "may not be listed")])
+async def test_users_that_cannot_be_listed_keep_their_tokens(status: int, why: str) -> None:
+    """As after an upgrade of the image alone, before that of the CustomResourceDefinitions or of the rights."""
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    sim.refuses[("list", names.USER_KIND, "")] = status
+    await sim.grows(reconciler)
+    assert sim.lets_in("web")
+    assert sim.progressing().reason == "UsersHidden"
+    assert why in sim.progressing().message
+    sim.refuses.clear()
+    await sim.run(3, reconciler)
+    assert sim.progressing().reason == "Idle"
+
+
+@pytest.mark.parametrize("call", [("list", names.USER_KIND, ""), ("get", *ADMIN)])
+async def test_a_cluster_is_carried_while_nobody_can_tell_of_its_users(call: tuple[str, str, str]) -> None:
+    """As an API server answers for a moment after its start: 429, storage is (re)initializing."""
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    sim.refuses[call] = 429
+    await sim.grows(reconciler)
+    assert sim.lets_in("web")
+
+
+@pytest.mark.parametrize("name", ["web", ADMIN[1]])
+async def test_a_secret_of_somebody_else_is_never_touched(name: str) -> None:
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    theirs: Manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": {"token": "eA=="}}
+    sim.put(theirs)
+    reconciler = await sim.run()
+    assert sim.objects[("Secret", name)]["data"] == {"token": "eA=="}
+    if name == "web":
+        assert sim.ready("web")[:2] == ("False", "SecretTaken")
+        assert sim.progressing().reason == "Idle"
+    else:
+        assert not sim.book.on
+        assert sim.progressing().reason == "SecretTaken"
+        assert sim.ready("web")[0] == "True", "one has nothing to do with the other"
+    del sim.objects[("Secret", name)]
+    await sim.run(5, reconciler)
+    assert sim.lets_in(name)
+    assert sim.progressing().reason == "Idle"
+
+
+async def test_a_user_that_cannot_get_its_secret_holds_up_nobody_else() -> None:
+    """A quota, or a namespace that is ending."""
+    sim = Land()
+    for name in ("a", "b"):
+        sim.add_user(name, read=["a/"])
+    sim.refuses[("create", "Secret", "a")] = 403
+    reconciler = await sim.run()
+    assert sim.lets_in("b")
+    assert sim.ready("a")[:2] == ("False", "TokenNotIssued")
+    assert sim.progressing().reason == "Idle"
+    tries = sim.asked.count(("create", "Secret", "a"))
+    assert tries == 1
+    sim.refuses.clear()
+    sim.now += RETRY_SECONDS
+    await sim.run(5, reconciler)
+    assert sim.lets_in("a")
+
+
+async def test_tokens_can_be_given_out_before_they_are_needed() -> None:
+    sim = Land(enabled=False)
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    assert not sim.book.on
+    assert sim.lets_in("web")
+    assert "does not ask for tokens yet" in sim.ready("web")[2]
+    sim.edit(auth={"enabled": True})
+    await sim.run(5, reconciler)
+    assert sim.book.on
+    sim.edit(auth={"enabled": False})
+    await sim.run(5, reconciler)
+    assert not sim.book.on
+    assert sim.lets_in("web")
+    sim.edit(auth=None)
+    sim.book.on = True
+    await sim.run(5, reconciler)
+    assert sim.book.on, "somebody else has turned them on, and the operator leaves them alone"
+
+
+async def test_older_members_are_waited_for_with_a_sentence() -> None:
+    sim = Land()
+    sim.cluster_version = 1
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    said = sim.progressing()
+    assert (said.status, said.reason) == ("False", "WaitingForVersion")
+    assert "demo-0 (0.2.0)" in said.message
+    assert not [one for one in sim.calls if one.startswith(("switch", "issue"))]
+    sim.cluster_version = 2
+    await sim.run(6, reconciler)
+    assert sim.book.on
+    assert sim.lets_in("web")
+
+
+async def test_without_the_section_nothing_is_asked_for() -> None:
+    """As every cluster was before there was one."""
+    sim = Land()
+    sim.edit(auth=None)
+    sim.add_user("web", read=["a/"])
+    await sim.run()
+    of_access = ("tokens", "issue", "revoke", "switch")
+    assert not [one for one in sim.asked if one[0] in of_access or one[1] == names.USER_KIND or one[2] == ADMIN[1]]
+
+
+async def test_a_quiet_cluster_is_asked_only_when_its_objects_are_read() -> None:
+    sim = Land()
+    reconciler = await sim.run()
+    sim.asked.clear()
+    for _ in range(12):
+        sim.now += 5
+        await reconciler.one_pass(woken=False)
+    assert sim.asked.count(("list", names.USER_KIND, "")) == sim.asked.count(("get", names.KIND, NAME)) <= 2
+
+
+async def test_a_revocation_does_not_wait_for_a_pod_that_cannot_start() -> None:
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    for node in sim.node_names()[1:]:
+        sim.objects[("Node", node)]["spec"]["unschedulable"] = True
+    sim.edit(resources={"requests": {"cpu": "1000"}})
+    sim.scale(5)
+    await sim.run(10, reconciler)
+    assert sim.progressing().reason != "Idle"
+    del sim.objects[(names.USER_KIND, "web")]
+    await sim.run(5, reconciler)
+    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+
+
+async def test_a_paused_cluster_keeps_its_rights() -> None:
+    sim = Land()
+    sim.add_user("web", read=["a/"])
+    reconciler = await sim.run()
+    sim.annotate(names.PAUSED_ANNOTATION, "true")
+    del sim.objects[(names.USER_KIND, "web")]
+    sim.add_user("jobs", read=["a/"])
+    await sim.run(5, reconciler)
+    assert "raftuser.default.web" in sim.book.tokens
+    assert ("Secret", "jobs") not in sim.objects
+
+
+async def test_two_operators_agree_on_one_token() -> None:
+    """One has not noticed yet that its Lease is gone."""
+    sim = Land(1)
+    await sim.run(20)
+    sim.now += 60
+    both = [sim.reconciler("one"), sim.reconciler("two")]
+    for one in both:
+        one._lease = Alone()  # type: ignore[assignment]  # it has the same calls
+        one._kube.eyes.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
+    for name in ("web", "jobs"):
+        sim.add_user(name, read=["a/"])
+    for _ in range(15):
+        sim.settle()
+        sim.now += 1
+        await asyncio.gather(*(one.one_pass(woken=True) for one in both))
+    assert sim.lets_in("web")
+    assert sim.lets_in("jobs")
+    assert sim.progressing().reason == "Idle"
+    assert [one for one in sim.writes if one.startswith("create Secret/") and one.endswith(("web", "jobs"))] == [
+        "create Secret/jobs",
+        "create Secret/web",
+    ]
+
+
+class Alone:
+    """Of an operator that believes it is."""
+
+    held = True
+
+    async def ensure(self) -> bool:
+        return True
+
+    async def release(self) -> None:
+        return
+
+
+async def test_an_answer_that_is_lost_is_asked_for_again() -> None:
+    sim = Land(1)
+    reconciler = await sim.run()
+    sim.add_user("web", read=["a/"])
+    sim.watch.append(lambda what: setattr(sim, "lose_answer", what == "create Secret/web"))
+    await sim.run(10, reconciler)
+    sim.now += RETRY_SECONDS
+    await sim.run(5, reconciler)
+    assert sim.lets_in("web")
+    assert sim.ready("web")[0] == "True"
+
+
+async def test_many_users_are_looked_at_in_turns() -> None:
+    sim = Land(1)
+    reconciler = await sim.run()
+    users = [f"u{number:03}" for number in range(3 * LOOKS)]
+    for name in users:
+        sim.add_user(name, read=[f"{name}/"])
+    most = 0
+    for _ in range(2 * len(users) + 10):
+        sim.asked.clear()
+        await sim.run(1, reconciler)
+        most = max(most, sum(verb == "get" and name in users for verb, _, name in sim.asked))
+    assert all(sim.lets_in(name) for name in users)
+    assert most <= 2 * LOOKS
+    del sim.objects[("Secret", users[-1])]
+    await sim.run(10, reconciler)
+    assert sim.lets_in(users[-1])
+
+
+def test_a_change_of_a_user_wakes_the_clusters_that_it_concerns() -> None:
+    woken: list[tuple[str, str]] = []
+    news = UserNews(lambda *cluster: woken.append(cluster))
+
+    def heard(generation: int, gone: bool = False, **cluster: str) -> list[tuple[str, str]]:
+        woken.clear()
+        meta = {"uid": "1", "namespace": "team", "name": "web", "generation": generation}
+        news.hear({"metadata": meta, "spec": {"cluster": cluster}}, gone=gone)
+        return list(woken)
+
+    assert heard(1, name="a") == [("team", "a")]
+    assert heard(1, name="a") == [], "its status was written"
+    assert heard(2, name="a", namespace="x") == [("team", "a"), ("x", "a")]
+    assert heard(2, name="a", namespace="x", gone=True) == [("x", "a")]
+    assert heard(1, name="a") == [("team", "a")], "and what is gone is forgotten"
+
+
+@pytest.mark.parametrize(
+    ("answers", "served"),
+    [([True], True), ([False, False, True], True), ([False] * 5, False), ([KubeError(0, "away")], True)],
+)
+async def test_an_older_definition_is_told_once_and_keeps_nobody_from_working(
+    answers: list[bool | KubeError], served: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What is not served is not watched: that watch would stay blind."""
+    left, slept = iter(answers), []
+
+    class Server:
+        async def served(self, plural: str) -> bool:
+            assert plural == "raftusers"
+            answer = next(left)
+            if isinstance(answer, KubeError):
+                raise answer
+            return answer
+
+    async def sleep(seconds: float) -> None:
+        slept.append(seconds)
+
+    monkeypatch.setattr("oarlock_operator.manager.main.asyncio.sleep", sleep)
+    structlog.reset_defaults()  # another test may have wanted silence
+    with capture_logs() as logged:
+        assert await users_served(Server()) is served  # type: ignore[arg-type]  # it has the call
+    assert next(left, None) is None
+    assert sum(slept) <= 5
+    assert [line["event"] for line in logged] == ["raftusers_not_watched"] * (not served)
+
+
+async def test_a_secret_tells_of_tls_once_every_pod_speaks_it() -> None:
+    sim = Sim(3, spec={"auth": {}})
+    reconciler = await sim.run(60)
+
+    def login() -> dict[str, str]:
+        data = sim.objects[("Secret", names.client_admin(NAME))]["data"]
+        return {key: base64.b64decode(value).decode() for key, value in data.items()}
+
+    before = login()
+    assert before["endpoint"] == "http://demo.default.svc:2379"
+    assert "ca.crt" not in before
+    sim.edit(tls={})
+    await sim.run(200, reconciler)
+    after = login()
+    assert (after["endpoint"], after["token"]) == ("https://demo.default.svc:2379", before["token"])
+    assert after["ca.crt"] == sim.objects[("ConfigMap", names.authority_map(NAME))]["data"]["ca.crt"]
+    sim.edit(tls=None)
+    await sim.run(200, reconciler)
+    assert login()["endpoint"] == before["endpoint"]

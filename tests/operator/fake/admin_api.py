@@ -1,0 +1,283 @@
+"""The members' admin interface, over a `Sim`: the refusals of design and wire contract."""
+
+from __future__ import annotations
+
+from itertools import combinations
+from typing import TYPE_CHECKING
+
+from pydantic import BaseModel
+from tests.operator import oracles
+from tests.operator.fake import recovery, tls
+from tests.operator.fake.auth import AccessCalls
+from tests.operator.fake.raft import Disk, Group
+
+from oarlock.wire import admin
+from oarlock.wire.admin import MemberModel, Role, State
+from oarlock.wire.recovery_steps import Call
+from oarlock.wire.token import token_id
+from oarlock_operator import names
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.state.observed import Endpoint, quorum
+from oarlock_operator.state.tls_stage import of_template
+
+if TYPE_CHECKING:
+    from tests.operator.fake.cluster import Sim
+
+QUARANTINE = admin.QuarantineModel(name="quarantine-1", size_bytes=1)
+STORAGE = admin.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False)
+
+
+class FakeMembers(AccessCalls):
+    """Calls to members. `eyes` is what this operator was told, for the oracles."""
+
+    def __init__(self, sim: Sim, eyes: oracles.Eyes | None = None):
+        self.sim = sim
+        self.eyes = eyes or oracles.Eyes()
+
+    async def status(self, endpoint: Endpoint) -> admin.StatusAnswer:
+        self.eyes.told.pop(endpoint.ip, None)
+        self.eyes.barrier = None
+        self.eyes.looks(self.sim)
+        await self.sim.before("status", "Member", endpoint.ip)
+        pod, disk = self._at(endpoint)
+        answer = self.sim.answer(pod, status(self.sim, pod, disk))
+        self.eyes.told[endpoint.ip] = answer
+        return answer
+
+    async def barrier(self, endpoint: Endpoint) -> admin.BarrierAnswer:
+        self.eyes.barrier = None
+        await self.sim.before("barrier", "Member", endpoint.ip)
+        group, disk = self._leader(endpoint)
+        self.eyes.barrier = (disk.node_id, group.term)
+        return admin.BarrierAnswer(index=group.index, term=group.term)
+
+    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapAnswer:
+        await self.sim.before("bootstrap", "Member", endpoint.ip)
+        pod, disk = self._at(endpoint)
+        if disk.cluster_id:
+            if disk.cluster_id.startswith(f"{request.cluster_id}+"):
+                return admin.BootstrapAnswer(cluster_id=disk.cluster_id, node_id=disk.node_id)
+            raise MemberError("is not Idle", "not_idle", 409)
+        oracles.bootstraps(self.sim, self.eyes, disk, request)
+        disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
+        disk.log = 1
+        name = pod["metadata"]["name"]
+        place = (
+            pod["metadata"]["labels"][names.CLUSTER_LABEL],
+            pod["metadata"]["namespace"],
+            name,
+            of_template(pod).scheme,
+        )
+        seed = MemberModel(id=disk.node_id, peer_url=names.peer_url(*place), client_url=names.client_url(*place))
+        group = Group(disk.cluster_id, [seed], min_voters=request.min_voters, leader=disk.node_id)
+        self.sim.groups = {disk.cluster_id: group}
+        if request.min_voters <= 1:
+            group.min_voters = 0
+        self._done(f"bootstrap {name}")
+        return admin.BootstrapAnswer(cluster_id=disk.cluster_id, node_id=disk.node_id)
+
+    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationAnswer:
+        await self.sim.before("configure", "Member", endpoint.ip)
+        oracles.asks(self.sim, self.eyes, request)
+        group, leader = self._leader(endpoint)
+        if not group.committed or group.outgoing or request.if_config != group.model().id:
+            raise MemberError("another configuration", "precondition_failed", 412)
+        oracles.configures(self.sim, self.eyes, group, request)
+        up = self.sim.up(group)
+        voters, learners = request.voters, request.learners
+        if any(m.id in group.tombstones for m in (*voters, *learners)):
+            raise MemberError("its id is tombstoned", "tombstoned", 409)
+        if shared_addresses(voters, learners) - shared_addresses(group.voters, group.learners):
+            raise MemberError("another voter has this address", "address_taken", 409)
+        known = {m.id for m in group.voters}
+        if any(m.id not in known for m in voters):
+            raise MemberError("a voter is not caught up", "not_caught_up", 425)
+        if len(up & {m.id for m in voters}) < quorum(len(voters)):
+            raise MemberError("would lose the quorum", "would_lose_quorum", 409)
+        group.remember()
+        before = {m.id for m in group.learners}
+        group.tombstones |= before - {m.id for m in (*voters, *learners)}
+        if {m.id for m in voters} != known:
+            group.outgoing, group.committed = group.voters, False
+        group.voters, group.learners = list(voters), list(learners)
+        group.append()
+        leader.log = group.index
+        for learner in learners:
+            self._admit(learner.id, group.cluster_id)
+        self._done(f"configure {len(voters)}+{len(learners)}")
+        return admin.ConfigurationAnswer(id=group.model().id)
+
+    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferAnswer:
+        await self.sim.before("transfer", "Member", endpoint.ip)
+        group, disk = self._leader(endpoint)
+        self.eyes.transfers.add(disk.node_id)
+        oracles.transfers(self.sim, self.eyes, group, request.target)
+        if request.target not in self.sim.up(group) or request.target not in {m.id for m in group.voters}:
+            raise MemberError("cannot lead", "bad_target", 409)
+        self.sim.lead(group, request.target)
+        self._done(f"transfer {request.target}")
+        if group.leader != request.target:
+            raise MemberError("somebody else leads now", "transfer_failed", 504)
+        return admin.TransferAnswer(leader=group.leader, term=group.term)
+
+    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotAnswer:
+        await self.sim.before("snapshot", "Member", endpoint.ip)
+        pod, disk = self._at(endpoint)
+        group = self.sim.groups.get(disk.cluster_id)
+        if group is None or self.sim.snapshots_fail:
+            raise MemberError("cannot take a snapshot", "snapshot_failed", 507)
+        oracles.snapshots(self.sim, self.eyes, pod)
+        disk.snapshot = admin.SnapshotModel(index=disk.log, term=group.term, size_bytes=1, digest="d")
+        self._done(f"snapshot {pod['metadata']['name']}")
+        return admin.SnapshotAnswer(index=disk.log, term=group.term, size_bytes=1, digest="d")
+
+    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetAnswer:
+        await self.sim.before("reset", "Member", endpoint.ip)
+        pod, disk = self._at(endpoint)
+        if disk.node_id != request.node_id:
+            raise MemberError("another identity", "wrong_node", 409)
+        oracles.resets(self.sim, self.eyes, disk)
+        group = self.sim.groups.get(disk.cluster_id)
+        if group is not None and disk.node_id in group.ids() and not disk.corrupt:
+            raise MemberError("is a member still", "still_a_member", 409)
+        ordinal = int(pod["metadata"]["name"].rpartition("-")[2])
+        disk.node_id, disk.cluster_id, disk.corrupt = self.sim.incarnation(ordinal), "", False
+        disk.log, disk.snapshot, disk.copied_from = 0, None, ""
+        disk.quarantined += 1
+        self._done(f"reset {pod['metadata']['name']}")
+        return admin.ResetAnswer(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
+
+    async def step(self, endpoint: Endpoint, call: Call) -> BaseModel | None:
+        """For the recovery of a lost quorum."""
+        match call.body:
+            case None if call.answer is admin.StatusAnswer:
+                return await self.status(endpoint)
+            case None:
+                return await self.barrier(endpoint)
+        await self.sim.before(call.path, "Member", endpoint.ip)
+        pod, disk = self._at(endpoint)
+        oracles.steps(self.eyes)
+        answer: BaseModel | None = None
+        match call.body:
+            case admin.FreezeRequest():
+                answer = recovery.freeze(self.sim, disk, call.body)
+            case admin.UnfreezeRequest():
+                recovery.unfreeze(disk, call.body)
+            case admin.RecoverRequest():
+                answer = recovery.recover(self.sim, pod, disk, call.body)
+            case admin.ResetRequest():
+                answer = recovery.reset(self.sim, pod, disk, call.body)
+        self._done(f"{call.path} {pod['metadata']['name']}")
+        return answer
+
+    async def notes(self, endpoint: Endpoint, request: admin.NotesRequest) -> None:
+        await self.sim.before("notes", "Member", endpoint.ip)
+        pod, disk = self._at(endpoint)
+        oracles.notes(self.sim, self.eyes, disk, request)
+        disk.volume_uid = request.volume_uid
+        self._done(f"note {pod['metadata']['name']}")
+
+    def _admit(self, node_id: str, cluster_id: str) -> None:
+        for _, disk in self.sim.running():
+            if disk.node_id == node_id and not disk.cluster_id:
+                disk.cluster_id = cluster_id
+
+    def _at(self, endpoint: Endpoint) -> tuple[Manifest, Disk]:
+        for pod, disk in self.sim.running():
+            if pod["status"].get("podIP") == endpoint.ip:
+                if endpoint.token not in self.sim.tokens[pod["metadata"]["uid"]]:
+                    raise MemberError("wrong token", "unauthorized", 401)
+                tls.answers(self.sim, pod, endpoint)
+                return pod, disk
+        raise MemberError("connection refused")
+
+    def _leader(self, endpoint: Endpoint) -> tuple[Group, Disk]:
+        pod, disk = self._at(endpoint)
+        group = self.sim.groups.get(disk.cluster_id)
+        if group is None or group.leader != disk.node_id or pod["metadata"]["name"] in self.sim.cut_off:
+            raise MemberError("is not the leader", "not_leader", 421)
+        return group, disk
+
+    def _done(self, what: str) -> None:
+        self.sim.effect(what)
+        self.sim.maybe_crash()
+        if self.sim.lose_answer:
+            self.sim.lose_answer = False
+            raise MemberError("the answer was lost", "timeout", 504)
+
+
+def shared_addresses(voters: list[MemberModel], learners: list[MemberModel]) -> set[frozenset[str]]:
+    """Pairs with one peer URL, of those that vote or shall (rule 13)."""
+    coming = [*voters, *(m for m in learners if m.promote)]
+    return {frozenset((a.id, b.id)) for a, b in combinations(coming, 2) if a.peer_url == b.peer_url}
+
+
+def status(sim: Sim, pod: Manifest, disk: Disk) -> admin.StatusAnswer:
+    """What the member in this pod says of itself now. Its configuration is the one that its own log holds."""
+    group = sim.groups.get(disk.cluster_id)
+    name = pod["metadata"]["name"]
+    state = state_of(sim, name, disk, group)
+    role, peers, configuration = Role.FOLLOWER, {}, None
+    apart = name in sim.cut_off
+    if group is not None:
+        if group.leader == disk.node_id and not disk.corrupt:
+            role, configuration = Role.LEADER, group.model()
+            peers = {
+                other.node_id: admin.PeerModel(match_index=other.log, contact_age_seconds=0.1, progress="replicate")
+                for _, other in sim.running()
+                if other.node_id in group.ids() and other.node_id != disk.node_id
+            }
+        else:
+            configuration = group.model_at(disk.log)
+    return admin.StatusAnswer(
+        state=state,
+        cluster_id=disk.cluster_id or None,
+        node_id=disk.node_id,
+        name=name,
+        incarnation=disk.node_id.rpartition("-")[2],
+        version=sim.version_of(pod),
+        cluster_version=sim.cluster_version,
+        access_rights=sim.book.on,
+        role=role,
+        term=group.term if group else 0,
+        leader=(group.leader or None) if group and not apart else None,
+        leader_contact_age_seconds=0.1,
+        commit_index=group.acked if group else 0,
+        applied_index=min(group.acked, disk.log) if group else 0,
+        last_index=disk.log,
+        last_term=group.term if group else 0,
+        configuration=configuration,
+        state_hash="",
+        peers=peers,
+        storage=STORAGE.model_copy(update={"quarantines": [QUARANTINE] * disk.quarantined, "quarantines_known": True}),
+        snapshot=disk.snapshot,
+        pod_uid=pod["metadata"]["uid"],
+        volume_uid=disk.volume_uid,
+        frozen_by=disk.frozen or None,
+        recovered_from=disk.recovered_from or None,
+        copied_from=disk.copied_from or None if sim.knows_copies else None,
+        duplicates=sim.duplicates,
+        certificate=tls.said(sim.certificates.get(pod["metadata"]["uid"])),
+        tokens=[token_id(token) for token in sim.tokens[pod["metadata"]["uid"]]],
+    )
+
+
+def state_of(sim: Sim, name: str, disk: Disk, group: Group | None) -> State:
+    if name in sim.states:
+        return sim.states[name]
+    if group is None:
+        return State.IDLE if not disk.cluster_id else State.STALE
+    if disk.frozen:
+        return State.FROZEN
+    if disk.corrupt:
+        return State.CORRUPT
+    if disk.copied_from and sim.knows_copies:
+        return State.COPIED
+    if disk.node_id in group.tombstones:
+        return State.REMOVED
+    if disk.node_id not in group.ids():
+        return State.ISOLATED
+    if disk.node_id not in {m.id for m in group.voters}:
+        return State.LAGGING
+    return State.PARTICIPATING if group.leader and name not in sim.cut_off else State.ISOLATED

@@ -1,0 +1,75 @@
+"""Access rights of the members in a `Sim`: the tokens that they know, and how they are changed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from tests.operator import oracles
+
+from oarlock.wire.auth import AccessAnswer, AccessRequest, TokenAnswer, TokenModel, TokenRequest, TokensAnswer
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.resources.client_secrets import digest
+from oarlock_operator.state.observed import Endpoint
+
+if TYPE_CHECKING:
+    from tests.operator.fake.admin_api import FakeMembers
+
+RIGHTS = ("read", "write", "lock", "call", "admin")
+
+
+@dataclass
+class Book:
+    """What the members agree on."""
+
+    on: bool = False
+    tokens: dict[str, TokenModel] = field(default_factory=dict)
+
+    def knows(self, token: str) -> TokenModel | None:
+        """Whom this token lets in, as a member finds out."""
+        found = self.tokens.get(token.rpartition(".")[0])
+        return found if found is not None and found.sha256 == digest(token) else None
+
+
+class AccessCalls:
+    """The part of the members' admin interface that is about access rights."""
+
+    async def tokens(self: FakeMembers, endpoint: Endpoint) -> TokensAnswer:
+        await self.sim.before("tokens", "Member", endpoint.ip)
+        self._leader(endpoint)
+        return TokensAnswer(tokens=list(self.sim.book.tokens.values()))
+
+    async def issue(self: FakeMembers, endpoint: Endpoint, request: TokenRequest) -> TokenAnswer:
+        await self._begin("issue", endpoint)
+        self._keep(request)
+        self._done(f"issue {request.name}")
+        return TokenAnswer(name=request.name, token=None)
+
+    async def revoke(self: FakeMembers, endpoint: Endpoint, name: str) -> None:
+        await self._begin("revoke", endpoint)
+        self.sim.book.tokens.pop(name, None)
+        self._done(f"revoke {name}")
+
+    async def switch(self: FakeMembers, endpoint: Endpoint, request: AccessRequest) -> AccessAnswer:
+        await self._begin("switch", endpoint)
+        if request.enabled:
+            self._keep(TokenRequest(name=request.name, sha256=request.sha256, admin=True, replace=True))
+        self.sim.book.on = request.enabled
+        self._done(f"switch {'on' if request.enabled else 'off'}")
+        return AccessAnswer(enabled=request.enabled, token=None)
+
+    async def _begin(self: FakeMembers, call: str, endpoint: Endpoint) -> None:
+        await self.sim.before(call, "Member", endpoint.ip)
+        group, _ = self._leader(endpoint)
+        oracles.keeps_rights(self.eyes)
+        if self.sim.cluster_version < 2 or group.min_voters:
+            raise MemberError("every member must run version 0.2 first", "version_not_in_force", 503)
+
+    def _keep(self: FakeMembers, request: TokenRequest) -> None:
+        assert request.sha256 is not None, "a secret would travel, and be lost with the answer"
+        known, tokens = self.sim.book.tokens.get(request.name), self.sim.book.tokens
+        rights = {key: getattr(request, key) for key in RIGHTS}
+        made = TokenModel(name=request.name, sha256=request.sha256, **rights)
+        if known not in (None, made) and not request.replace:
+            raise MemberError("there is a token of that name", "token_exists", 409)
+        tokens[request.name] = made

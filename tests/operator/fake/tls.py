@@ -1,0 +1,91 @@
+"""Certificates in the model: what is in a pod's files, who can speak with whom, and what a member says of it."""
+
+from __future__ import annotations
+
+import base64
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from cryptography import x509
+
+from oarlock.ca import Pair, belongs
+from oarlock.tls import shown_by
+from oarlock.wire.admin import CertificateModel
+from oarlock_operator import names
+from oarlock_operator.admin_client import MemberError
+from oarlock_operator.state.observed import Endpoint
+from oarlock_operator.state.tls_stage import TlsStage, of_template
+
+if TYPE_CHECKING:
+    from tests.operator.fake.cluster import Sim
+
+Manifest = dict[str, Any]
+
+
+class Files(NamedTuple):
+    """Of one pod: as the kubelet wrote them last."""
+
+    certificate: bytes
+    authorities: bytes
+
+
+def files_of(sim: Sim, cluster: str) -> Files | None:
+    """What is in the Secret now; None where a member would keep what it had."""
+    data = sim.objects.get(("Secret", names.certificate_secret(cluster)), {}).get("data") or {}
+    certificate, key, authorities = (base64.b64decode(data.get(one, "")) for one in ("tls.crt", "tls.key", "ca.crt"))
+    if not belongs(Pair(certificate, key)) or b"BEGIN CERTIFICATE" not in authorities:
+        return None
+    return Files(certificate, authorities)
+
+
+def said(files: Files | None) -> CertificateModel | None:
+    if files is None:
+        return None
+    own, believed = shown_by(files.certificate)[0], [one.id for one in shown_by(files.authorities)]
+    return CertificateModel(id=own.id, expires_at=own.until.isoformat(), authorities=believed)
+
+
+def believes(authorities: bytes, certificate: bytes) -> bool:
+    """Did one of these sign it?"""
+    shown = x509.load_pem_x509_certificate(certificate)
+    return any(
+        one.subject == shown.issuer and _signed(one, shown) for one in x509.load_pem_x509_certificates(authorities)
+    )
+
+
+def _signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
+    try:
+        shown.verify_directly_issued_by(authority)
+    except Exception:
+        return False
+    return True
+
+
+def answers(sim: Sim, pod: Manifest, endpoint: Endpoint) -> None:
+    """Raises MemberError where the operator does not get through."""
+    stage, files = of_template(pod), sim.certificates.get(pod["metadata"]["uid"])
+    if not endpoint.host:
+        if stage.scheme == "https":
+            raise MemberError("this port speaks TLS alone: use https://", "tls_required", 400)
+        return
+    if stage is TlsStage.PLAIN or files is None:
+        raise MemberError("ConnectError: it speaks plain HTTP")
+    if "BEGIN CERTIFICATE" not in endpoint.authorities or not believes(
+        endpoint.authorities.encode(), files.certificate
+    ):
+        raise MemberError("ConnectError: certificate verify failed")
+    if endpoint.signer is not None and endpoint.signer.certificate.strip() not in files.authorities:
+        raise MemberError("ReadError: tlsv1 alert unknown ca")
+
+
+def reaches(sim: Sim, one: Manifest, other: Manifest, url: str) -> str:
+    """Why the member in pod `one` does not get through to `other` at this URL; empty where it does."""
+    mine, yours = (sim.certificates.get(pod["metadata"]["uid"]) for pod in (one, other))
+    if url.startswith("http:"):
+        return "it speaks TLS alone" if of_template(other).scheme == "https" else ""
+    if yours is None:
+        return "it has no certificate"
+    if mine is None:
+        return "who asks has none"
+    if not believes(mine.authorities, yours.certificate):
+        return "its certificate is not believed"
+    return "" if believes(yours.authorities, mine.certificate) else "it does not believe who asks"

@@ -1,0 +1,96 @@
+"""The operator's client of the API server, on answers that a real one gives rarely."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from tests.operator.fake.http_api_server import Answer, Clusters, api_server, kubeconfig
+
+from oarlock_operator import names
+from oarlock_operator.k8s.client import KubeClient, KubeError
+
+POD = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "demo-0", "namespace": "default", "uid": "1"}}
+TWO_BUDGETS = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
+
+
+@pytest.fixture
+def connected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Any:
+    """The client, to a server that gives these answers."""
+
+    @asynccontextmanager
+    async def connect(answer: Answer) -> AsyncIterator[KubeClient]:
+        async with api_server(answer) as url:
+            monkeypatch.setenv("KUBECONFIG", str(kubeconfig(tmp_path / "config", url)))
+            client = await KubeClient.connect()
+            try:
+                yield client
+            finally:
+                await client.close()
+
+    return connect
+
+
+def status(code: int | None, message: str) -> dict[str, Any]:
+    body = {"apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure", "message": message}
+    return body | ({} if code is None else {"code": code})
+
+
+@pytest.mark.parametrize(("code", "told"), [(500, 500), (429, 429), (None, 500)])
+async def test_a_failure_under_a_status_of_success_is_a_failure(connected: Any, code: int | None, told: int) -> None:
+    """Whatever was asked for: the body is the API server's own word."""
+
+    async def answer(_: web.Request) -> web.Response:
+        return web.json_response(status(code, TWO_BUDGETS), status=201)
+
+    async with connected(answer) as kube:
+        for call in (kube.evict(POD), kube.create(POD), kube.apply(POD), kube.list("v1", "Pod", "default")):
+            with pytest.raises(KubeError, match="more than one PodDisruptionBudget") as error:
+                await call
+            assert error.value.status == told
+
+
+async def test_a_status_of_success_is_none(connected: Any) -> None:
+    async def answer(_: web.Request) -> web.Response:
+        return web.json_response({"kind": "Status", "apiVersion": "v1", "status": "Success"}, status=201)
+
+    async with connected(answer) as kube:
+        await kube.evict(POD)
+        await kube.delete(POD, unchanged=False)
+
+
+@pytest.mark.parametrize("body", ["", "{", "null", "[]", "<html>"])
+@pytest.mark.parametrize("kind", ["application/json", "text/html"])
+async def test_what_is_no_object_is_no_answer(connected: Any, body: str, kind: str) -> None:
+    """What stands between, such as a proxy, may answer too."""
+
+    async def answer(_: web.Request) -> web.Response:
+        return web.Response(text=body, content_type=kind)
+
+    async with connected(answer) as kube:
+        with pytest.raises(KubeError) as error:
+            await kube.get("v1", "Pod", "default", "demo-0")
+        assert error.value.status == 0
+
+
+@pytest.mark.parametrize(
+    ("refusal", "why"),
+    [(0, "^$"), (404, "^raftclusters.oarlock.dev is not served$"), (403, "403: no"), (401, "401: no")],
+)
+async def test_what_keeps_raftclusters_from_being_read_is_said(connected: Any, refusal: int, why: str) -> None:
+    clusters = Clusters(lambda _: refusal)
+    async with connected(clusters.answer) as kube:
+        assert re.search(why, await kube.unreadable("default"))
+    assert clusters.asked[0].path_qs == f"/apis/{names.API_VERSION}/namespaces/default/raftclusters?limit=1"
+
+
+async def test_a_server_that_is_gone_keeps_them_too(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("KUBECONFIG", str(kubeconfig(tmp_path / "config", "http://127.0.0.1:1")))
+    kube = await KubeClient.connect()
+    assert "no answer: " in await kube.unreadable("")
+    await kube.close()

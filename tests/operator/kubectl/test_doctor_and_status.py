@@ -1,0 +1,450 @@
+"""`kubectl raft`: what doctor finds on clusters made by hand, what status shows, and how kubectl's errors are read."""
+
+from __future__ import annotations
+
+import ast
+import json
+import pathlib
+import re
+import subprocess
+import sys
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+from rich.console import Console
+from tests.operator.builders import NAME, NAMESPACE, answer, configuration, node_id
+
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
+from oarlock.wire.admin import CertificateModel, PeerModel, State, StatusAnswer, StorageModel
+from oarlock_kubectl.create_backup import destination, wait
+from oarlock_kubectl.doctor.report import examine
+from oarlock_kubectl.kubectl import Done, Found, denials, refusal, told
+from oarlock_kubectl.observe import chosen, own_url, understood
+from oarlock_kubectl.observed import EXEC, Around, Seen
+from oarlock_kubectl.render import summary, tree
+from oarlock_operator import names
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+NOW = datetime(2026, 12, 1, 12, tzinfo=UTC)
+THREE = configuration(range(3))
+
+
+def stamp(seconds_ago: float = 0) -> str:
+    return (NOW - timedelta(seconds=seconds_ago)).isoformat().replace("+00:00", "Z")
+
+
+def thing(kind: str, name: str, spec: Mapping[str, Any], status: Mapping[str, Any], **meta: Any) -> dict[str, Any]:
+    labels = {names.CLUSTER_LABEL: NAME, "app.kubernetes.io/name": "oarlock"}
+    metadata = {"name": name, "namespace": NAMESPACE, "labels": labels, **meta}
+    return {"kind": kind, "metadata": metadata, "spec": spec, "status": status}
+
+
+def pod(number: int, status: Mapping[str, Any] | None = None, **meta: Any) -> dict[str, Any]:
+    ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+    spec = {"nodeName": f"node-{number}", "containers": [{"name": "oarlock", "image": "oarlock/node:9"}]}
+    return thing("Pod", f"{NAME}-{number}", spec, status or ready, **meta)
+
+
+def claim(number: int, phase: str = "Bound", **meta: Any) -> dict[str, Any]:
+    status = {"phase": phase, "capacity": {"storage": "10Gi"}}
+    return thing("PersistentVolumeClaim", f"data-{NAME}-{number}", {}, status, **meta)
+
+
+def budget(name: str = NAME, allowed: int = 1) -> dict[str, Any]:
+    selector = {"matchLabels": {names.CLUSTER_LABEL: NAME}}
+    return thing("PodDisruptionBudget", name, {"selector": selector}, {"disruptionsAllowed": allowed})
+
+
+def node(number: int, **spec: Any) -> dict[str, Any]:
+    return thing("Node", f"node-{number}", spec, {"conditions": [{"type": "Ready", "status": "True"}]})
+
+
+def beat(name: str, seconds_ago: float) -> dict[str, Any]:
+    return thing("Lease", name, {"renewTime": stamp(seconds_ago)}, {})
+
+
+def condition(kind: str, status: str, reason: str) -> dict[str, Any]:
+    more = {"message": f"{reason} it is.", "observedGeneration": 1, "lastTransitionTime": stamp()}
+    return {"type": kind, "status": status, "reason": reason, **more}
+
+
+def deployment(ready: int = 1, version: str = "0.2.0", only: str = "", replicas: int = 1) -> dict[str, Any]:
+    env = [{"name": "OARLOCK_OPERATOR_WATCH_NAMESPACE", "value": only}] if only else []
+    spec = {"replicas": replicas, "template": {"spec": {"containers": [{"name": "operator", "env": env}]}}}
+    labels = {"app.kubernetes.io/version": version}
+    return thing("Deployment", "oarlock-operator", spec, {"readyReplicas": ready}, labels=labels)
+
+
+GOOD = [condition("Available", "True", "QuorumHealthy"), condition("Progressing", "False", "Idle")]
+HEALTHY = Seen(
+    cluster=thing("RaftCluster", NAME, {"replicas": 3, "storage": {"size": "10Gi"}}, {"conditions": GOOD}),
+    now=NOW,
+    pods=tuple(pod(n) for n in range(3)),
+    claims=tuple(claim(n) for n in range(3)),
+    budgets=(budget(),),
+    lease=beat(names.lease(NAME), 4),
+    answers={f"{NAME}-{n}": answer(n, THREE, 0) for n in range(3)},
+    around=Around(
+        operators=(deployment(),),
+        definition=thing("CustomResourceDefinition", "raftclusters.oarlock.dev", {}, {}),
+        nodes=tuple(node(n) for n in range(3)),
+        heartbeats=tuple(beat(f"node-{n}", n) for n in range(3)),
+    ),
+)
+
+
+def swapped(things: tuple[Any, ...], number: int, new: Any | None) -> tuple[Any, ...]:
+    return (*things[:number], *([new] if new else []), *things[number + 1 :])
+
+
+def away(*numbers: int, leader: int | None = 0, **changes: Any) -> dict[str, StatusAnswer]:
+    """The answers of the others; `changes` are of every one of them."""
+    return {f"{NAME}-{n}": answer(n, THREE, leader, **changes) for n in range(3) if n not in numbers}
+
+
+def without_pod(number: int, status: dict[str, Any], **more: Any) -> Seen:
+    """The pod is there, with this status, and its member does not answer."""
+    return replace(HEALTHY, pods=swapped(HEALTHY.pods, number, pod(number, status)), answers=away(number), **more)
+
+
+def waiting(reason: str) -> dict[str, Any]:
+    state = {"waiting": {"reason": reason, "message": "so the kubelet says"}}
+    return {"phase": "Pending", "containerStatuses": [{"state": state}]}
+
+
+def changed(**parts: Any) -> Seen:
+    """Its RaftCluster, with other metadata, spec or status."""
+    return replace(
+        HEALTHY, cluster={**HEALTHY.cluster, **{key: {**HEALTHY.cluster[key], **parts[key]} for key in parts}}
+    )
+
+
+def around(**parts: Any) -> Seen:
+    return replace(HEALTHY, around=replace(HEALTHY.around, **parts))
+
+
+def paused(seconds: float) -> Seen:
+    written = {"f:metadata": {"f:annotations": {f"f:{names.PAUSED_ANNOTATION}": {}}}}
+    fields = [{"manager": "kubectl-annotate", "time": stamp(seconds), "fieldsV1": written}]
+    return changed(metadata={"annotations": {names.PAUSED_ANNOTATION: "true"}, "managedFields": fields})
+
+
+FULL = StorageModel(healthy=True, free_bytes=5 << 20, wal_bytes=1, cut_bytes=0, low_on_space=True)
+BROKEN = StorageModel(healthy=False, free_bytes=1 << 30, wal_bytes=1, cut_bytes=0, low_on_space=False, failure="EIO")
+ENDS = CertificateModel(id="c", expires_at=stamp(-86400), authorities=[])
+DIVERGED = {node_id(n): PeerModel(match_index=1, contact_age_seconds=0.1, progress="", diverged=n == 2) for n in (1, 2)}
+SILENT = {node_id(n): PeerModel(match_index=1, contact_age_seconds=90 * n - 90, progress="") for n in (1, 2)}
+NO_LEADER = {"answers": away(1, 2, leader=None, state=State.ISOLATED)}
+UNSCHEDULABLE = {"phase": "Pending", "conditions": [{"type": "PodScheduled", "status": "False", "message": "no node"}]}
+EMPTIED = [
+    {"nodeID": node_id(n), "pod": f"{NAME}-{n}", "suffrage": "Voter", "role": "", "state": "Lost"} for n in range(3)
+]
+STALE = {"lease": beat(names.lease(NAME), 600)}
+
+
+def dependent(kind: str, *conditions: tuple[str, str, str], cluster: str = NAME, age: float = 0, **meta: Any) -> Any:
+    """A RaftBackup, RaftBackupSchedule or RaftUser."""
+    status = {"conditions": [{**condition(*one), "lastTransitionTime": stamp(age)} for one in conditions]}
+    return thing(kind, "x", {"cluster": {"name": cluster}}, status, creationTimestamp=stamp(age), **meta)
+
+
+def having(*dependents: Any) -> Seen:
+    return replace(HEALTHY, dependents=dependents)
+
+
+CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, and words of the remedy
+    "two members away": (replace(HEALTHY, **NO_LEADER), "QuorumUncertain", f"describe pod {NAME}-1"),
+    "a copy": (changed(status={"conditions": [condition("Degraded", "True", "Copied")]}), "Copied", "raft detach"),
+    "restored volumes": (
+        changed(status={"conditions": [condition("Degraded", "True", "VolumesRestored")]}),
+        *("VolumesRestored", "raft recover"),
+    ),
+    "a duplicate": (replace(HEALTHY, answers=away(duplicates=[node_id(1)])), "DuplicateMember", f"logs {NAME}-0"),
+    "members that cannot be asked": (
+        replace(HEALTHY, answers={}, silent={f"{NAME}-0": "the kubelet does not answer"}),
+        *("NotAsked", f"exec {NAME}-0 -- oarlock member status"),
+    ),
+    "two disks gone": (
+        replace(HEALTHY, **NO_LEADER, claims=HEALTHY.claims[:1]),
+        *("QuorumLost", f"kubectl raft recover {NAME} -n {NAMESPACE}"),
+    ),
+    "every disk empty": (
+        replace(
+            changed(status={"members": EMPTIED}),
+            answers={f"{NAME}-{n}": answer(n, None, None, node_id=node_id(n, 2)) for n in range(3)},
+        ),
+        *("DataLost", "get raftbackups"),
+    ),
+    "a state that differs": (
+        replace(HEALTHY, answers={**HEALTHY.answers, f"{NAME}-0": answer(0, THREE, 0, peers=DIVERGED)}),
+        *("StatesDiffer", "raft pause"),
+    ),
+    "a member that the leader does not hear": (
+        replace(HEALTHY, answers={**HEALTHY.answers, f"{NAME}-0": answer(0, THREE, 0, peers=SILENT)}),
+        *("MemberAway", f"logs {NAME}-2"),
+    ),
+    "a full disk": (replace(HEALTHY, answers=away(storage=FULL)), "DiskFull", '"size":"20Gi"'),
+    "a disk that fails": (replace(HEALTHY, answers=away(storage=BROKEN)), "DiskFails", "logs"),
+    "no operator": (replace(around(operators=()), **STALE), "NoOperator", "helm install"),
+    "an operator scaled to nothing": (
+        replace(around(operators=(deployment(0, replicas=0),)), **STALE),
+        *("NoOperator", "scale deployment/oarlock-operator --replicas=1"),
+    ),
+    "an operator that does not start": (
+        replace(around(operators=(deployment(0),)), **STALE),
+        "NoOperator",
+        "describe pods",
+    ),
+    "an operator that gets at nothing": (replace(HEALTHY, **STALE), "NoOperator", "logs deployment/oarlock-operator"),
+    "an operator of another namespace": (
+        replace(around(operators=(deployment(only="shop"),)), **STALE),
+        *("OperatorElsewhere", "watchNamespace="),
+    ),
+    "an old definition": (
+        around(
+            operators=(deployment(version="0.10.0"),),
+            definition={"metadata": {"labels": {"app.kubernetes.io/version": "0.9.1"}}},
+        ),
+        *("DefinitionOutdated", "helm upgrade"),
+    ),
+    "a forgotten pause": (paused(7200), "PausedLong", "raft resume"),
+    "a pod without a Node": (without_pod(1, UNSCHEDULABLE), "PodNotRunning", f"describe pod {NAME}-1"),
+    "an image that is not there": (without_pod(1, waiting("ErrImagePull")), "ImageNotPulled", f"edit raft/{NAME}"),
+    "an evicted pod": (
+        without_pod(1, {"phase": "Failed", "reason": "Evicted", "message": "low on memory"}),
+        *("PodEvicted", f"delete pod {NAME}-1"),
+    ),
+    "a pod that nobody makes": (
+        replace(HEALTHY, pods=HEALTHY.pods[:2], answers=away(2)),
+        *("PodNotRunning", f"describe statefulset {NAME}"),
+    ),
+    "a claim that is being deleted": (
+        replace(HEALTHY, claims=swapped(HEALTHY.claims, 1, claim(1, deletionTimestamp=stamp()))),
+        *("VolumeTerminating", f"describe pvc data-{NAME}-1"),
+    ),
+    "a claim without a volume": (
+        replace(HEALTHY, claims=swapped(HEALTHY.claims, 1, claim(1, "Pending"))),
+        *("VolumeMissing", f"describe pvc data-{NAME}-1"),
+    ),
+    "two budgets": (replace(HEALTHY, budgets=(budget(), budget("mine"))), "EvictionBlocked", "delete pdb mine"),
+    "a drain that waits": (
+        replace(
+            without_pod(1, waiting("CrashLoopBackOff"), budgets=(budget(allowed=0),)),
+            around=replace(HEALTHY.around, nodes=(node(0, unschedulable=True), node(1), node(2))),
+        ),
+        *("EvictionBlocked", f"describe pod {NAME}-1"),
+    ),
+    "a certificate that ends": (
+        replace(HEALTHY, answers=away(certificate=ENDS)),
+        "CertificateExpires",
+        "describe secret",
+    ),
+    "clocks that differ": (around(heartbeats=(beat("node-0", 0), beat("node-1", 300))), "ClocksDiffer", "date -u"),
+    "a failed backup": (
+        having(dependent("RaftBackup", ("Succeeded", "False", "StorageFailed"))),
+        *("BackupFailed", "describe raftbackup/x"),
+    ),
+    "a Job whose pod is refused": (
+        having(dependent("RaftBackup", ("Succeeded", "Unknown", "PodWaiting"), ("Stalled", "True", "PodRefused"))),
+        *("BackupStalled", "describe resourcequota,limitrange"),
+    ),
+    "a schedule whose backups fail": (
+        having(dependent("RaftBackupSchedule", ("Ready", "False", "BackupFailed"))),
+        *("ScheduleNotReady", "edit raftbackupschedule/x"),
+    ),
+    "a user without a cluster": (
+        having(dependent("RaftUser", ("Ready", "False", "ClusterNotFound"), cluster="misspelt")),
+        *("UserNotReady", "edit raftuser/x"),
+    ),
+    "what the operator says": (
+        changed(status={"conditions": [condition("Progressing", "False", "RolledBack")]}),
+        *("RolledBack", f"describe raft/{NAME}"),
+    ),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_doctor_finds_it_and_says_what_mends_it(case: str) -> None:
+    seen, code, remedy = CASES[case]
+    found = {one.code: one for one in examine(seen)}
+    assert code in found, f"found only {list(found)}"
+    assert found[code].why
+    assert any(remedy in command for command in found[code].commands), found[code].commands
+
+
+def test_doctor_finds_nothing_on_a_healthy_cluster() -> None:
+    assert examine(HEALTHY) == []
+    assert examine(paused(60)) == [], "a pause is no fault"
+    told = [condition(kind, "False", "Hibernated") for kind in ("Available", "Progressing", "Degraded")]
+    assert examine(replace(changed(status={"conditions": told}), pods=(), answers={})) == []
+    assert examine(replace(HEALTHY, budgets=(budget("mine"),))) == [], "one budget permits evictions, whoever made it"
+
+
+def test_doctor_concludes_nothing_from_what_it_may_not_read() -> None:
+    hidden = {what: f"you may not list {what}" for what in ("pods", "persistentvolumeclaims", "leases", "nodes")}
+    assert examine(replace(HEALTHY, pods=(), claims=(), lease=None, around=Around(), denied=hidden)) == []
+    members = [
+        {"nodeID": node_id(0), "pod": f"{NAME}-0", "suffrage": "Voter", "role": "leader", "state": "Participating"}
+    ]
+    quiet = changed(status={"members": members, "leader": f"{NAME}-0", "term": 7})
+    unasked = replace(quiet, answers={}, denied={EXEC: "you may not run commands in pods"})
+    assert examine(unasked) == []
+    assert f"{NAME}-0 leads in term 7" in drawn(unasked), "the operator knows"
+
+
+def test_every_finding_has_a_case_and_a_place_in_the_manual() -> None:
+    codes, sections = set(), set()
+    for path in (ROOT / "operator/oarlock_kubectl").glob("*_checks.py"):
+        for call in ast.walk(ast.parse(path.read_text())):
+            if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "Finding":
+                codes |= {one.value for one in ast.walk(call.args[0]) if isinstance(one, ast.Constant)}
+    assert codes == {code for _, code, _ in CASES.values()} - {"RolledBack"}
+    for seen, *_ in CASES.values():
+        sections |= {one.section for one in examine(seen)}
+    for section in sections:
+        page, _, anchor = section.partition("#")
+        headings = re.findall(r"^#+ (.+)$", (ROOT / page).read_text(), re.MULTILINE)
+        anchors = {re.sub(r"[^a-z0-9 -]", "", one.lower()).replace(" ", "-") for one in headings}
+        assert not anchor or anchor in anchors, f"{page} has no section {anchor}"
+
+
+# -- status ------------------------------------------------------------------------------------------------------------
+
+
+def drawn(seen: Seen) -> str:
+    console = Console(width=300)
+    with console.capture() as text:
+        console.print(tree(seen))
+    return text.get()
+
+
+def test_status_shows_who_leads_who_lags_and_what_it_waits_for() -> None:
+    behind = {**HEALTHY.answers, f"{NAME}-2": answer(2, THREE, 0, applied_index=40, state=State.LAGGING)}
+    seen = replace(changed(status={"conditions": [condition("Progressing", "True", "CatchingUp")]}), answers=behind)
+    told = summary(seen)
+    assert (told["leader"], told["failures_tolerated"], told["members"][2]["lag"]) == (f"{NAME}-0", 1, 60)
+    assert told["blocked_by"] == "CatchingUp: CatchingUp it is."
+    text = drawn(seen)
+    assert f"{NAME}-0 leads in term 1, 1 more may fail" in text
+    assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.2\.0 +node-2 +10Gi", text), text
+
+
+def test_status_works_without_operator_leader_and_rights() -> None:
+    alone = replace(HEALTHY, **NO_LEADER, **STALE)
+    assert "no leader" in drawn(alone)
+    assert "no operator has looked after this cluster since" in drawn(alone)
+    assert summary(alone)["failures_tolerated"] is None
+    blind = replace(HEALTHY, pods=(), answers={}, denied={"pods": "you may not list pods"})
+    assert "no member answers" in drawn(blind)
+    assert "not shown: you may not list pods" in drawn(blind)
+
+
+def test_what_others_have_written_moves_no_cursor() -> None:
+    evil = condition("Degraded", "True", "Bad") | {"message": "\x1b[2J[red]gone"}
+    text = drawn(changed(status={"conditions": [evil]}))
+    assert "\x1b" not in text
+    assert "\\x1b[2J[red]gone" in text
+
+
+# -- kubectl -----------------------------------------------------------------------------------------------------------
+
+FORBIDDEN = (
+    'Error from server (Forbidden): pods is forbidden: User "jane" cannot list resource "pods" in API group "" in the '
+    'namespace "default"\n'
+)
+
+
+def test_a_missing_right_is_named() -> None:
+    assert denials(FORBIDDEN) == {"pods": "you may not list pods in namespace default"}
+    assert refusal(Done(1, "", FORBIDDEN)).reason == "forbidden"
+
+
+def test_an_error_of_a_member_keeps_its_code_and_its_words() -> None:
+    problem = {"code": "no_leader", "outcome": "unknown", "detail": "no leader is known"}
+    errors = f"waiting for a leader\n{json.dumps(problem)}\ncommand terminated with exit code 3\n"
+    error = told(Done(3, "", errors))
+    assert error is not None
+    assert (str(error), error.code, error.reason) == ("no leader is known", UNKNOWN, "no_leader")
+    assert told(Done(1, "", "error: no such container")) is None
+
+
+def test_a_kubernetes_without_the_operators_definitions_is_named_as_such() -> None:
+    error = refusal(Done(1, "", 'error: the server doesn\'t have a resource type "raftbackups"'))
+    assert (error.reason, str(error).partition(":")[0]) == ("not_installed", "this Kubernetes knows no raftbackups")
+
+
+def test_a_change_that_breaks_off_has_an_unknown_outcome() -> None:
+    assert refusal(Done(1, "", "error: connection reset by peer"), UNKNOWN).code == UNKNOWN
+    assert refusal(Done(1, "", 'Error from server (NotFound): pods "three-0" not found'), UNKNOWN).code == FAILED
+
+
+def test_the_only_cluster_needs_no_name() -> None:
+    other = thing("RaftCluster", "other", {}, {})
+    assert chosen(Found((other,)), None) is other
+    with pytest.raises(CommandError, match=f"name one of them: {NAME}, other") as error:
+        chosen(Found((other, HEALTHY.cluster)), None)
+    assert error.value.code == USAGE
+    with pytest.raises(CommandError, match="no RaftCluster x"):
+        chosen(Found(()), "x")
+
+
+def test_members_are_told_apart_by_pod_and_silent_ones_left_out() -> None:
+    body = {"http://127.0.0.1:2380": json.loads(answer(0, THREE, 0).model_dump_json()), "http://gone:2380": None}
+    assert list(understood(body)) == [f"{NAME}-0"]
+    with pytest.raises(CommandError, match="not understood"):
+        understood({"u": {"state": "Dancing"}})
+
+
+def test_a_member_with_tls_is_asked_under_the_name_of_its_certificate() -> None:
+    assert own_url(pod(1)) == "http://127.0.0.1:2380"
+    tls = pod(1, annotations={names.TLS_ANNOTATION: "Required"})
+    assert own_url(tls) == f"https://{NAME}-1.{NAME}-peers.{NAMESPACE}.svc:2380"
+
+
+def test_it_starts_without_the_packages_of_the_operator() -> None:
+    """`pip install oarlock` alone gives `kubectl raft`."""
+    code = (
+        "import sys; sys.modules.update(dict.fromkeys(('kopf', 'kubernetes', 'yaml')));"
+        "from oarlock_kubectl.app import app; app(['--help'])"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+    assert "doctor" in done.stdout, done.stderr
+
+
+# -- backup ------------------------------------------------------------------------------------------------------------
+
+
+def scheduled(name: str, place: str) -> dict[str, Any]:
+    return {"metadata": {"name": name}, "spec": {"cluster": {"name": NAME}, "destination": {"s3": {"bucket": place}}}}
+
+
+def test_a_backup_goes_where_the_schedule_keeps_them() -> None:
+    nightly, hourly = scheduled("nightly", "a"), scheduled("hourly", "a")
+    assert destination([nightly, hourly], NAME) == {"s3": {"bucket": "a"}}
+    with pytest.raises(CommandError, match="several places: --schedule names one of nightly, weekly"):
+        destination([nightly, scheduled("weekly", "b")], NAME)
+    with pytest.raises(CommandError, match="say where with --claim"):
+        destination([nightly], "another")
+
+
+def test_the_end_of_a_backup_is_waited_for() -> None:
+    def ends(*statuses: tuple[str, str] | None) -> dict[str, Any]:
+        told = [
+            [{"status": {"location": "s3://a/b", "conditions": [condition("Succeeded", *one)]}}] if one else []
+            for one in statuses
+        ]
+        clock = iter(range(100))
+        return wait(lambda: told.pop(0), "b", len(statuses) - 0.5, lambda: next(clock), lambda _: None)
+
+    assert ends(("Unknown", "Running"), ("True", "Verified"))["location"] == "s3://a/b"
+    for statuses, words, code in (
+        ([("Unknown", "Running"), ("False", "NoSpace")], "NoSpace it is", FAILED),
+        ([("Unknown", "Running"), None], "was deleted", UNKNOWN),
+        ([("Unknown", "Running"), ("Unknown", "Running")], "goes on without this command", UNKNOWN),
+    ):
+        with pytest.raises(CommandError, match=words) as error:
+            ends(*statuses)
+        assert error.value.code == code

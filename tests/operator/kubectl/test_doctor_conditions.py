@@ -1,0 +1,129 @@
+"""The doctor never finds nothing while a condition reports a fault, and its remedies fit the cause."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from tests.operator.kubectl.test_doctor_and_status import STALE, changed, condition, dependent, drawn, having, stamp
+from tests.operator.test_docs import RUNBOOK
+
+from oarlock_kubectl.doctor.report import examine
+from oarlock_kubectl.kubectl import Done, Kubectl
+from oarlock_kubectl.observe import DEPENDENTS, _dependents
+from oarlock_kubectl.observed import Seen
+from oarlock_operator import names
+
+HEALTHY_REASONS = {"Idle", "Paused", "Hibernated"}
+
+
+def codes(seen: Seen) -> list[str]:
+    return [one.code for one in examine(seen)]
+
+
+def documented(section: str, status: str) -> set[str]:
+    """Returns the reasons that a section of the runbook lists with this status."""
+    text = RUNBOOK.split(f"\n## {section}\n")[1].split("\n## ")[0]
+    rows = [line.split("|")[1] for line in text.splitlines() if line.startswith(f"| {status} ")]
+    assert rows
+    return {reason for row in rows for reason in re.findall("`([A-Za-z]+)`", row)} - HEALTHY_REASONS
+
+
+@pytest.mark.parametrize(
+    ("type_", "status"),
+    [("Available", "False"), ("Available", "Unknown"), ("Progressing", "False"), ("Degraded", "True")],
+)
+def test_every_documented_fault_of_a_cluster_is_a_finding(type_: str, status: str) -> None:
+    for reason in documented(type_, status):
+        assert codes(changed(status={"conditions": [condition(type_, status, reason)]})) == [reason]
+
+
+@pytest.mark.parametrize(
+    ("section", "kind", "type_"), [("RaftBackup", "RaftBackup", "Succeeded"), ("RaftUsers", "RaftUser", "Ready")]
+)
+def test_every_documented_fault_of_a_backup_or_user_is_a_finding(section: str, kind: str, type_: str) -> None:
+    for reason in documented(section, "False"):
+        (found,) = examine(having(dependent(kind, (type_, "False", reason), age=120)))
+        assert reason in found.why
+
+
+@pytest.mark.parametrize("reason", ["RestoreFailed", "CannotReplace", "RecoveryBlocked"])
+def test_a_wait_that_needs_a_person_is_a_finding_immediately(reason: str) -> None:
+    assert codes(changed(status={"conditions": [condition("Progressing", "True", reason)]})) == [reason]
+
+
+def test_an_error_is_found_during_hibernation_and_without_a_lease() -> None:
+    told = [condition("Available", "False", "Hibernated"), condition("Progressing", "False", "ReconcileError")]
+    seen = changed(status={"conditions": told})
+    assert codes(seen) == ["ReconcileError"]
+    assert codes(replace(seen, **STALE)) == ["NoOperator", "ReconcileError"]
+
+
+def operation(type_: str) -> dict[str, Any]:
+    return {"operation": {"type": type_, "target": "5", "step": "", "startedTime": stamp(900)}}
+
+
+@pytest.mark.parametrize(
+    ("message", "status", "remedy"),
+    [
+        ("X. WaitingForPods: demo-2 (Pending)", operation("ScaleOut"), "describe pod demo-2"),
+        ("X. WaitingForPods: ", {**operation("ScaleOut"), "replicas": 1}, "scale raft/demo --replicas=1"),
+        ("X. RollingUpdate: ", {**operation("RollingUpdate"), "rollout": {"goodImage": "a:1"}}, '"image": "a:1"'),
+        ("X. RecoveryBlocked: ", {}, "--cancel"),
+        ("It has no lasting effect", {}, "mutatingwebhookconfigurations"),
+    ],
+)
+def test_a_stuck_operation_has_a_remedy(message: str, status: dict[str, Any], remedy: str) -> None:
+    told = {**condition("Progressing", "False", "Stuck"), "message": message}
+    (found,) = examine(changed(spec={"image": "a:2"}, status={**status, "conditions": [told]}))
+    assert found.why == message
+    assert any(remedy in command for command in found.commands), found.commands
+
+
+def test_a_scheduled_failure_is_over_once_the_same_schedule_succeeds() -> None:
+    def backup(status: str, age: float, schedule: str = "nightly") -> Any:
+        return dependent("RaftBackup", ("Succeeded", status, "X"), age=age, labels={names.SCHEDULE_LABEL: schedule})
+
+    assert codes(having(backup("False", 200), backup("True", 100))) == []
+    assert codes(having(backup("False", 100), backup("True", 200))) == ["BackupFailed"]
+    assert codes(having(backup("False", 200), backup("True", 100, "weekly"))) == ["BackupFailed"]
+
+
+def test_normal_states_and_other_clusters_are_not_findings() -> None:
+    fine = having(
+        dependent("RaftBackup", ("Succeeded", "Unknown", "Running"), age=600),
+        dependent("RaftBackup", ("Succeeded", "True", "Verified"), ("Owned", "False", "X"), age=600),
+        dependent("RaftBackup", ("Succeeded", "False", "StorageFailed"), cluster="another"),
+        dependent("RaftBackupSchedule", ("Ready", "False", "Suspended")),
+        dependent("RaftUser", ("Ready", "False", "TokenPending"), age=5),
+        dependent("RaftUser", age=5),
+    )
+    assert codes(fine) == []
+
+
+def test_objects_that_no_operator_has_seen_are_findings() -> None:
+    unseen = having(*(dependent(kind, age=120) for kind in ("RaftBackupSchedule", "RaftBackup", "RaftUser")))
+    assert codes(unseen) == ["ScheduleNotReady", "BackupStalled", "UserNotReady"]
+
+
+def test_a_missing_definition_hides_only_its_own_kind() -> None:
+    class WithoutUsers(Kubectl):
+        def run(self, *arguments: str, **_: Any) -> Done:
+            if names.USER_PLURAL in arguments[-1]:
+                return Done(1, "", 'error: the server doesn\'t have a resource type "raftusers"')
+            return Done(0, '{"items": [{}]}', "")
+
+    assert len(_dependents(WithoutUsers(), DEPENDENTS).items) == 2
+
+
+def test_every_documented_stall_of_a_backup_is_a_finding_immediately() -> None:
+    for reason in documented("RaftBackup", "True") - {"Verified", "Scheduled"}:
+        stalled = dependent("RaftBackup", ("Succeeded", "Unknown", "Running"), ("Stalled", "True", reason))
+        assert codes(having(stalled)) == ["BackupStalled"]
+
+
+def test_the_status_command_shows_the_last_backup() -> None:
+    last = {"name": "nightly-1", "time": stamp(3 * 3600), "location": "s3://bucket/a"}
+    assert "last backup: nightly-1, 3 h ago" in drawn(changed(status={"lastBackup": last}))

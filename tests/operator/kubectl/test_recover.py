@@ -1,0 +1,73 @@
+"""`kubectl raft recover` over a simulated cluster: each time that it looks, the operator has made a pass."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.fake.velero import original, restore
+from typer.testing import CliRunner
+
+from oarlock_kubectl import recover
+from oarlock_kubectl.app import app
+from oarlock_kubectl.kubectl import Found
+from oarlock_operator import names
+
+
+class Kubectl:
+    def __init__(self, sim: Sim):
+        self.sim, self.operator = sim, sim.reconciler()
+
+    def get(self, *_: str) -> Found:
+        asyncio.run(self.sim.run(1, self.operator))
+        return Found((json.loads(json.dumps(self.sim.objects[(names.KIND, NAME)])),))
+
+    def change(self, verb: str, what: str, change: str, *_: str) -> None:
+        assert (verb, what.rpartition("/")[2]) == ("annotate", NAME)
+        key, _, value = change.partition("=")
+        self.sim.annotate(key.removesuffix("-"), value or None)
+
+
+def test_it_asks_follows_and_takes_the_request_away(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = Sim(3)
+    kubectl = Kubectl(sim)
+    monkeypatch.setattr(recover, "connect", lambda *_: kubectl)
+    monkeypatch.setattr(recover, "PAUSE_SECONDS", 0.0)
+    asyncio.run(sim.run(20, kubectl.operator))
+    run = CliRunner().invoke
+
+    assert run(app, ["recover", NAME, "--yes"]).exit_code != 0, "there is a quorum"
+    assert not sim.requests
+
+    for ordinal in (1, 2):
+        sim.empty_disk(ordinal)
+    asyncio.run(sim.run(3, kubectl.operator))
+    assert run(app, ["recover", NAME]).exit_code != 0, "nobody can be asked"
+    assert not sim.requests
+
+    done = run(app, ["recover", NAME, "--yes", "-o", "json"])
+    assert done.exit_code == 0, done.output
+    told = json.loads(done.stdout.splitlines()[-1])  # after what the operator logs here
+    assert (told["outcome"], len(told["lost_members"])) == ("Recovered", 2)
+    assert names.RECOVER_ANNOTATION not in sim.objects[(names.KIND, NAME)]["metadata"]["annotations"]
+
+
+def test_detach_waits_for_the_members_of_a_copy_and_refuses_anything_else(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = restore(asyncio.run(original(monkeypatch)))
+    kubectl = Kubectl(sim)
+    monkeypatch.setattr(recover, "connect", lambda *_: kubectl)
+    monkeypatch.setattr(recover, "PAUSE_SECONDS", 0.0)
+    run = CliRunner().invoke
+
+    assert run(app, ["detach", NAME]).exit_code != 0, "nobody can be asked"
+    assert not sim.requests
+    done = run(app, ["detach", NAME, "--yes", "-o", "json"])
+    assert done.exit_code == 0, done.output
+    told = json.loads(done.stdout.splitlines()[-1])
+    assert (told["outcome"], told["lost_members"]) == ("Recovered", [])
+
+    again = run(app, ["detach", NAME, "--yes"])
+    assert again.exit_code != 0
+    assert "not reported as a copy" in f"{again.output}{again.exception}"

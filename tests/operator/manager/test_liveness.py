@@ -1,0 +1,68 @@
+"""Which states of watches and background tasks make the operator restart."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.operator.manager.test_loops import House
+
+from oarlock_operator.manager.liveness import REJECTED_SECONDS, SILENT_SECONDS, Watches, supervise
+from oarlock_operator.settings import MustRestart
+
+
+@pytest.mark.parametrize(
+    ("statuses", "dead", "rejected"),
+    [
+        ((200, 200, 200), False, False),
+        ((200, 403, 0), True, True),
+        ((200, 401, 401), True, True),
+        ((200, 403, 200), False, False),
+        ((200, 200, 403), False, True),
+        ((200, 0, 0, 500, 429), False, False),
+        ((403, 403, 403), False, True),
+    ],
+)
+def test_only_a_lasting_rejection_of_a_watch_that_worked_is_fatal(
+    statuses: tuple[int, ...], dead: bool, rejected: bool
+) -> None:
+    now = 0.0
+    watches = Watches(lambda: now)
+    watches.expect(["pods"])
+    for status in statuses:
+        now += REJECTED_SECONDS + 1
+        watches.record("pods", status)
+    assert bool(watches.dead()) == dead
+    now += REJECTED_SECONDS + 1
+    assert bool(watches.rejected(["pods"])) == rejected
+
+
+def test_a_watch_that_is_never_requested_again_is_dead() -> None:
+    now = 0.0
+    watches = Watches(lambda: now)
+    watches.expect(["pods", "raftusers"])
+    now += SILENT_SECONDS + 1
+    watches.record("pods", 200)
+    assert watches.dead() == "the watch of raftusers has stopped"
+
+
+@pytest.mark.parametrize("how", ["returns", "raises", "is cancelled"])
+async def test_a_background_task_that_ends_restarts_the_operator(how: str) -> None:
+    async def background() -> None:
+        if how != "returns":
+            raise RuntimeError("a bug") if how == "raises" else asyncio.CancelledError
+
+    main = asyncio.create_task(asyncio.sleep(600))
+    with pytest.raises(MustRestart, match="the task 'pulse'"):
+        await supervise(main, [asyncio.create_task(background(), name="pulse")])
+    main.cancel()
+
+
+async def test_a_loop_whose_task_was_cancelled_is_stale_immediately() -> None:
+    house = House(60.0)
+    house.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await house.made[0].passed(1)
+    (task,) = [one for one in asyncio.all_tasks() if one.get_name() == "cluster ns/a"]
+    task.cancel()
+    await asyncio.wait([task])
+    assert house.loops.stale() == ["ns/a"]

@@ -1,0 +1,140 @@
+"""SIGTERM ends the operator's process in order, whatever it waits for. Status 0: without a handler it would be -15, and
+as the first process of a container it would not end at all."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from aiohttp import web
+from tests.operator.fake.http_api_server import Clusters, api_server, kubeconfig, running
+from tests.support.process_cluster import free_ports
+
+from oarlock_operator import names
+
+WATCHED = f"/apis/{names.API_VERSION}/{names.PLURAL}"
+
+
+@asynccontextmanager
+async def operator(config: Path, port: int = 0) -> AsyncIterator[asyncio.subprocess.Process]:
+    environment = {**os.environ, "KUBECONFIG": str(config), "OARLOCK_OPERATOR_HOST": "127.0.0.1"}
+    environment |= {"OARLOCK_OPERATOR_PORT": str(port), "NO_PROXY": "*"}
+    environment.pop("KUBERNETES_SERVICE_HOST", None)
+    command = [sys.executable, "-m", "oarlock_operator"]
+    process = await asyncio.create_subprocess_exec(*command, env=environment, stderr=asyncio.subprocess.PIPE)
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            process.kill()
+        await process.wait()
+
+
+async def ends(
+    process: asyncio.subprocess.Process, number: int = signal.SIGTERM, *, within_seconds: float = 10
+) -> None:
+    """A pod has 30 s."""
+    began = time.monotonic()
+    process.send_signal(number)
+    async with asyncio.timeout(60):
+        _, said = await process.communicate()
+    assert process.returncode == 0, said.decode()
+    assert b"Traceback" not in said, said.decode()
+    assert time.monotonic() - began < within_seconds
+
+
+async def happens(event: asyncio.Event) -> None:
+    async with asyncio.timeout(60):
+        await event.wait()
+
+
+async def silence(_: web.Request) -> web.StreamResponse:
+    await asyncio.Event().wait()
+    raise AssertionError
+
+
+def noted(answer: Callable[[web.Request], Awaitable[web.StreamResponse]], path: str = "") -> tuple[Any, asyncio.Event]:
+    """The same answers, and an event: this path was asked for."""
+    asked = asyncio.Event()
+
+    async def noting(request: web.Request) -> web.StreamResponse:
+        if request.path.startswith(path):
+            asked.set()
+        return await answer(request)
+
+    return noting, asked
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+async def test_while_the_api_server_does_not_answer(tmp_path: Path, number: int) -> None:
+    answer, asked = noted(silence)
+    async with api_server(answer) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
+        await happens(asked)
+        await ends(process, number)
+
+
+async def test_while_the_resource_is_not_served(tmp_path: Path) -> None:
+    """It is not ready then, and goes on once the resource is there."""
+    status, (port,) = [404], free_ports(1)
+
+    async def ready() -> tuple[int, str]:
+        async with httpx.AsyncClient(trust_env=False) as http:
+            answer = await http.get(f"http://127.0.0.1:{port}/readyz")
+            return answer.status_code, answer.text
+
+    answer, asked = noted(Clusters(lambda _: status[0]).answer)
+    async with api_server(answer) as url:
+        async with operator(kubeconfig(tmp_path / "config", url), port) as process:
+            await happens(asked)
+            await ends(process)
+        async with operator(kubeconfig(tmp_path / "config", url), port) as process:
+            asked.clear()
+            await happens(asked)
+            code, said = await ready()
+            assert code == 503
+            assert "not served" in said or "not answered yet" in said
+            status[0] = 0
+            async with asyncio.timeout(30):
+                while await ready() != (200, "ok\n"):  # noqa: ASYNC110  # as a kubelet asks
+                    await asyncio.sleep(0.1)
+            await ends(process)
+
+
+async def test_while_it_waits_for_credentials(tmp_path: Path) -> None:
+    plugin, runs = tmp_path / "plugin", tmp_path / "pid"
+    plugin.write_text(f"#!/bin/sh\necho $$ > {runs}.new; mv {runs}.new {runs}; exec sleep 600\n")
+    plugin.chmod(0o700)
+    user = {"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": str(plugin)}}
+    async with operator(kubeconfig(tmp_path / "config", "http://127.0.0.1:1", user)) as process:
+        async with asyncio.timeout(60):
+            while not runs.exists():  # noqa: ASYNC110  # a file tells nobody
+                await asyncio.sleep(0.02)
+        await ends(process)
+    assert not running(int(runs.read_text()))
+
+
+async def test_while_it_watches_and_the_api_server_answers_no_more(tmp_path: Path) -> None:
+    clusters, silent, watched = Clusters(), asyncio.Event(), asyncio.Event()
+
+    async def answer(request: web.Request) -> web.StreamResponse:
+        if silent.is_set():
+            return await silence(request)
+        if request.path == WATCHED and "watch" in request.query:
+            watched.set()
+        return await clusters.answer(request)
+
+    async with api_server(answer) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
+        await happens(watched)
+        silent.set()
+        clusters.end_watches()
+        await asyncio.sleep(0.5)
+        await ends(process)

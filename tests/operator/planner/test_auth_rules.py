@@ -1,0 +1,160 @@
+"""The rule of access rights on worlds made by hand: each step, and each refusal."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from tests.operator.builders import NAME, NAMESPACE, NOW, UID, answer, configuration, world
+
+from oarlock.wire.auth import TokenModel
+from oarlock_operator import names
+from oarlock_operator.api.spec import Auth
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner.actions import IDLE, Decision, KeepRights, TakeSnapshot, Wait
+from oarlock_operator.planner.plan import plan
+from oarlock_operator.resources.client_secrets import digest, is_right, secret, taken, token_in
+from oarlock_operator.state.observed import World
+from oarlock_operator.state.users import Access, Issue, Manifest, Revoke, Switch, User, WriteSecret, user
+
+ADMIN, WEB = "oarlock-operator." + 43 * "a", "raftuser.default.web." + 43 * "w"
+CLUSTER = world().cluster
+
+
+def raftuser(name: str = "web", namespace: str = NAMESPACE, **meta: Any) -> User:
+    spec = {"cluster": {"name": NAME, "namespace": NAMESPACE}, "read": ["a/", "b/"]}
+    return user({"metadata": {"name": name, "namespace": namespace, "uid": "u", **meta}, "spec": spec})
+
+
+def known(token: str, **rights: Any) -> TokenModel:
+    return TokenModel(name=token.rpartition(".")[0], sha256=digest(token), **rights)
+
+
+USER = raftuser()
+ADMINS, USERS = secret(World(CLUSTER), None, ADMIN), secret(World(CLUSTER), USER, WEB)
+THEIRS: Manifest = {"metadata": {"uid": "x", "resourceVersion": "1"}, "data": {}}
+
+
+def seen(
+    *tokens: TokenModel,
+    users: tuple[User, ...] | None = (USER,),
+    admin: Manifest | None = ADMINS,
+    web: Manifest | None = USERS,
+    **more: Any,
+) -> Access:
+    found: Mapping[str, TokenModel] = {one.name: one for one in tokens}
+    return Access(found, users, admin, {USER.key: web}, **more)
+
+
+ROOT, ISSUED = known(ADMIN, admin=True), known(WEB, read=["b/", "a/"])
+
+
+def decide(
+    access: Access | None, auth: Auth | None = None, *, on: bool = True, version: int = 2, **parts: Any
+) -> Decision:
+    config, annotations = parts.pop("config", configuration(range(3))), parts.pop("annotations", {})
+    said = {n: answer(n, config, 0, cluster_version=version, access_rights=on) for n in range(3)}
+    made = world(config=config, answers=said, **parts)
+    cluster = replace(made.cluster.with_spec(auth=auth or Auth()), annotations=annotations)
+    made = replace(made, cluster=cluster, access=access, now=NOW)
+    return plan(made, diagnose(made))
+
+
+@pytest.mark.parametrize(
+    ("access", "on", "step"),
+    [
+        (seen(admin=None), False, WriteSecret(None, None, "")),
+        (seen(), False, Switch(on=True, sha256=digest(ADMIN))),
+        (seen(ROOT), False, Switch(on=True, sha256=digest(ADMIN))),
+        (seen(ISSUED), True, Switch(on=True, sha256=digest(ADMIN))),
+        (seen(known(ADMIN + "b", admin=True)), True, Switch(on=True, sha256=digest(ADMIN))),
+        (seen(known(ADMIN)), True, Switch(on=True, sha256=digest(ADMIN))),
+        (seen(ROOT, web=None), True, WriteSecret(USER, None, "")),
+        (seen(ROOT), True, Issue(USER, digest(WEB))),
+        (seen(ROOT, known(WEB, read=["a/"])), True, Issue(USER, digest(WEB))),
+        (seen(ROOT, known(WEB, read=["a/", "b/"], admin=True)), True, Issue(USER, digest(WEB))),
+        (seen(ROOT, known(WEB, read=["a/", "b/"], expires_at="2030-01-01T00:00:00Z")), True, Issue(USER, digest(WEB))),
+        (seen(ROOT, known(WEB + "x", read=["a/", "b/"])), True, Issue(USER, digest(WEB))),
+        (seen(ROOT, ISSUED, users=()), True, Revoke("raftuser.default.web")),
+        (seen(ROOT, ISSUED, users=(raftuser(deletionTimestamp="now"),)), True, Revoke("raftuser.default.web")),
+        (seen(ROOT, ISSUED, known("raftuser.team.x.y")), True, Revoke("raftuser.team.x")),
+        (seen(ROOT, ISSUED, known("mine.x")), True, None),
+        (seen(ROOT, ISSUED), True, None),
+        (seen(ROOT, web=THEIRS), True, None),
+        (seen(ROOT, failures={USER.key: "no"}), True, None),
+        (seen(ROOT, ISSUED, users=(), unread=frozenset({"raftuser.default.web"})), True, None),
+    ],
+)
+def test_a_step(access: Access, on: bool, step: object) -> None:
+    decision = decide(access, on=on)
+    assert (decision.step if isinstance(decision, KeepRights) else None) == step
+    assert step is not None or decision == IDLE
+
+
+@pytest.mark.parametrize(
+    ("reason", "says", "access", "state"),
+    [
+        ("WaitingForVersion", "demo-0 (0.2.0)", None, {"version": 1, "on": False}),
+        ("UsersHidden", "not served", seen(ROOT, ISSUED, users=None, hidden="RaftUsers are not served."), {}),
+        (
+            "SecretTaken",
+            "kubectl delete -n default secret demo-client-admin",
+            seen(ISSUED, admin=THEIRS),
+            {"on": False},
+        ),
+    ],
+)
+def test_a_refusal(reason: str, says: str, access: Access | None, state: dict[str, Any]) -> None:
+    decision = decide(access, **state)
+    assert isinstance(decision, Wait)
+    assert (decision.reason, decision.blocked) == (reason, True)
+    assert says in decision.message
+    asked = decide(access, annotations={names.SNAPSHOT_ANNOTATION: "now"}, **state)
+    assert isinstance(asked, TakeSnapshot), "it holds up nothing else"
+    assert asked.calm == decision
+
+
+def test_off_is_off_and_nothing_more() -> None:
+    off = Auth(enabled=False)
+    decision = decide(seen(ROOT, ISSUED), off)
+    assert isinstance(decision, KeepRights)
+    assert decision.step == Switch(on=False)
+    assert decide(seen(ROOT, ISSUED), off, on=False) == IDLE
+    assert decide(seen(ISSUED, admin=None), off, on=False) == IDLE, "nobody needs an administrator's token yet"
+
+
+@pytest.mark.parametrize(
+    "parts",
+    [{"barrier": False}, {"founded": False}, {"config": configuration(range(3), min_voters=3)}],
+    ids=["no leader", "not founded", "no writes yet"],
+)
+def test_nobody_is_asked_who_cannot_answer(parts: dict[str, Any]) -> None:
+    assert not isinstance(decide(seen(), on=False, **parts), KeepRights)
+
+
+def test_what_is_more_urgent_comes_first() -> None:
+    """A lost member is removed before a token is made."""
+    lost = world(answers={2: answer(2, None, None, node_id=f"{NAME}-2-{7:016x}")})
+    both: World = replace(lost, cluster=lost.cluster.with_spec(auth=Auth()), access=seen(admin=None))
+    assert type(plan(both, diagnose(both))) is type(plan(lost, diagnose(lost)))
+
+
+def test_a_secret_is_recognised() -> None:
+    assert token_in(ADMINS, None) == ADMIN
+    assert token_in(ADMINS, USER) == "", "the token of another"
+    assert token_in(secret(World(CLUSTER), USER, "raftuser.default.web.short"), USER) == ""
+    assert USERS["metadata"]["ownerReferences"][0]["kind"] == names.USER_KIND
+    assert ADMINS["metadata"]["ownerReferences"][0]["uid"] == UID
+
+
+def test_a_secret_may_have_more_than_it_needs() -> None:
+    """It would be written again in each pass."""
+    meta = USERS["metadata"]
+    more = {**meta, "ownerReferences": [*meta["ownerReferences"], {"uid": "x"}], "labels": {**meta["labels"], "a": "b"}}
+    assert is_right(World(CLUSTER), USER, {**USERS, "metadata": more, "data": {**USERS["data"], "theirs": ""}})
+    for owners in ([], [{"uid": "x"}]):
+        other = {**USERS, "metadata": {**meta, "ownerReferences": owners}}
+        assert not is_right(World(CLUSTER), USER, other)
+        assert taken(CLUSTER, USER, other) is bool(owners), "what is nobody's any more is taken back"

@@ -1,0 +1,156 @@
+"""The operator passes on a certificate of cert-manager, Vault or openssl exactly if members would accept it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.hazmat.primitives.serialization import PrivateFormat
+from tests.operator import oracles
+from tests.operator.controller.test_certificates import DAY, HOSTS, authority, give, said, shown
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers, Sim
+from tests.operator.fuzzer import quiet_logs
+from tests.support.x509_certificates import certificate
+
+from oarlock.ca import Pair, new_authority
+from oarlock.tls import TlsFiles, TlsPem, credentials_of, shown_by
+from oarlock_operator import names
+from oarlock_operator.controller import observe
+from oarlock_operator.planner.certificates import WriteCertificate, next_step, trouble
+from oarlock_operator.state.observed import World
+
+pytestmark = pytest.mark.usefixtures("quiet")
+SERVER_ONLY = x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH])
+FILES = TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt"))
+
+
+@pytest.fixture
+def quiet() -> None:
+    quiet_logs()
+
+
+def new_sim(replicas: int = 3) -> Sim:
+    return Sim(replicas, spec={"tls": {"secretName": "mine"}})
+
+
+def put(sim: Sim, leaf: Pair, ca: Pair, *intermediates: Pair) -> str:
+    """Writes the Secret, and returns the certificate's id."""
+    chain = b"".join(one.certificate for one in (leaf, *intermediates))
+    give(sim, authority(sim), HOSTS, tls_crt=chain, tls_key=leaf.key, ca_crt=ca.certificate)
+    return shown_by(chain)[0].id
+
+
+async def world(sim: Sim) -> World:
+    seen = await observe.objects(FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
+    assert seen is not None
+    return await observe.members(FakeMembers(sim), replace(seen, now=sim.wall().timestamp()))
+
+
+KEYS = {
+    "RSA": lambda: rsa.generate_private_key(65537, 2048),
+    "P-384": lambda: ec.generate_private_key(ec.SECP384R1()),
+    "Ed25519": ed25519.Ed25519PrivateKey.generate,
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "encoding"),
+    [*((kind, "PKCS8") for kind in KEYS), ("RSA", "TraditionalOpenSSL"), ("P-384", "TraditionalOpenSSL")],
+)
+@pytest.mark.parametrize("trusted", ["root", "intermediate", "itself"])
+async def test_usual_keys_and_chains_are_accepted(kind: str, encoding: str, trusted: str) -> None:
+    sim, key = new_sim(), KEYS[kind]()
+    root = certificate(sim.wall(), ca="root")
+    middle = certificate(sim.wall(), root, ca="middle", key=key)
+    signer = None if trusted == "itself" else middle
+    leaf = certificate(sim.wall(), signer, HOSTS, key=KEYS[kind](), encoding=getattr(PrivateFormat, encoding))
+    ca = {"root": root, "intermediate": middle, "itself": leaf}[trusted]
+    stripped = Pair(*(one.strip() for one in leaf))  # Vault writes no final line end.
+    put(sim, *((leaf, ca, middle) if trusted == "root" else (stripped, ca)))
+    seen = await world(sim)
+    step = next_step(seen)
+    assert trouble(seen) is None
+    assert isinstance(step, WriteCertificate)
+    assert step.shown is not None
+    member = credentials_of(FILES, TlsPem(*step.shown, step.authorities))
+    assert member.authorities == (shown_by(ca.certificate)[0].id,)
+
+
+@pytest.mark.parametrize(
+    ("of_middle", "of_leaf", "cause"),
+    [
+        ({"extensions": [SERVER_ONLY]}, {}, "certificate purpose"),
+        ({"extensions": [x509.NameConstraints([x509.DNSName("example.com")], None)]}, {}, "permitted subtree"),
+        ({"is_ca": False}, {}, "invalid CA certificate"),
+        ({"days": -0.5}, {}, "intermediate certificate in tls.crt that expired"),
+        ({}, {"extensions": [x509.ExtendedKeyUsage([x509.OID_CLIENT_AUTH])]}, "without the usage serverAuth"),
+        ({}, {"key": rsa.generate_private_key(65537, 1024)}, "key that is too small"),
+    ],
+    ids=["CA for servers", "name constraints", "not a CA", "expired CA", "client only", "small key"],
+)
+async def test_a_chain_that_members_reject_is_reported_and_not_passed_on(
+    of_middle: dict[str, Any], of_leaf: dict[str, Any], cause: str
+) -> None:
+    sim = new_sim()
+    root = certificate(sim.wall(), ca="root")
+    middle = certificate(sim.wall(), root, ca="middle", **of_middle)
+    put(sim, certificate(sim.wall(), middle, HOSTS, **of_leaf), root, middle)
+    seen = await world(sim)
+    assert cause in (trouble(seen) or ("", ""))[1]
+    assert next_step(seen) is None
+
+
+async def test_a_certificate_that_lists_pods_must_list_all_of_them() -> None:
+    sim = new_sim()
+    give(sim, authority(sim), [f"{NAME}-{n}.{NAME}-peers.default.svc" for n in range(3)])
+    assert trouble(await world(sim)) is None
+    sim.scale(5)
+    assert f"members need *.{NAME}-peers.default.svc" in (trouble(await world(sim)) or ("", ""))[1]
+
+
+async def test_a_single_member_is_not_given_a_renewal_that_it_would_not_load() -> None:
+    sim = new_sim(1)
+    ca = authority(sim)
+    first = give(sim, ca, HOSTS)
+    reconciler = await sim.run(30)
+    put(sim, certificate(sim.wall(), ca, HOSTS, extensions=[SERVER_ONLY]), ca)
+    await sim.run(10, reconciler)
+    assert "without the usage clientAuth" in said(sim, "Degraded")
+    assert shown(sim) == {first}
+
+
+@pytest.mark.parametrize("days", [90, 1], ids=["90 days", "one day"])
+async def test_a_self_signed_renewal_is_trusted_before_it_is_presented(days: float) -> None:
+    sim = new_sim()
+    first = certificate(sim.wall(), None, HOSTS, days=days)
+    before = put(sim, first, first)
+    reconciler = await sim.run(40)
+    second = certificate(sim.wall(), None, HOSTS, days=days)
+    after = put(sim, second, second)
+    step = next_step(await world(sim))
+    assert isinstance(step, WriteCertificate)
+    assert step.shown == first
+    assert {one.id for one in shown_by(step.authorities)} == {before, after}
+    await sim.run(40, reconciler)
+    assert shown(sim) == {after}
+
+
+async def test_a_ca_that_expires_before_its_certificate_is_reported_and_can_be_replaced(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """cert-manager issues certificates that outlive their CA, and does not issue them again when it renews the CA."""
+    sim = new_sim()
+    give(sim, new_authority("short", sim.wall(), 10), HOSTS)
+    reconciler = await sim.run(40)
+    assert "CertificateExpires" in said(sim, "Degraded")
+    assert f"CA is valid until {sim.wall() + timedelta(days=10):%Y-%m}" in said(sim, "Degraded")
+    monkeypatch.setattr(oracles, "_reach", lambda *_: None)  # With an expired CA, members do not reach each other.
+    sim.now += 11 * DAY
+    renewed = give(sim, authority(sim), HOSTS)
+    await sim.run(40, reconciler)
+    assert shown(sim) == {renewed}

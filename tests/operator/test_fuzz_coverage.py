@@ -1,0 +1,99 @@
+"""The planner, proved as far as tests go: random stories by the hundred thousand steps.
+
+`tests/mutants` plants bugs in the operator that these stories must notice.
+
+Out of these stories, because the operator does none of it yet: learners that stay (I8 is kept for those that join),
+backups (I23), recovery of a lost quorum, certificates. What a real Raft must keep (I7, I22)
+has its own tests below the operator; here it is what the operator might do to it.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections import Counter
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+
+import pytest
+from tests.mutants.catalog import bugs_of
+from tests.operator import fuzzer
+from tests.operator.fake.cluster import Oracle
+
+WORKERS = 2
+STEPS = 100_000
+FIRST_SEED = 10_000
+FLOORS = {
+    "crashes": 150,
+    "stale reads": 500,
+    "stale answers": 50,
+    "missing answers": 300,
+    "refused calls": 80,
+    "lost answers": 80,
+    "scale": 100,
+    "change image": 80,
+    "rolls": 150,
+    "replacements": 40,
+    "evictions": 100,
+    "second operator": 30,
+    "hibernate": 60,
+}
+INVARIANTS = {f"I{number}" for number in range(1, 25)} - {"I11", "I12", "I13", "I23"}  # three are weathers, one is out
+
+
+def _tell(seeds: range) -> tuple[Counter[str], list[str]]:
+    """In a process of its own: stories one after the other; what went wrong, with its seed."""
+    fuzzer.quiet_logs()
+    counts: Counter[str] = Counter()
+    wrong = []
+    for seed in seeds:
+        if fuzzer.steps(counts) >= STEPS // WORKERS:
+            break
+        try:
+            fuzzer.tell(seed, counts)
+        except Oracle as oracle:
+            wrong.append(f"story {seed}: {oracle}")
+    return counts, wrong
+
+
+@pytest.mark.slow
+def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFixture[str]) -> None:
+    """I1 to I24 and every "never" of `oracles`, under all weathers; a crash may follow each side effect (I11)."""
+    seeds = [range(FIRST_SEED * (1 + worker), FIRST_SEED * (1 + worker) + 5000) for worker in range(WORKERS)]
+    counts: Counter[str] = Counter()
+    wrong: list[str] = []
+    with ProcessPoolExecutor(WORKERS) as pool:
+        for some, said in pool.map(_tell, seeds):
+            counts += some
+            wrong += said
+    with capsys.disabled():
+        print(f"\n{fuzzer.steps(counts)} steps: {dict(sorted(counts.items()))}")
+    assert not wrong, "\n".join(wrong)
+    assert fuzzer.steps(counts) >= STEPS
+    assert {what: counts[what] for what, floor in FLOORS.items() if counts[what] < floor} == {}
+
+
+def test_stories_follow_from_their_seed() -> None:
+    first, again = fuzzer.tell(FIRST_SEED), fuzzer.tell(FIRST_SEED)
+    assert (first.tale, first.counts, first.sim.writes) == (again.tale, again.counts, again.sim.writes)
+
+
+def test_every_invariant_has_an_oracle_and_a_bug_where_one_is_possible() -> None:
+    """What is named in `oracles`, `storm` and `simraft`; and that most of it was seen to fire."""
+    here = Path(__file__).parent
+    named = set()
+    for file in ("oracles.py", "fuzzer.py", "fake/raft.py"):
+        for node in ast.walk(ast.parse((here / file).read_text())):
+            if isinstance(node, ast.Constant) and isinstance(node.value, str) and node.value[:1] in ("I", "N"):
+                name = node.value.partition(":")[0]
+                if name[1:].isdigit() and ":" in node.value:
+                    named.add(name)
+    assert named >= INVARIANTS, INVARIANTS - named
+    planted = {name for bug in bugs_of("operator") if not bug.test for name in bug.caught_by}
+    assert planted <= named
+    elsewhere = {
+        "N20",
+        "N27",
+        "N28",
+        "N29",
+    }  # see controller/test_admin_token.py; and controller/test_quorum_recovery.py, for which no storm asks
+    assert named - planted - elsewhere <= {"I22", "N3", "N6", "N13", "N16", "N19", "N22", "N23"}, named - planted

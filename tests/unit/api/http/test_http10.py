@@ -1,0 +1,65 @@
+"""What a client of HTTP/1.0 gets: no chunks and no interim answers, which it does not know (RFC 9112, 6.1)."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.unit.api.http.test_connection import Port, Transport
+
+from oarlock.api.http.asgi import Receive, Scope, Send
+
+
+class Streaming(Port):
+    """Answers with a body in three parts, the last one empty."""
+
+    def __init__(self, *headers: tuple[bytes, bytes]) -> None:
+        super().__init__()
+        self.headers = headers
+
+    async def app(self, scope: Scope, receive: Receive, send: Send) -> None:  # type: ignore[override]
+        await receive()
+        await send({"type": "http.response.start", "status": 200, "headers": list(self.headers)})
+        for part in (b"one", b"three", b""):
+            await send({"type": "http.response.body", "body": part, "more_body": part != b""})
+
+    async def exchange(self, request: bytes) -> Transport:
+        protocol, transport = self.connect()
+        protocol.data_received(request)
+        await self.settle()
+        return transport
+
+
+@pytest.mark.parametrize("connection", [b"", b"connection: keep-alive\r\n"])
+async def test_an_answer_of_unknown_length_ends_with_the_connection(connection: bytes) -> None:
+    transport = await Streaming().exchange(b"GET / HTTP/1.0\r\n" + connection + b"\r\n")
+    head, _, body = transport.written.partition(b"\r\n\r\n")
+    assert body == b"onethree"
+    assert b"transfer-encoding" not in head
+    assert b"connection: close" in head
+    assert transport.closed
+
+
+async def test_an_answer_of_known_length_is_left_alone() -> None:
+    transport = await Streaming((b"content-length", b"8")).exchange(b"GET / HTTP/1.0\r\n\r\n")
+    assert transport.written.endswith(b"\r\n\r\nonethree")
+    assert transport.written.count(b"content-length: 8") == 1
+
+
+async def test_a_client_of_today_gets_chunks() -> None:
+    transport = await Streaming().exchange(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
+    assert transport.written.endswith(b"\r\n\r\n3\r\none\r\n5\r\nthree\r\n0\r\n\r\n")
+
+
+@pytest.mark.parametrize(("version", "told"), [(b"1.0", 0), (b"1.1", 1)])
+async def test_only_a_client_that_knows_it_is_told_to_continue(version: bytes, told: int) -> None:
+    """RFC 9110, 10.1.1."""
+    head = b"PUT / HTTP/" + version + b"\r\nhost: x\r\ncontent-length: 1\r\nexpect: 100-continue\r\n\r\n"
+    port = Port()
+    protocol, transport = port.connect()
+    protocol.data_received(head)
+    await asyncio.sleep(0)
+    protocol.data_received(b"x")
+    await port.settle()
+    assert transport.written.count(b"100 Continue") == told
+    assert transport.written.count(b"HTTP/1.1 200") == 1

@@ -1,0 +1,105 @@
+"""What the commands say of a backup, before and after it has become a cluster."""
+
+from __future__ import annotations
+
+import gzip
+import json
+from pathlib import Path
+
+import httpx
+import pytest
+from tests.unit.machine.test_restore import OLD
+from typer.testing import CliRunner, Result
+
+from oarlock.cli import admin_client
+from oarlock.cli.app import make
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE
+
+BACKUP = gzip.decompress(OLD.read_bytes())
+SHA256 = "8b69eabc2f62cbea851becd9ab9c5c3c4b484313d367629d3121735f139e09d7"
+NO_ROUTE = {"code": "no_such_route", "outcome": "not_applied"}
+NODE = "m1-0123456789abcdef"
+
+
+def run(*arguments: str, stdin: bytes = b"") -> Result:
+    result = CliRunner().invoke(make(), [*arguments, "--json"], input=stdin)
+    assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
+    return result
+
+
+@pytest.fixture
+def backup(tmp_path: Path) -> str:
+    path = tmp_path / "backup"
+    path.write_bytes(BACKUP)
+    return str(path)
+
+
+def test_inspect_says_what_is_in_it(backup: str) -> None:
+    found = json.loads(run("snapshot", "inspect", backup).stdout)
+    assert (found["machine"], found["revision"], found["keys"], found["access_rights"]) == ("kv", 6, 3, False)
+    assert (found["sha256"], found["size_bytes"]) == (SHA256, len(BACKUP))
+    assert json.loads(run("snapshot", "inspect", "-", stdin=BACKUP).stdout) == found
+    assert json.loads(run("snapshot", "inspect", backup, "--prefix", "app/").stdout)["keys"] == 2
+
+
+def test_a_file_that_is_no_backup_is_named_with_a_remedy(tmp_path: Path, backup: str) -> None:
+    for file, why in ((OLD, "gunzip"), (tmp_path / "none", "No such file"), (Path(__file__), "no snapshot")):
+        refused = run("snapshot", "inspect", str(file))
+        assert refused.exit_code == FAILED
+        assert why in json.loads(refused.stderr)["detail"]
+    damaged = BACKUP.replace(b"app/aone", b"app/atwo")
+    assert damaged != BACKUP
+    assert "damaged" in json.loads(run("snapshot", "inspect", "-", stdin=damaged).stderr)["detail"]
+
+
+@pytest.mark.parametrize(
+    ("upload", "keys", "code", "says"),
+    [
+        (200, 3, 0, ""),
+        (200, 2, UNKNOWN, "not with what the backup holds"),
+        (404, 3, FAILED, "update that member first"),
+    ],
+)
+def test_bootstrap_compares_what_the_cluster_begins_with(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, backup: str, upload: int, keys: int, code: int, says: str
+) -> None:
+    def answer(request: httpx.Request) -> httpx.Response:
+        if request.url.path == "/admin/status":
+            return httpx.Response(200, json=IDLE)
+        if request.method == "PUT":
+            assert request.url.path == f"/admin/backups/{SHA256}"
+            assert (request.read(), request.headers["content-length"]) == (BACKUP, str(len(BACKUP)))
+            return httpx.Response(upload, json=NO_ROUTE if upload == 404 else {})
+        content_hash = json.loads(run("snapshot", "inspect", backup).stdout)["content_hash"]
+        restored = {"revision": 7, "keys": keys, "content_hash": content_hash}
+        return httpx.Response(200, json={"cluster_id": "prod+1", "node_id": NODE, "restored": restored})
+
+    (tmp_path / "token").write_text("secret")
+    transport = httpx.MockTransport(answer)
+    monkeypatch.setattr(admin_client, "make_client", lambda *_: httpx.Client(transport=transport))
+    done = run("cluster", "bootstrap", "--from", backup, "--token-file", str(tmp_path / "token"))
+    assert done.exit_code == code, done.stderr
+    assert says in done.stderr
+    assert run("cluster", "bootstrap", "--prefix", "a", "--token-file", "token").exit_code == USAGE
+
+
+IDLE = {
+    "state": "Idle",
+    "cluster_id": None,
+    "node_id": NODE,
+    "name": "m1",
+    "incarnation": "0123456789abcdef",
+    "version": "0.1.0",
+    "cluster_version": 0,
+    "role": "follower",
+    "term": 0,
+    "leader": None,
+    "leader_contact_age_seconds": None,
+    "commit_index": 0,
+    "applied_index": 0,
+    "last_index": 0,
+    "last_term": 0,
+    "configuration": None,
+    "state_hash": "",
+    "storage": {"healthy": True, "free_bytes": 1, "wal_bytes": 0, "cut_bytes": 0, "low_on_space": False},
+}

@@ -1,0 +1,279 @@
+"""The tree of commands: every one explains itself, and refuses what makes no sense before it asks anybody."""
+
+from __future__ import annotations
+
+import configparser
+import json
+import re
+import socket
+from pathlib import Path
+
+import httpx
+import pytest
+import typer
+from typer.testing import CliRunner
+
+from oarlock import __version__
+from oarlock.api.server import bind
+from oarlock.cli.app import make
+from oarlock.cli.commands.serve import STOP_SECONDS, Address
+from oarlock.cli.inputs import ip_argument
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
+from oarlock.tls import Mode
+
+WANTED = {
+    "serve",
+    "dev",
+    "get",
+    "put",
+    "delete",
+    "list",
+    "watch",
+    "txn",
+    "lock",
+    "elect",
+    "lease grant",
+    "lease keepalive",
+    "lease list",
+    "lease revoke",
+    "cluster bootstrap",
+    "cluster recover",
+    "member list",
+    "member status",
+    "member add",
+    "member move",
+    "member promote",
+    "member remove",
+    "member replace",
+    "member reset",
+    "member transfer",
+    "snapshot save",
+    "snapshot inspect",
+    "auth enable",
+    "auth disable",
+    "token create",
+    "token list",
+    "token revoke",
+}
+
+
+def _commands(group: object, path: str = "") -> dict[str, object]:
+    found: dict[str, object] = {}
+    for name, command in group.commands.items():  # type: ignore[attr-defined]
+        full = f"{path} {name}".strip()
+        if hasattr(command, "commands"):
+            found |= _commands(command, full)
+        else:
+            found[full] = command
+    return found
+
+
+COMMANDS = _commands(typer.main.get_command(make()))
+
+
+def run(*arguments: str) -> tuple[int, str]:
+    result = CliRunner().invoke(make(), list(arguments))
+    if result.exception is not None and not isinstance(result.exception, SystemExit):
+        raise result.exception
+    return result.exit_code, result.output
+
+
+def test_the_tree_is_complete() -> None:
+    assert set(COMMANDS) == WANTED
+
+
+@pytest.mark.parametrize("name", sorted(WANTED))
+def test_every_command_explains_itself_with_an_example(name: str) -> None:
+    code, output = run(*name.split(), "--help")
+    assert code == 0
+    assert f"oarlock {name}" in output.replace("\n", " ")
+    assert "Example" in output
+    for parameter in COMMANDS[name].params:  # type: ignore[attr-defined]
+        if parameter.name not in ("help", "log_level"):
+            assert getattr(parameter, "help", None), f"{name}: {parameter.name} is not explained"
+
+
+def test_version() -> None:
+    assert run("--version") == (0, f"oarlock {__version__}\n")
+
+
+LIST = ["member", "list", "--token-file", "{tmp}/token"]
+SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/token"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "sentence"),
+    [
+        ([*SERVE, "--name", "Bad Name"], USAGE, "no name for a member"),
+        ([*SERVE, "--name", "m1-0123456789abcdef"], USAGE, "--name takes its name, m1"),
+        ([*SERVE, "--name", "m1", "--listen-client", "2379"], USAGE, "HOST:PORT"),
+        ([*SERVE, "--name", "m1", "--listen-ops", "x:99999"], USAGE, "HOST:PORT"),
+        ([*SERVE, "--name", "m1", "--listen-ops", "x:²"], USAGE, "HOST:PORT"),
+        ([*SERVE, "--name", "m1", "--listen-client", "http://127.0.0.1:2379"], USAGE, "HOST:PORT"),
+        ([*SERVE, "--name", "m1", "--peer-url", "m1:2380"], USAGE, "http://HOST:PORT"),
+        ([*SERVE, "--name", "m1", "--heartbeat-ms", "900"], USAGE, "at most a third"),
+        ([*SERVE[:-1], "{tmp}/absent", "--name", "m1"], FAILED, "token file"),
+        (["put", "a", "b", "--file", "x"], USAGE, "not both"),
+        (["put", "a", "b", "--create", "--if-match", "3"], USAGE, "exclude each other"),
+        (["put", "a", "b", "-e", "nonsense"], USAGE, "is not a URL"),
+        (["put", "a", "--file", "{tmp}/absent"], FAILED, "cannot be read"),
+        (["get", ""], USAGE, "the key is empty"),
+        ([*LIST[:-1], "{tmp}/absent"], FAILED, "token file"),
+        (["get", "a", "-e", "http://127.0.0.1:1"], FAILED, "cannot be reached"),
+        (["put", "a", "b", "-e", "http://127.0.0.1:1"], FAILED, "Nothing was changed."),
+        (
+            ["member", "list", "-p", "http://127.0.0.1:1", "--token-file", "{tmp}/token", "--timeout", "1"],
+            FAILED,
+            "cannot be reached",
+        ),
+        (["snapshot", "save", "{tmp}/out", "-e", "http://127.0.0.1:1"], FAILED, "cannot be reached"),
+        (["dev", "--dir", "{tmp}/dev", "--members", "2"], USAGE, "holds 3 members"),
+    ],
+)
+def test_what_makes_no_sense_is_refused_with_a_sentence(
+    arguments: list[str], code: int, sentence: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("oarlock.cli.http.PAUSE_SECONDS", 0.0)
+    (tmp_path / "token").write_text("secret")
+    for name in ("m1", "m2", "m3"):
+        (tmp_path / "dev" / name).mkdir(parents=True)
+    got, output = run(*[a.replace("{tmp}", str(tmp_path)) for a in arguments])
+    assert got == code, output
+    assert sentence in output.replace("\n", " ")
+    assert "Traceback" not in output
+    assert not (tmp_path / "out").exists()
+
+
+@pytest.fixture
+def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
+    """What reaches a member: method, path and body. It takes every write, and has no key."""
+    seen: list[tuple[str, str, bytes]] = []
+
+    def answer(request: httpx.Request) -> httpx.Response:
+        seen.append((request.method, request.url.path, request.content))
+        headers = {"oarlock-member": "m1-0123456789abcdef"}
+        if request.method == "PUT":
+            return httpx.Response(201, headers=headers, json={"key": "a", "revision": 7, "version": 1})
+        problem = {"status": 404, "code": "key_not_found", "detail": "there is no such key", "outcome": "not_applied"}
+        return httpx.Response(404, headers=headers, json={**problem, "title": "Not Found", "retryable": False})
+
+    monkeypatch.setattr("oarlock.cli.http.make_client", lambda _: httpx.Client(transport=httpx.MockTransport(answer)))
+    return seen
+
+
+@pytest.mark.parametrize("value", ["-1", "-0.5", "-1e5", "-----BEGIN KEY-----\nf", "--- a", "- item", "-hello", "-"])
+def test_value_may_begin_with_a_dash(value: str, sent: list[tuple[str, str, bytes]]) -> None:
+    stdin = value if value == "-" else ""
+    result = CliRunner().invoke(make(), ["put", "a", value, "--create"], input=stdin)
+    assert (result.exit_code, result.stdout) == (0, "7\n")
+    assert sent == [("PUT", "/v1/kv/a", value.encode())]
+
+
+def test_key_may_begin_with_a_dash(sent: list[tuple[str, str, bytes]]) -> None:
+    assert run("put", "-1", "-2", "--idempotency-key", "-3") == (0, "7\n")
+    assert run("put", "a", "--", "--crate") == (0, "7\n")
+    assert run("get", "-1")[0] == FAILED
+    assert sent == [("PUT", "/v1/kv/-1", b"-2"), ("PUT", "/v1/kv/a", b"--crate"), ("GET", "/v1/kv/-1", b"")]
+
+
+def test_misspelt_option_is_no_value(sent: list[tuple[str, str, bytes]]) -> None:
+    code, output = run("put", "a", "--crate")
+    assert code == USAGE
+    assert "--create" in output
+    assert "put -- before it" in output
+    assert sent == []
+
+
+@pytest.mark.parametrize("wish", [["-o", "json"], ["--output=json"], ["--json"]])
+def test_result_is_json_on_stdout_and_an_error_json_on_stderr(
+    wish: list[str], sent: list[tuple[str, str, bytes]]
+) -> None:
+    done = CliRunner().invoke(make(), ["put", "a", "b", *wish])
+    assert (json.loads(done.stdout)["revision"], done.stderr) == (7, "")
+    missing = CliRunner().invoke(make(), ["get", "a", *wish])
+    assert (missing.exit_code, missing.stdout) == (FAILED, "")
+    problem = json.loads(missing.stderr)
+    assert (problem["code"], problem["outcome"], problem["status"]) == ("key_not_found", "not_applied", 404)
+    for wrong in (["put", "a", "b", "--create", "--if-match", "3"], ["put"], ["get", "a", "--sTale"]):
+        refused = CliRunner().invoke(make(), [*wrong, *wish])
+        assert (refused.exit_code, refused.stdout) == (USAGE, "")
+        problem = json.loads(refused.stderr)
+        assert (problem["code"], problem["outcome"]) == ("usage", "not_applied")
+
+
+def test_unknown_outcome_is_in_the_json_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    def breaks(request: httpx.Request) -> httpx.Response:
+        raise httpx.ReadError("broken", request=request)
+
+    monkeypatch.setattr("oarlock.cli.http.make_client", lambda _: httpx.Client(transport=httpx.MockTransport(breaks)))
+    monkeypatch.setattr("oarlock.cli.http.speaks_tls", lambda url: False)
+    result = CliRunner().invoke(make(), ["put", "a", "b", "-o", "json"])
+    assert result.exit_code == UNKNOWN
+    assert json.loads(result.stderr)["outcome"] == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("text", "host", "port", "url"),
+    [
+        ("10.0.0.1:2379", "10.0.0.1", 2379, "http://10.0.0.1:2379"),
+        ("[::1]:2379", "::1", 2379, "http://[::1]:2379"),
+    ],
+)
+def test_addresses(text: str, host: str, port: int, url: str) -> None:
+    address = Address.parse(text, "--listen-client")
+    assert (address.host, address.port, address.url(Mode.PERMISSIVE)) == (host, port, url)
+    assert address.url(Mode.REQUIRED) == url.replace("http", "https")
+
+
+@pytest.mark.parametrize("address", ["m1.example", "10.0.0.1,fd00::1", "[fd00::1]:2380", "$(POD_IP)"])
+def test_an_advertised_ip_that_peers_would_reject_is_a_usage_error(address: str) -> None:
+    with pytest.raises(CommandError, match="--advertise-ip takes one IPv4 or IPv6 address"):
+        ip_argument(address, "--advertise-ip")
+
+
+def test_wildcard_is_advertised_by_the_hosts_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: "box")
+    for text in (":2379", "*:2379", "0.0.0.0:2379", "[::]:2379"):
+        assert Address.parse(text, "--listen-client").url(Mode.OFF) == "http://box:2379"
+
+
+def test_port_alone_listens_on_every_address() -> None:
+    address = Address.parse(":0", "--listen-client")
+    with bind(address.host, address.port) as listener:
+        port = listener.getsockname()[1]
+        for host in ("127.0.0.1", "::1") if socket.has_dualstack_ipv6() else ("127.0.0.1",):
+            socket.create_connection((host, port), 5).close()
+
+
+def test_option_names_are_twins_of_the_environment() -> None:
+    """Every setting of `serve` can come from the environment, as a pod's manifest gives it."""
+    for parameter in COMMANDS["serve"].params:  # type: ignore[attr-defined]
+        if parameter.name != "help":
+            flag = max(parameter.opts, key=len)
+            assert parameter.envvar == "OARLOCK_" + flag.removeprefix("--").replace("-", "_").upper()
+
+
+def test_option_with_two_variables_names_both_when_it_is_missing() -> None:
+    names = ("OARLOCK_TOKEN_FILE", "OARLOCK_CLUSTER_TOKEN_FILE")
+    option = next(p for p in COMMANDS["member list"].params if p.name == "token_file")  # type: ignore[attr-defined]
+    assert option.get_error_hint().endswith(f"(env var: '{names[0]}' or '{names[1]}')")
+
+
+def test_systemd_unit_names_only_settings_that_exist() -> None:
+    """Nobody reads the unit until it fails on somebody's machine."""
+    unit = Path(__file__).parents[3] / "node/packaging/oarlock.service"
+    text = unit.read_text()
+    known = {parameter.envvar for parameter in COMMANDS["serve"].params}  # type: ignore[attr-defined]
+    named = set(re.findall(r"\bOARLOCK_[A-Z_]+", text))
+    assert {"OARLOCK_DATA_DIR", "OARLOCK_CLUSTER_TOKEN_FILE"} <= named <= known
+    parser = configparser.ConfigParser(strict=False, interpolation=None)
+    parser.optionxform = str  # type: ignore[assignment, method-assign]  # configparser's own way to keep case
+    parser.read_string(text)
+    assert parser["Service"]["ExecStart"].split()[1:] == ["serve"]
+    assert int(parser["Service"]["TimeoutStopSec"]) > STOP_SECONDS
+
+
+def test_docs_name_every_command() -> None:
+    page = (Path(__file__).parents[3] / "docs/cli.md").read_text()
+    for name in WANTED:
+        assert f"`{name}`" in page or f"`{name.split()[-1]}`" in page, name

@@ -1,0 +1,136 @@
+"""When a member compresses its older snapshot, and what it does if it needs that one (rules 5, 19 and 34)."""
+
+from __future__ import annotations
+
+import hashlib
+
+import pytest
+from tests.support.in_process_member import running_member, until
+from tests.unit.runtime.test_snapshotter import rot
+
+from oarlock.kv import KvMachine
+from oarlock.runtime import node as node_module
+from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.snapshots import snapshotter, write_back
+from oarlock.storage.files import RealFiles
+from oarlock.storage.wal import Wal
+
+VALUE = b"0123456789" * 120_000
+FREE = 1 << 30
+
+
+@pytest.fixture(autouse=True)
+def housekeeping_by_hand(monkeypatch):
+    monkeypatch.setattr(node_module, "HOUSEKEEPING_SECONDS", 3600)
+    monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: FREE)
+
+
+async def two_snapshots(member):
+    taken = []
+    for key in "ab":
+        (await member.client.put(f"/v1/kv/{key}", content=VALUE)).raise_for_status()
+        taken.append(await member.node.take_snapshot())
+    return taken
+
+
+async def keep_house(member):
+    await housekeep(member.node)
+    snapshots = member.node.driver.snapshots
+    await until(member.node, lambda: not (snapshots.compressor.task or snapshots.is_taking or snapshots._checking))
+
+
+def files(directory):
+    return [path.name for path in sorted(directory.glob("snapshots/[0-9]*/state.*"))]
+
+
+async def test_the_older_one_is_compressed_and_its_room_stays_reserved(tmp_path):
+    async with running_member(tmp_path) as member:
+        older, _ = await two_snapshots(member)
+        await keep_house(member)
+        await keep_house(member)
+        assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
+        assert member.node.driver.snapshots.file_for(older.digest) is None
+        assert FREE - older.size_bytes < member.node.free_bytes < FREE - len(VALUE)
+
+
+@pytest.mark.parametrize("why", ["an old version", "a transfer", "a transfer that begins meanwhile", "no room"])
+async def test_what_keeps_it_plain(tmp_path, monkeypatch, why):
+    if why == "an old version":
+        monkeypatch.setattr(KvMachine, "version", 1)
+    async with running_member(tmp_path) as member:
+        older, newest = await two_snapshots(member)
+        if why == "no room":
+            monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: newest.size_bytes + older.size_bytes // 2)
+        if why.endswith("meanwhile"):
+            member.node.driver.snapshots.compressor.begin(older)
+        if why.startswith("a transfer"):
+            member.node.driver.snapshots.served("peer", older.digest)
+        await keep_house(member)
+        assert files(tmp_path) == ["state.mdb", "state.mdb"]
+
+
+async def test_it_is_not_deleted_for_room_that_it_no_longer_takes(tmp_path, monkeypatch):
+    async with running_member(tmp_path) as member:
+        await two_snapshots(member)
+        await keep_house(member)
+        monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0)
+        rooms = []
+        monkeypatch.setattr(snapshotter, "next_step", lambda room, **_: rooms.append(room))
+        monkeypatch.setattr(Wal, "releasable_bytes", lambda *_: 0)
+        await keep_house(member)
+        (file,) = tmp_path.glob("snapshots/*/*.zst")
+        assert [room.free + room.older for room in rooms] == [file.stat().st_size]
+        assert member.node.status().storage.free_bytes == 0
+
+
+async def test_compressing_leaves_the_newest_alone(tmp_path):
+    async with running_member(tmp_path) as member:
+        _, newest = await two_snapshots(member)
+        member.node.driver.snapshots.file_for(newest.digest).with_name("meta").write_bytes(b"rotten")
+        await keep_house(member)
+        assert hashlib.sha256((await member.client.get("/v1/snapshot")).content).hexdigest() == newest.digest
+
+
+async def test_damage_that_compressing_finds_is_set_aside(tmp_path):
+    async with running_member(tmp_path) as member:
+        older, _ = await two_snapshots(member)
+        snapshots = member.node.driver.snapshots
+        rot(snapshots.file_for(older.digest))
+        await keep_house(member)
+        await until(member.node, lambda: snapshots.damaged)
+        assert files(tmp_path) == ["state.mdb"]
+
+
+@pytest.mark.parametrize("then", ["housekeeping", "a full disk", "a backup"])
+async def test_a_member_starts_from_it_and_has_a_plain_one_again(tmp_path, monkeypatch, then):
+    async with running_member(tmp_path) as member:
+        older, newest = await two_snapshots(member)
+        await keep_house(member)
+        rot(member.node.driver.snapshots.file_for(newest.digest))
+    for state in (tmp_path / "state").iterdir():
+        state.unlink()
+    async with running_member(tmp_path, bootstrap=False) as member:
+        assert [(await member.client.get(f"/v1/kv/{key}")).content for key in "ab"] == [VALUE, VALUE]
+        snapshots = member.node.driver.snapshots
+        assert snapshots.newest == older
+        if then == "a full disk":
+            monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0 if any(tmp_path.glob("*/damaged-*")) else FREE)
+        if then != "a backup":
+            await keep_house(member)
+        else:
+            backup = await member.client.get("/v1/snapshot")
+            assert hashlib.sha256(backup.content).hexdigest() == snapshots.newest.digest
+        assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
+
+
+async def test_a_rebuilt_state_goes_to_the_disk_in_steps(tmp_path, monkeypatch):
+    async with running_member(tmp_path) as member:
+        await two_snapshots(member)
+    for state in (tmp_path / "state").iterdir():
+        state.unlink()
+    steps = []
+    monkeypatch.setattr(write_back, "STEP_BYTES", 1 << 20)
+    monkeypatch.setattr(RealFiles, "write_back", lambda _, handle, length, offset: steps.append((offset, length)))
+    async with running_member(tmp_path, bootstrap=False) as member:
+        await until(member.node, lambda: len(steps) == 2)
+    assert steps == [(0, 1 << 20), (1 << 20, 1 << 20)]
