@@ -7,7 +7,7 @@ import statistics
 from benchmarks.harness.clusters import makers, running
 from benchmarks.harness.load_generators import rates
 from benchmarks.harness.prefill import warm
-from benchmarks.harness.requests import Case
+from benchmarks.harness.request_formats import Case
 from benchmarks.harness.rounds import in_turn, on_leader
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs

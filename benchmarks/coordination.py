@@ -28,7 +28,7 @@ from benchmarks.harness.clusters import DATA, NAMES
 from benchmarks.harness.connections import close, connect, watchers
 from benchmarks.harness.load_generators import wrk
 from benchmarks.harness.probes import own_memory
-from benchmarks.harness.requests import Case, OarlockDialect
+from benchmarks.harness.request_formats import Case, OarlockDialect
 from benchmarks.report.page import replace_table
 from tests.support.process_cluster import Cluster, MemberProcess, cluster
 from tools.ci import tiers

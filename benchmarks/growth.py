@@ -19,7 +19,7 @@ from benchmarks.harness.clusters import System, makers, running
 from benchmarks.harness.load_generators import Figure, rates
 from benchmarks.harness.prefill import fill_singly
 from benchmarks.harness.probes import all_accept, own_memory, settled
-from benchmarks.harness.requests import Case
+from benchmarks.harness.request_formats import Case
 from benchmarks.harness.rounds import in_turn, on_leader
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs

@@ -11,7 +11,7 @@ from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import System, makers, running
 from benchmarks.harness.load_generators import Figure, p99s, rates
 from benchmarks.harness.prefill import warm
-from benchmarks.harness.requests import Case
+from benchmarks.harness.request_formats import Case
 from benchmarks.harness.rounds import in_turn, on_leader
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs

@@ -9,7 +9,7 @@ from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import Oarlock, running
 from benchmarks.harness.prefill import fill
 from benchmarks.harness.probes import settled
-from benchmarks.harness.requests import Case
+from benchmarks.harness.request_formats import Case
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
 from benchmarks.report.table import Report, at_most, milliseconds, paired

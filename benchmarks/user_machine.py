@@ -1,4 +1,4 @@
-"""Commands of a user's machine (benchmarks/harness/sample_machine.py), on a small table and on a large one, beside the store's puts."""
+"""Compares the commands of a user's state machine, on a small and on a large table, with the store's puts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import DATA, NAMES, Oarlock, running
 from benchmarks.harness.load_generators import rates
 from benchmarks.harness.prefill import warm
-from benchmarks.harness.requests import VALUE, Case
+from benchmarks.harness.request_formats import VALUE, Case
 from benchmarks.harness.rounds import in_turn, on_leader
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
@@ -19,7 +19,7 @@ from benchmarks.report.table import Report, a_second, paired
 from tests.support.process_cluster import cluster
 from tools.ci import tiers
 
-OPTIONS = ("--machine", f"{pathlib.Path(__file__).with_name('benchmarks/harness/sample_machine.py')}:Rows")
+OPTIONS = ("--machine", f"{pathlib.Path(__file__).parent / 'harness/sample_machine.py'}:Rows")
 AT_ONCE = 500  # rows
 PUTS = Case("the store's puts", 64)
 

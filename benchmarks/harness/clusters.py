@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Protocol
 
 import httpx
-from benchmarks.harness.requests import EtcdDialect, OarlockDialect
+from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect
 from benchmarks.programs import Program
 from tests.support.process_cluster import Cluster, free_ports
 from tools.ci import tiers

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from benchmarks.harness.requests import VALUE, Case
+from benchmarks.harness.request_formats import VALUE, Case
 
 
 class LoadFailed(Exception):

@@ -7,7 +7,7 @@ import asyncio
 from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import System
 from benchmarks.harness.probes import client
-from benchmarks.harness.requests import Case, key
+from benchmarks.harness.request_formats import Case, key
 
 AT_ONCE = 128  # puts in a transaction
 FILLERS = 8

@@ -16,7 +16,7 @@ from typing import TypeVar
 from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import System
 from benchmarks.harness.load_generators import Figure, Load
-from benchmarks.harness.requests import Case
+from benchmarks.harness.request_formats import Case
 from benchmarks.harness.scale import Scale
 
 K = TypeVar("K", bound=Hashable)

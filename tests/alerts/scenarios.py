@@ -26,7 +26,7 @@ from oarlock_operator import crd, names
 
 pytestmark = pytest.mark.timeout(1200)
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-ODD = ROOT / "tests/integration"
+SUPPORT = ROOT / "tests/integration/support"
 UNHURRIED = 10  # times faster, where members come back: by sixty, their ten seconds would be ten minutes
 EXPIRES = "tests/charts/test_alerts.py::test_it_fires_for_a_real_member_until_that_has_a_new_certificate"
 ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
@@ -191,12 +191,12 @@ async def test_a_member_is_down(tmp_path: pathlib.Path) -> None:
 
 async def test_states_differ(tmp_path: pathlib.Path) -> None:
     """A command that comes to another result on each member. Remedy: the corrected class, on one after the other."""
-    options = "--machine", f"{ODD / 'support/buggy_machines.py'}:Drift"
+    options = "--machine", f"{SUPPORT / 'buggy_machines.py'}:Drift"
     async with watched(tmp_path, *options, faster=UNHURRIED) as now:
         leader = now.cluster.members[await now.cluster.leader()]
         (await now.cluster.http.post(f"{leader.client_url}/v1/commands/add")).raise_for_status()
         await now.fires("OarlockStatesDiffer critical")
-        await restarted(now, "--machine", f"{ODD / 'support/buggy_machines_fixed.py'}:Drift")
+        await restarted(now, "--machine", f"{SUPPORT / 'buggy_machines_fixed.py'}:Drift")
         await now.calms()
 
 

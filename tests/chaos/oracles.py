@@ -1,4 +1,4 @@
-"""What must hold after a scenario, besides what the load's judge (tests/support/load/history_checker.py) and `Cluster.elected` look for.
+"""What must hold after a scenario, besides what the history checker and `Cluster.elected` look for.
 
 Rules of this module: pure functions of what was seen; each says what is wrong (nothing: all is well), or raises
 AssertionError. Each fires in test_oracles.py. A scenario in which the fault was not seen to strike proves nothing, and

@@ -50,10 +50,10 @@ def test_enough_bugs_of_each_room_are_left_to_a_search_of_many_histories() -> No
 
 
 def test_what_must_catch_a_bug_is_there() -> None:
-    """Oracles of the simulation, by the calls that raise them, and tests. The operator's are in its `test_fuzz_coverage.py`."""
+    """Oracles of the simulation, by the calls that raise them, and tests. The operator's are tested apart."""
     calls = [
         node
-        for path in (ROOT / "tests/simulation").glob("*.py")
+        for path in (ROOT / "tests/simulation").rglob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "violated"
     ]

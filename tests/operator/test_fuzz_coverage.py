@@ -78,7 +78,7 @@ def test_stories_follow_from_their_seed() -> None:
 
 
 def test_every_invariant_has_an_oracle_and_a_bug_where_one_is_possible() -> None:
-    """What is named in `oracles`, `storm` and `simraft`; and that most of it was seen to fire."""
+    """What is named in `oracles`, `fuzzer` and `fake.raft`; and that most of it was seen to fire."""
     here = Path(__file__).parent
     named = set()
     for file in ("oracles.py", "fuzzer.py", "fake/raft.py"):

@@ -22,8 +22,7 @@ from oarlock.machine.command import Result
 from oarlock.peers.addresses import Places
 from oarlock.peers.transport import _Peer
 from oarlock.raft.core import Core
-from oarlock.runtime.errors import out_of_order
-from oarlock.runtime.replica.divergence import StateDiverged
+from oarlock.runtime.errors import StateDiverged, out_of_order
 
 SEED = 3
 

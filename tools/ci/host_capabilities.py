@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 CGROUPS = Path("/sys/fs/cgroup")
-KUBERNETES = Path(__file__).parent / "kube/server"  # its go.mod says which Go it takes
+KUBERNETES = Path(__file__).parents[1] / "kube/server"  # its go.mod says which Go it takes
 STARTED = {  # what Debian's packages start, there and at each boot; which of them depends on Debian's version
     "containerd": "containerd.service",
     "etcd-server": "etcd.service",

@@ -26,12 +26,12 @@ from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.applier import SLICE_SECONDS, Applier
-from oarlock.runtime.errors import OUTDATED, Refused, out_of_order, stopping
+from oarlock.runtime.errors import OUTDATED, Refused, StateDiverged, out_of_order, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.leader_requests import Keeping
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.notifications import Changes, Events
-from oarlock.runtime.replica.divergence import StateDiverged, job_length
+from oarlock.runtime.replica.divergence import job_length
 from oarlock.runtime.replica.forwarding import Pending, Slot, questions_of
 from oarlock.runtime.replica.reads import Asked
 from oarlock.runtime.replica.replica import Replica

@@ -10,10 +10,19 @@ from typing import Literal
 
 from oarlock.machine.errors import CannotApply, NewerState, UnknownEntry
 from oarlock.raft.types import NOBODY, NodeId
-from oarlock.runtime.replica.divergence import StateDiverged
 from oarlock.storage.errors import SPACE_ERRNOS, NewerFormat
 
 Outcome = Literal["not_applied", "unknown"]
+
+
+class StateDiverged(Exception):
+    """This member applied the same log to another state than the majority of the voters."""
+
+    def __init__(self, index: int, found: str, right: str) -> None:
+        super().__init__(
+            f"the state at index {index} differs from that of a majority of the voters "
+            f"(state hash {found}, theirs {right})"
+        )
 
 
 class Refused(Exception):

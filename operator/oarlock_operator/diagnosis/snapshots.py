@@ -1,4 +1,4 @@
-"""Each member's last snapshot, and what was asked for. Pure; the rule that takes them is in `planner/rules/snapshots.py`.
+"""Each member's last snapshot, and the snapshots that were requested. Pure.
 
 A record moves only when a snapshot was taken or failed, whoever began it: what a member reports is compared with what
 stood in status, and the time is that of the pass that saw the difference.

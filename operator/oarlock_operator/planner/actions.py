@@ -1,4 +1,4 @@
-"""The few things the operator does to a cluster's membership and data, as values. `controller/act.py` does them, one a pass."""
+"""The actions that the operator can take on a cluster, as values. `controller/act.py` performs one per reconcile."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ def owned(manifest: Manifest, cluster: Cluster) -> bool:
 
 
 def deletes_volumes(cluster: Cluster) -> bool:
-    """Are the volumes deleted with the RaftCluster? With `finalBackup` that is decided later (`backups/final_backup.py`)."""
+    """Returns True if the volumes are deleted with the RaftCluster. With `finalBackup`, that is decided later."""
     return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
 
 

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.integration.support.lock_harness import (
+from tests.integration.support.lock_harness import (  # noqa: F401
     PATIENCE_SECONDS,
     Bench,
     all_processes,

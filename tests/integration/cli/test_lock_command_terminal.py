@@ -8,7 +8,7 @@ import termios
 import time
 
 import pytest
-from tests.integration.support.lock_harness import (
+from tests.integration.support.lock_harness import (  # noqa: F401
     PATIENCE_SECONDS,
     Bench,
     bench_fixture,

@@ -19,7 +19,7 @@ from tests.support.process_cluster import PROGRAM, Cluster, cluster, free_ports
 ROOT = Path(__file__).parents[3]
 NAMES = ("m1", "m2", "m3")
 PATIENCE_SECONDS = 120
-STORAGE_TESTS = ("test_storage_*", "test_machine_environment", "test_runtime_recovery", "test_cli_snapshots")
+STORAGE_TESTS = ("storage", "machine/test_environment.py", "runtime/test_crash_recovery.py", "cli/test_snapshots.py")
 
 
 @pytest.fixture
@@ -98,7 +98,7 @@ async def test_write_is_not_acknowledged_before_full_sync_returns(tmp_path: Path
 
 @pytest.mark.slow
 def test_storage_unit_tests_pass(tmp_path: Path) -> None:
-    files = [str(path) for name in STORAGE_TESTS for path in (ROOT / "tests/unit").glob(f"{name}.py")]
+    files = [f"tests/unit/{name}" for name in STORAGE_TESTS]
     command = [*macos.python(), "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", *files]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr

@@ -12,7 +12,7 @@ import httpx
 import pytest
 from tests.support.process_cluster import OARLOCK, Cluster, cluster, free_ports
 
-HERE = pathlib.Path(__file__).parent
+SUPPORT = pathlib.Path(__file__).parents[1] / "support"
 PATIENCE_SECONDS = 60.0
 
 
@@ -27,7 +27,7 @@ async def reason(running: Cluster, name: str, state: str) -> str:
 
 async def test_a_machine_that_is_not_deterministic_is_found(tmp_path: pathlib.Path) -> None:
     async with cluster(
-        tmp_path, "a", "b", "c", options=("--machine", f"{HERE / 'support/buggy_machines.py'}:Odd")
+        tmp_path, "a", "b", "c", options=("--machine", f"{SUPPORT / 'buggy_machines.py'}:Odd")
     ) as running:
         leader = await running.leader()
         odd = next(name for name in "abc" if name != leader)
@@ -42,7 +42,7 @@ async def test_a_machine_that_is_not_deterministic_is_found(tmp_path: pathlib.Pa
 @pytest.mark.slow
 async def test_members_that_differ_take_the_leaders_state_with_the_next_version(tmp_path: pathlib.Path) -> None:
     async with cluster(
-        tmp_path, "a", "b", "c", options=("--machine", f"{HERE / 'support/buggy_machines.py'}:Drift")
+        tmp_path, "a", "b", "c", options=("--machine", f"{SUPPORT / 'buggy_machines.py'}:Drift")
     ) as running:
 
         async def said() -> set[int]:
@@ -64,7 +64,7 @@ async def test_members_that_differ_take_the_leaders_state_with_the_next_version(
         assert len(await said()) == 3
         for name, member in running.members.items():
             assert member.stop() == 0
-            member.options = ["--machine", f"{HERE / 'support/buggy_machines_fixed.py'}:Drift"]
+            member.options = ["--machine", f"{SUPPORT / 'buggy_machines_fixed.py'}:Drift"]
             member.start()
             await running.participating(name)
         async with asyncio.timeout(PATIENCE_SECONDS):
@@ -79,7 +79,7 @@ async def test_members_that_differ_take_the_leaders_state_with_the_next_version(
 
 @pytest.mark.slow
 async def test_a_command_that_does_not_end_can_be_skipped(tmp_path: pathlib.Path) -> None:
-    machine = ("--machine", f"{HERE / 'support/buggy_machines.py'}:Endless")
+    machine = ("--machine", f"{SUPPORT / 'buggy_machines.py'}:Endless")
     async with cluster(tmp_path, "a", options=machine) as running:
         member = running.members["a"]
         commands = f"{member.client_url}/v1/commands"

@@ -297,7 +297,7 @@ def test_doctor_concludes_nothing_from_what_it_may_not_read() -> None:
 
 def test_every_finding_has_a_case_and_a_place_in_the_manual() -> None:
     codes, sections = set(), set()
-    for path in (ROOT / "operator/oarlock_kubectl").glob("*_checks.py"):
+    for path in (ROOT / "operator/oarlock_kubectl/doctor").glob("*_checks.py"):
         for call in ast.walk(ast.parse(path.read_text())):
             if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "Finding":
                 codes |= {one.value for one in ast.walk(call.args[0]) if isinstance(one, ast.Constant)}

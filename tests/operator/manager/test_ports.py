@@ -198,6 +198,8 @@ def test_one_file_imports_kopf() -> None:
     """It supplies watches; everything else must be testable without it."""
     root = Path(oarlock_operator.__file__).parent
     importers = [
-        f.name for f in root.rglob("*.py") if re.search(r"^\s*(import|from) kopf", f.read_text(), re.MULTILINE)
+        str(f.relative_to(root))
+        for f in root.rglob("*.py")
+        if re.search(r"^\s*(import|from) kopf", f.read_text(), re.MULTILINE)
     ]
     assert importers == ["manager/watches.py"]

@@ -20,12 +20,13 @@ from oarlock_operator.resources.statefulset import Template
 from oarlock_operator.state.observed import Manifest
 
 DEFAULT = {"requests": {"cpu": "100m", "memory": "128Mi"}}
+# This program runs on the sources of the newest release, which have other module names.
 RENDER = """
 import json
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import Status
 from oarlock_operator.resources import statefulset
-from oarlock_operator.state.observed import Cluster
+from oarlock_operator.world import Cluster
 made = statefulset.template(Cluster("demo", "default", "uid", 1, "1", Spec(), Status()), "a:1")
 print(json.dumps([made.hash, made.body]))
 """

@@ -1,4 +1,4 @@
-"""Commands over more keys than one internal part or page holds, compared with tests/support/models/kv_model.py at the real sizes."""
+"""Commands over more keys than one internal part or page holds, compared with the model at the real sizes."""
 
 from __future__ import annotations
 

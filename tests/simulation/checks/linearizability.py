@@ -1,4 +1,4 @@
-"""Short histories by exhaustive search (tests/support/load/linearizability.py): what clients saw of a key, without a look at the log.
+"""Checks short histories by exhaustive search, using only what clients saw of a key.
 
 Rules of this module: it trusts nothing that the ledger says; where a revision was not told it takes any, so that it
 errs on the side of the cluster; a history that the search cannot decide is a failure. Of a write whose answer was lost

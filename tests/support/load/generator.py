@@ -1,4 +1,4 @@
-"""A steady load of numbered writes and linearizable reads on real members; history_checker.py says what the history proves.
+"""A steady load of numbered writes and linearizable reads on real members, for history_checker.py.
 
 Rules of this module: a client keeps no belief, what it saw goes into the history; a client has one request in flight;
 nothing is retried, a write whose answer is lost is read back.

@@ -167,7 +167,7 @@ class Known(NamedTuple):
 
 
 def load_step(state: Known, op: Write | Read) -> Known | Verdict:
-    """The register that history_checker.py's histories are about: versioned, written by compare-and-set of the revision."""
+    """The register of the load's histories: versioned, written by compare-and-set of the revision."""
     if isinstance(op, Read):
         return Known(*op.seen) if state.is_at(op.seen) else ILLEGAL
     base = op.base

@@ -8,6 +8,7 @@ from tests.support.replica_cluster import Cluster
 
 from oarlock.peers.messages import Compared, Diverged, Report
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
+from oarlock.runtime.errors import StateDiverged
 from oarlock.runtime.replica.divergence import (
     CHECKPOINT_ENTRIES,
     CHECKPOINTS_KEPT,
@@ -18,7 +19,6 @@ from oarlock.runtime.replica.divergence import (
     WITNESS_SECONDS,
     Finding,
     Odd,
-    StateDiverged,
     States,
     compare,
     heard,

@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 import pytest
 from benchmarks import function_calls, growth, puts
 from benchmarks.harness.load_generators import Figure, LoadFailed, of_wrk
-from benchmarks.harness.requests import EtcdDialect, OarlockDialect, key
+from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect, key
 from benchmarks.harness.scale import QUICK
 from benchmarks.report import page
 from benchmarks.report.svg import svg

@@ -12,7 +12,7 @@ from tools.ci import long
 
 from charts import alerts
 
-FAULTS = pathlib.Path(long.__file__).parent / "alerts/scenarios.py"
+FAULTS = evidence.ROOT / "tests/alerts/scenarios.py"
 SOAK = evidence.Run("soak", "0123456789ab", "2026-01-02", "passed", "7 stories, 0 failed")
 CHAOS = evidence.Run(
     "chaos", "ba9876543210", "2026-01-03", "failed", "1 scenario", ("tests/chaos/test_a.py::test_b[c-d e]",)

@@ -214,7 +214,8 @@ def test_what_a_command_takes_and_returns_has_its_type(shop: LocalMember[Shop]) 
 
 
 def test_equal_values_are_equal_bytes_in_every_process() -> None:
-    code = "from oarlock.typed.value_codec import pack; print(pack([{'b', 'a', 'c', 'd'}, {3: {'x', 'y', 'z'}, 1: 2}]).hex())"
+    code = "from oarlock.typed.value_codec import pack\n"
+    code += "print(pack([{'b', 'a', 'c', 'd'}, {3: {'x', 'y', 'z'}, 1: 2}]).hex())"
     said = {
         subprocess.run(
             [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": seed}, capture_output=True, check=True

@@ -30,16 +30,6 @@ STATES_TAKEN = 64  # of a report, whatever it says (rule 33)
 WITNESS_SECONDS = 10.0  # who has told nothing for so long may be gone: a quorum must remain without the odd one
 
 
-class StateDiverged(Exception):
-    """This member applied the same log to another state than the majority of the voters."""
-
-    def __init__(self, index: int, found: str, right: str) -> None:
-        super().__init__(
-            f"the state at index {index} differs from that of a majority of the voters "
-            f"(state hash {found}, theirs {right})"
-        )
-
-
 def job_length(first: int) -> int:
     """How many entries a job that begins at index `first` may have, to end at a checkpoint at the latest."""
     return CHECKPOINT_ENTRIES - (first - 1) % CHECKPOINT_ENTRIES

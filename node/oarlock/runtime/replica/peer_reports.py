@@ -13,7 +13,8 @@ from oarlock.raft.core import Core
 from oarlock.raft.quorum import majority
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
-from oarlock.runtime.replica.divergence import WITNESS_SECONDS, Finding, StateDiverged, States, compare, heard
+from oarlock.runtime.errors import StateDiverged
+from oarlock.runtime.replica.divergence import WITNESS_SECONDS, Finding, States, compare, heard
 from oarlock.runtime.replica.outputs import Answers
 
 PEERS_REMEMBERED = 256

@@ -1,4 +1,4 @@
-"""Rules of `spec.tls`: the members' new URLs, when they go over from plain HTTP to TLS or back (`diagnosis/tls_migration.py`), and
+"""Rules of `spec.tls`: the members' new URLs during a migration between plain HTTP and TLS, and
 what keeps them from it.
 
 URLs change only between two rolling updates: what a template is rolled back to must be able to follow the URLs.
