@@ -47,7 +47,8 @@ PARTS = ("e2e", "chaos", "alerts", "mutants", "soak")
 def scenarios(part: str, hours: float) -> Scenarios:
     if part == "e2e":
         tested = {name: partial(pytest, part, name, *chosen, **rotation.SLOW_DNS) for name, chosen in E2E.items()}
-        return {**tested, "rights": rights}  # over all the others
+        built = {"cert-manager": partial(after_build, "tools.kube.cert_manager", tested["cert-manager"])}
+        return {**tested, **built, "rights": rights}  # The last one reads the audit logs of all others.
     if part == "chaos":
         return {name: partial(pytest, part, name, f"tests/chaos/test_{name}.py") for name in CHAOS}
     if part == "alerts":
@@ -73,7 +74,6 @@ def main() -> int:
             tiers.prepare_tier(tier)
             if part == "e2e":
                 tiers.next_images()
-                tiers.prepare(sys.executable, "-m", "tools.kube.cert_manager")
     progress = tiers.ROOT / f"build/long-{part}.json"
     results = run(scenarios(part, hours), commit, progress, fixed=arguments.fixed)
     ended = evidence.Run(
@@ -157,6 +157,12 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
         "counts": counts,
         "pauses": pauses,
     }
+
+
+def after_build(module: str, scenario: Callable[[], Result]) -> Result:
+    """Builds a program that only this scenario needs, so that the scenarios before it need not wait for the build."""
+    tiers.prepare(sys.executable, "-m", module)
+    return scenario()
 
 
 def outcomes(report: pathlib.Path) -> dict[str, bool]:
