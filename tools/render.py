@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]
 
 from charts.dashboards import oarlock as dashboard  # noqa: E402
-from tools import helm, metrics, reference, values  # noqa: E402
+from tools import error_reference, helm, metrics, reference, values  # noqa: E402
 
 from charts import alerts  # noqa: E402
 from oarlock_operator import crd, names  # noqa: E402
@@ -97,6 +97,7 @@ def main(arguments: list[str]) -> int:
         (CHART / "files/raftbackupschedules.yaml", lambda: crd.render(names.SCHEDULE_PLURAL)),
         (ROOT / "docs/crd.md", page),
         (ROOT / "docs/helm.md", helm_page),
+        (ROOT / "docs/api.md", lambda: error_reference.render((ROOT / "docs/api.md").read_text())),
         (ROOT / alerts.RUNBOOK, runbook),
         (ROOT / "docs/metrics.md", metrics.render),
         (CHART / "files/alerts.yaml", alerts.rules),

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError
-from oarlock.wire.admin import StatusAnswer
+from oarlock.wire.admin import StatusResponse
 from oarlock_kubectl.doctor.dependent_checks import without_cluster
 from oarlock_kubectl.kubectl import CLUSTERS, Found, Kubectl, Manifest, lacking
 from oarlock_kubectl.observed import EXEC, Around, Seen, is_ready, why_absent
@@ -133,10 +133,10 @@ def read_around(kubectl: Kubectl) -> tuple[Around, dict[str, str]]:
     return Around(operators.items, definition, nodes.items, heartbeats.items), denied
 
 
-def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusAnswer], dict[str, CommandError]]:
+def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:
     """What each member says, by pod; and why those say nothing whose pods run."""
     running = {one["metadata"]["name"]: one for one in sorted(pods, key=is_ready, reverse=True) if not why_absent(one)}
-    answers: dict[str, StatusAnswer] = {}
+    answers: dict[str, StatusResponse] = {}
     silent: dict[str, CommandError] = {}
     first = next(iter(running), None)
     rounds = [[first], [one for one in running if one != first]] if first else []
@@ -152,8 +152,8 @@ def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusAns
     return answers, {name: why for name, why in silent.items() if name not in answers}
 
 
-def _question(kubectl: Kubectl, pod: Manifest) -> Callable[[], dict[str, StatusAnswer] | CommandError]:
-    def question() -> dict[str, StatusAnswer] | CommandError:
+def _question(kubectl: Kubectl, pod: Manifest) -> Callable[[], dict[str, StatusResponse] | CommandError]:
+    def question() -> dict[str, StatusResponse] | CommandError:
         name = pod["metadata"]["name"]
         try:
             return understood(kubectl.member(name, "member", "status", TOKEN_FILE, PATIENCE, f"--peer={own_url(pod)}"))
@@ -163,10 +163,12 @@ def _question(kubectl: Kubectl, pod: Manifest) -> Callable[[], dict[str, StatusA
     return question
 
 
-def understood(told: Any) -> dict[str, StatusAnswer]:
+def understood(told: Any) -> dict[str, StatusResponse]:
     """By pod: a member is called after it. Raises CommandError."""
     try:
-        answers = [StatusAnswer.model_validate_json(json.dumps(one)) for one in dict(told).values() if one is not None]
+        answers = [
+            StatusResponse.model_validate_json(json.dumps(one)) for one in dict(told).values() if one is not None
+        ]
     except (ValidationError, ValueError, TypeError) as e:
         raise CommandError(f"a member's status is not understood: {e}") from None
     return {names.member_name(one.node_id): one for one in answers}

@@ -11,7 +11,7 @@ from datetime import datetime
 from functools import cached_property
 from typing import Any
 
-from oarlock.wire.admin import ConfigurationModel, Role, State, StatusAnswer
+from oarlock.wire.admin import ConfigurationModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
 
@@ -43,7 +43,7 @@ class Seen:
     claims: tuple[Manifest, ...] = ()
     budgets: tuple[Manifest, ...] = ()  # of the whole namespace
     lease: Manifest | None = None
-    answers: Mapping[str, StatusAnswer] = field(default_factory=dict)
+    answers: Mapping[str, StatusResponse] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
     denied: Mapping[str, str] = field(default_factory=dict)  # by kind, as in `pods`
     around: Around = field(default_factory=Around)
@@ -95,7 +95,7 @@ class Seen:
     # .. members ..
 
     @cached_property
-    def leader(self) -> StatusAnswer | None:
+    def leader(self) -> StatusResponse | None:
         """Who leads in the highest term: another may not have heard of it yet."""
         leading = [one for one in self.answers.values() if one.role is Role.LEADER]
         return max(leading, key=lambda one: one.term, default=None)
@@ -140,7 +140,7 @@ def is_ready(thing: Manifest | None) -> bool:
     return any(one["type"] == "Ready" and one["status"] == "True" for one in conditions)
 
 
-def lag(seen: Seen, said: StatusAnswer) -> int:
+def lag(seen: Seen, said: StatusResponse) -> int:
     """Log entries that the member has not applied, of those that are committed."""
     committed = max((one.commit_index for one in seen.answers.values()), default=0)
     return max(0, committed - said.applied_index)

@@ -60,27 +60,27 @@ class Members:
         for client in (self._http, *self._secure.values()):
             await client.aclose()
 
-    async def status(self, endpoint: Endpoint) -> admin.StatusAnswer:
-        return await self._call("GET", "status", endpoint, admin.StatusAnswer)
+    async def status(self, endpoint: Endpoint) -> admin.StatusResponse:
+        return await self._call("GET", "status", endpoint, admin.StatusResponse)
 
-    async def barrier(self, endpoint: Endpoint) -> admin.BarrierAnswer:
-        return await self._call("GET", "barrier", endpoint, admin.BarrierAnswer)
+    async def barrier(self, endpoint: Endpoint) -> admin.BarrierResponse:
+        return await self._call("GET", "barrier", endpoint, admin.BarrierResponse)
 
-    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapAnswer:
-        return await self._call("POST", "bootstrap", endpoint, admin.BootstrapAnswer, request)
+    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapResponse:
+        return await self._call("POST", "bootstrap", endpoint, admin.BootstrapResponse, request)
 
-    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationAnswer:
-        return await self._call("PUT", "configuration", endpoint, admin.ConfigurationAnswer, request)
+    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationResponse:
+        return await self._call("PUT", "configuration", endpoint, admin.ConfigurationResponse, request)
 
-    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferAnswer:
-        return await self._call("POST", "transfer", endpoint, admin.TransferAnswer, request)
+    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferResponse:
+        return await self._call("POST", "transfer", endpoint, admin.TransferResponse, request)
 
-    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotAnswer:
+    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotResponse:
         """Answers when it is durable; one that was under way already is waited for."""
-        return await self._call("POST", "snapshot", endpoint, admin.SnapshotAnswer)
+        return await self._call("POST", "snapshot", endpoint, admin.SnapshotResponse)
 
-    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetAnswer:
-        return await self._call("POST", "reset", endpoint, admin.ResetAnswer, request)
+    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetResponse:
+        return await self._call("POST", "reset", endpoint, admin.ResetResponse, request)
 
     async def step(self, endpoint: Endpoint, call: Call) -> BaseModel | None:
         """One call of a recovery."""
@@ -94,11 +94,11 @@ class Members:
     async def notes(self, endpoint: Endpoint, request: admin.NotesRequest) -> None:
         await self._send("PUT", "notes", endpoint, request)
 
-    async def tokens(self, endpoint: Endpoint) -> auth.TokensAnswer:
-        return await self._call("GET", "tokens", endpoint, auth.TokensAnswer)
+    async def tokens(self, endpoint: Endpoint) -> auth.TokensResponse:
+        return await self._call("GET", "tokens", endpoint, auth.TokensResponse)
 
-    async def issue(self, endpoint: Endpoint, request: auth.TokenRequest) -> auth.TokenAnswer:
-        return await self._call("POST", "tokens", endpoint, auth.TokenAnswer, request)
+    async def issue(self, endpoint: Endpoint, request: auth.TokenRequest) -> auth.TokenResponse:
+        return await self._call("POST", "tokens", endpoint, auth.TokenResponse, request)
 
     async def revoke(self, endpoint: Endpoint, name: str) -> None:
         """One that is gone is no error."""
@@ -108,8 +108,8 @@ class Members:
             if error.code != "token_not_found":
                 raise
 
-    async def switch(self, endpoint: Endpoint, request: auth.AccessRequest) -> auth.AccessAnswer:
-        return await self._call("POST", "access", endpoint, auth.AccessAnswer, request)
+    async def switch(self, endpoint: Endpoint, request: auth.AuthRequest) -> auth.AuthResponse:
+        return await self._call("POST", "access", endpoint, auth.AuthResponse, request)
 
     @asynccontextmanager
     async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:

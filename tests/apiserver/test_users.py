@@ -13,7 +13,7 @@ from tests.apiserver.test_watch import Passes, until
 from tests.operator.builders import NAME, answer, configuration, world
 from tests.operator.fake.auth import Book
 
-from oarlock.wire.auth import AccessRequest, TokenModel, TokenRequest, TokensAnswer
+from oarlock.wire.auth import AuthRequest, TokenModel, TokenRequest, TokensResponse
 from oarlock_operator import names
 from oarlock_operator.api.spec import Auth
 from oarlock_operator.controller.auth import Logins
@@ -31,14 +31,14 @@ class Members:
     def __init__(self) -> None:
         self.book = Book(on=True)
 
-    async def tokens(self, line: object) -> TokensAnswer:
-        return TokensAnswer(tokens=list(self.book.tokens.values()))
+    async def tokens(self, line: object) -> TokensResponse:
+        return TokensResponse(tokens=list(self.book.tokens.values()))
 
     async def issue(self, line: object, request: TokenRequest) -> None:
         rights = request.model_dump(exclude={"ttl_seconds", "replace"})
         self.book.tokens[request.name] = TokenModel.model_validate(rights)
 
-    async def switch(self, line: object, request: AccessRequest) -> None:
+    async def switch(self, line: object, request: AuthRequest) -> None:
         self.book.tokens[request.name] = TokenModel(name=request.name, sha256=request.sha256 or "", admin=True)
 
 

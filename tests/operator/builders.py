@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from oarlock.wire import admin
-from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusAnswer
+from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import BootstrapStatus, Status
@@ -37,7 +37,7 @@ def configuration(
     return ConfigurationModel(id=id, committed=committed, voters=[member(v) for v in voters], **parts)
 
 
-def answer(ordinal: int, config: ConfigurationModel | None, leader: int | None, **changes: Any) -> StatusAnswer:
+def answer(ordinal: int, config: ConfigurationModel | None, leader: int | None, **changes: Any) -> StatusResponse:
     """What a sound member says; without a configuration it is Idle."""
     ids = {m.id for m in (*config.voters, *config.learners)} if config else set()
     body: dict[str, Any] = {
@@ -63,7 +63,7 @@ def answer(ordinal: int, config: ConfigurationModel | None, leader: int | None, 
         "pod_uid": f"pod-{ordinal}",
         "volume_uid": f"volume-{ordinal}",
     }
-    return StatusAnswer(**{**body, **changes})
+    return StatusResponse(**{**body, **changes})
 
 
 def pod(ordinal: int, **changes: Any) -> Pod:
@@ -85,7 +85,7 @@ def world(
     config: ConfigurationModel | None = None,
     leader: int | None = 0,
     barrier: bool = True,
-    answers: Mapping[int, StatusAnswer | None] | None = None,
+    answers: Mapping[int, StatusResponse | None] | None = None,
     idle: Iterable[int] = (),
     volumes: Iterable[Volume] | None = None,
     founded: bool = True,
@@ -106,7 +106,7 @@ def world(
     ordinals = sorted(
         o for m in (*config.voters, *config.learners) if (o := names.ordinal_of_member(NAME, m.id)) is not None
     )
-    said: dict[int, StatusAnswer | None] = {o: answer(o, config, leader) for o in ordinals}
+    said: dict[int, StatusResponse | None] = {o: answer(o, config, leader) for o in ordinals}
     said |= {o: answer(o, None, None) for o in idle}
     said |= answers or {}
     latch = BootstrapStatus(seed="demo-0", node_id=node_id(0), cluster_id=CLUSTER_ID if founded else "")

@@ -34,7 +34,7 @@ class Eyes:
     """What one operator was shown and told last, and what it tried."""
 
     objects: dict[tuple[str, str], Manifest] = field(default_factory=dict)
-    told: dict[str, admin.StatusAnswer] = field(default_factory=dict)  # by address
+    told: dict[str, admin.StatusResponse] = field(default_factory=dict)  # by address
     barrier: tuple[str, int] | None = None
     transfers: set[str] = field(default_factory=set)  # leaders that it asked to hand over
     identity: str = ""  # its name in the Lease; empty: it believes that it needs none
@@ -62,7 +62,7 @@ class Eyes:
         return self.objects.get((names.KIND, NAME), {})
 
     @property
-    def leader(self) -> admin.StatusAnswer | None:
+    def leader(self) -> admin.StatusResponse | None:
         """Who led, as it said itself and proved by a barrier."""
         for answer in self.told.values():
             if self.barrier == (answer.node_id, answer.term):

@@ -7,7 +7,7 @@ import random
 import pytest
 from tests.support.replica_cluster import Cluster
 
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 
 
 def life(seed: int) -> Cluster:
@@ -86,7 +86,7 @@ def test_the_oracle_fires() -> None:
     cluster.submit(leader, b"x")
     cluster.run(0.5)
     cluster.judge()
-    cluster.refusals[b"x"] = Refused("superseded", "a lie", status=503)
+    cluster.refusals[b"x"] = RequestError("superseded", "a lie")
     with pytest.raises(AssertionError, match="refused as not_applied"):
         cluster.judge()
     del cluster.refusals[b"x"]

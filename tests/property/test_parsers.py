@@ -28,19 +28,19 @@ from tests.unit.peers.test_messages import EXAMPLE_IDS, EXAMPLES
 
 from oarlock import Machine, Value, command
 from oarlock.api.http import parsing
-from oarlock.api.http.auth import RequestHeaders
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
-from oarlock.api.kv import keys, listing, preconditions, watch
+from oarlock.api.http.request_headers import RequestHeaders, fence_of
+from oarlock.api.kv import keys, listing, parameters, watch
 from oarlock.cli.commands.dev_ca import Authority
 from oarlock.client.responses import error_of
 from oarlock.errors import Error as OarlockError
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import decode_operation, encode_delete, encode_put
 from oarlock.machine import Status, UnknownEntry
-from oarlock.machine.auth import Access, Token, digest_of
+from oarlock.machine.auth import AuthState, Token, digest_of
 from oarlock.machine.command import Batch, Command, decode_batch, encode_batch
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 from oarlock.peers.asgi import _stream_kind
 from oarlock.peers.client import Address, _refused
 from oarlock.peers.frames import FrameError, FrameReader, encode_frame
@@ -116,15 +116,15 @@ def only(given: Mapping[str, bytes], name: str) -> Mapping[str, bytes]:
 QUERY_READERS: dict[str, Callable[[Mapping[str, bytes]], object]] = {
     "limit": lambda given: parsing.number(given, "limit", 1, 1000),
     "revision": lambda given: parsing.number(given, "revision", 1, parsing.MAX_REVISION),
-    "consistency": parsing.stale_allowed,
+    "consistency": parsing.freshness_of,
     "key_b64": lambda given: parsing.key_of(b"/v1/kv", b"/v1/kv", given, Limits()),
     **{name: partial(parsing.flag, name=name) for name in ("keys_only", "count_only", "redirect", "idempotent")},
     "prefix": lambda given: given.get("prefix"),
     "after": lambda given: given.get("after"),
     "min_revision": lambda given: parsing.number(given, "min_revision", 1, parsing.MAX_REVISION),
     "wait_revision": lambda given: parsing.number(given, "wait_revision", 0, parsing.MAX_REVISION),
-    "wait_seconds": lambda given: parsing.number(given, "wait_seconds", 0, keys.MOST_WAIT_SECONDS),
-    **{name: partial(lambda given, name: keys.lease_of(only(given, name)), name=name) for name in TTL},
+    "wait_seconds": lambda given: parsing.number(given, "wait_seconds", 0, keys.MAX_WAIT_SECONDS),
+    **{name: partial(lambda given, name: parameters.lease_option(only(given, name)), name=name) for name in TTL},
 }
 
 
@@ -161,10 +161,10 @@ def read_headers(data: bytes) -> None:
 
 
 CONDITION_READERS: dict[bytes, Callable[[RequestHeaders], object]] = {
-    b"if-match": partial(preconditions.conditions_of, key=b"a"),
-    b"if-none-match": partial(preconditions.conditions_of, key=b"a"),
-    b"oarlock-fence": preconditions.fence_of,
-    b"last-event-id": watch.resumed,
+    b"if-match": partial(parameters.conditions_of, key=b"a"),
+    b"if-none-match": partial(parameters.conditions_of, key=b"a"),
+    b"oarlock-fence": fence_of,
+    b"last-event-id": watch.resume_revision,
 }
 
 
@@ -186,7 +186,7 @@ CONDITIONS = b'"42", W/"43", "44"'
 
 def read_credentials(data: bytes) -> None:
     """Whoever sends it is nobody, or the one whose secret it is."""
-    access = Access(on=True, tokens={"web": Token("web", 1, digest_of(b"web.secret"), Rights(), 0)})
+    access = AuthState(on=True, tokens={"web": Token("web", 1, digest_of(b"web.secret"), Permissions(), 0)})
     token = access.find(data, 0)
     assert (token is not None) == (data == b"web.secret")
 

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 import pytest
 
-from oarlock.wire.admin import ConfigurationModel, FrozenAnswer, MemberModel
+from oarlock.wire.admin import ConfigurationModel, FrozenResponse, MemberModel
 from oarlock.wire.recovery_decision import judge
 
 NAMES = "abcd"
@@ -35,8 +35,8 @@ def frozen(
     last: tuple[int, int] = (1, 9),
     before: bool = True,
     failure: str | None = None,
-) -> FrozenAnswer:
-    return FrozenAnswer(
+) -> FrozenResponse:
+    return FrozenResponse(
         node_id=member(name).id,
         cluster_id="main+1",
         before=before,

@@ -11,11 +11,18 @@ from typing import Any
 import pytest
 from tests.property.test_recovery_decision import configuration, member
 
-from oarlock.wire.admin import FreezeRequest, FrozenAnswer, RecoverAnswer, RecoverRequest, StatusAnswer, UnfreezeRequest
+from oarlock.wire.admin import (
+    FreezeRequest,
+    FrozenResponse,
+    RecoverRequest,
+    RecoverResponse,
+    StatusResponse,
+    UnfreezeRequest,
+)
 from oarlock.wire.recovery_steps import Call, Refusal, Said, Steps, cancel, freeze, recover
 
 CLUSTER = "main+1"
-EVERYBODY = configuration("abc")
+ANONYMOUS = configuration("abc")
 
 
 @dataclass
@@ -48,7 +55,7 @@ class Model:
             if (self.request, self.survivor) != (body.request_id, self.id):
                 return Refusal("not_frozen", "")
             self.cluster, self.request = f"main+{body.request_id}", ""
-            return RecoverAnswer(cluster_id=self.cluster, node_id=f"{self.name}-new", quarantine="q")
+            return RecoverResponse(cluster_id=self.cluster, node_id=f"{self.name}-new", quarantine="q")
         return Refusal("not_leader", "") if "barrier" in call.path else self._status()
 
     def _freeze(self, body: FreezeRequest, readable: bool) -> Said:
@@ -57,23 +64,23 @@ class Model:
         before, self.request = self.request == body.request_id, body.request_id
         if before and body.survivor:
             self.survivor = body.survivor
-        return FrozenAnswer(
+        return FrozenResponse(
             node_id=self.id,
             cluster_id=self.cluster,
             before=before,
             survivor=self.survivor,
             last_term=1,
             last_index=self.last,
-            configurations=[EVERYBODY] if readable else [],
+            configurations=[ANONYMOUS] if readable else [],
             failure=None if readable else "no room to read it",
         )
 
-    def _status(self) -> StatusAnswer:
-        return StatusAnswer.model_construct(
+    def _status(self) -> StatusResponse:
+        return StatusResponse.model_construct(
             cluster_id=self.cluster,
             node_id=self.id,
             frozen_by=self.request or None,
-            configuration=EVERYBODY,
+            configuration=ANONYMOUS,
             role="follower",
         )
 

@@ -17,7 +17,7 @@ from tests.support.in_process_member import RunningMember, running_member, until
 from tests.support.state_machine_driver import Driver
 
 from oarlock.api.admin.snapshot_download import CHUNK_BYTES
-from oarlock.api.admin.tokens import Tokens
+from oarlock.api.admin.tokens import TokenAdmin
 from oarlock.api.http.limits import Limits
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine.restore import restore
@@ -25,7 +25,7 @@ from oarlock.raft.types import Configuration
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.divergence import CHECKPOINT_ENTRIES
 from oarlock.runtime.snapshots.snapshotter import MOST_READERS
-from oarlock.wire.auth import AccessRequest
+from oarlock.wire.auth import AuthRequest
 
 
 def keys_in(path: Path) -> dict[str, bytes]:
@@ -167,7 +167,7 @@ def test_three_members_are_recovered_three_times(survivors: tuple[int, ...]) -> 
     """The other members are reset and join again. A lock and an access token outlast all recoveries."""
     with running_cluster(0) as cluster:
         token = cluster.call(cluster.leader, "POST", "/v1/locks/job", {"ttl_seconds": 600}).json["token"]
-        admin = cluster.on(cluster.leader, lambda node: Tokens(node, Limits()).switch(AccessRequest(enabled=True)))
+        admin = cluster.on(cluster.leader, lambda node: TokenAdmin(node, Limits()).switch(AuthRequest(enabled=True)))
         call = partial(cluster.call, authorization=f"Bearer {admin.token}")
         cluster.sleep(0.3)
         for number, survivor in enumerate(cluster.members[at] for at in survivors):

@@ -11,12 +11,13 @@ from tests.support.in_process_member import running_member
 from tests.support.state_machine_driver import Driver
 
 from oarlock.api.http import header_cache
-from oarlock.api.kv import locks, preconditions
+from oarlock.api.kv.parameters import MAX_ETAGS
 from oarlock.kv import KvMachine, session
-from oarlock.kv.commands import DeleteKeys, Enter, Grant, PutKey, Revoke, Txn, encode
+from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, RevokeLease, Txn, encode
 from oarlock.machine import Command, Status, idempotency
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.startup.crash_recovery import copy_state
+from oarlock.service.locks import MAX_LISTED_BYTES
 from oarlock.typed import Machine, TypedMachine, command
 from oarlock.typed.calls import call_of, payload_of, value_of
 from oarlock.typed.session import KEPT_RESULT_BYTES
@@ -33,14 +34,20 @@ def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: py
         for lease in range(1, 150):
             name = b"key%03d" % lease
             start = rng.choice(
-                (Grant(lease, 5000), Txn((), (PutKey(name, b"", lease, 5000),)), Enter(name, b"", lease, ttl_ms=5000))
+                (
+                    GrantLease(lease, 5000),
+                    Txn((), (PutKey(name, b"", lease, 5000),)),
+                    Enter(name, b"", lease, ttl_ms=5000),
+                )
             )
             is_rejected = driver.command(encode(start)).status == Status.TOO_MANY_LEASES
             assert is_rejected == (len(living) == 5)
             rejected += is_rejected
             if not is_rejected:
                 deletion = Txn((), (DeleteKeys(name, prefix=True),))
-                living[lease] = rng.choice([Revoke(lease)] if isinstance(start, Grant) else [Revoke(lease), deletion])
+                living[lease] = rng.choice(
+                    [RevokeLease(lease)] if isinstance(start, GrantLease) else [RevokeLease(lease), deletion]
+                )
             if rng.random() < 0.6:
                 driver.command(encode(living.pop(rng.choice(list(living)))))
             if rng.random() < 0.1:
@@ -79,7 +86,7 @@ def test_stored_results_count_against_their_limit_until_they_expire(
 
 
 def test_more_request_heads_than_the_cache_holds_are_never_confused() -> None:
-    heads, rng, hits = header_cache.Heads(), random.Random(0), 0
+    heads, rng, hits = header_cache.HeaderCache(), random.Random(0), 0
     for _ in range(8 * header_cache.MOST_HEADS):
         header = (b"authorization", b"Bearer %d" % rng.randrange(2 * header_cache.MOST_HEADS))
         request = b"GET /v1/kv/a HTTP/1.1\r\n%s: %s\r\n\r\n" % header
@@ -93,14 +100,14 @@ def test_more_request_heads_than_the_cache_holds_are_never_confused() -> None:
 
 async def test_the_last_of_the_most_etags_counts(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
-        for count, status in ((preconditions.MOST_ETAGS, 200), (preconditions.MOST_ETAGS + 1, 400)):
+        for count, status in ((MAX_ETAGS, 200), (MAX_ETAGS + 1, 400)):
             etag = (await member.client.put("/v1/kv/a", content=b"")).headers["etag"]
             etags = ",".join([*(f'"{1000 + number}"' for number in range(count - 1)), etag])
             assert (await member.client.put("/v1/kv/a", headers={"if-match": etags})).status_code == status
 
 
 async def test_a_lock_queue_of_large_values_is_cut_after_whole_entries(tmp_path: Path) -> None:
-    values = [letter * (locks.MOST_SHOWN_BYTES * 2 // 5) for letter in "abcde"]
+    values = [letter * (MAX_LISTED_BYTES * 2 // 5) for letter in "abcde"]
     async with running_member(tmp_path / "data") as member:
         for lease, value in enumerate(values, 1):
             await member.node.propose(encode(Enter(b"job", value.encode(), lease, True, 600_000, 600_000)))

@@ -15,7 +15,7 @@ from tests.simulation.infrastructure.scheduler import Violated, World
 
 from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Member
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 
 if TYPE_CHECKING:
     from oarlock.runtime.node import Node
@@ -331,9 +331,9 @@ class Admin:
         async def run() -> None:
             try:
                 await work
-            except Refused as refused:
+            except RequestError as refused:
                 self.world.reach(f"admin: refused, {refused.code}")
-                self.world.note("adm", f"{what} refused: {refused.code} {refused.why}")
+                self.world.note("adm", f"{what} refused: {refused.code} {refused.message}")
             except Exception as error:
                 self.world.found = Violated(f"[uncaught] {what} on {process.name} raised {error!r}")
             self.busy = False

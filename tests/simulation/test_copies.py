@@ -14,7 +14,7 @@ from tests.simulation.scenarios.copies import ORIGINAL, STAGING, Copies, amend_i
 from tests.simulation.scripted import Cluster, running_cluster
 
 from oarlock.kv.commands import encode_put
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import MemberStatus
 from oarlock.storage.identity import FreezeRecord
@@ -102,7 +102,7 @@ def test_a_copy_is_thawed_recovered_and_reset(released: bool) -> None:
             *(original.last_index, original.node_id, before),
         )
         assert not urls_in(found) & urls_in(original)
-        with pytest.raises(Refused, match="is a copy"):
+        with pytest.raises(RequestError, match="is a copy"):
             cluster.on(first, lambda node: node.reset("r", node.node_id))
 
         lost = original.cluster_id or ""

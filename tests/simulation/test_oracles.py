@@ -22,7 +22,7 @@ from oarlock.machine.command import Result
 from oarlock.peers.addresses import Places
 from oarlock.peers.transport import _Peer
 from oarlock.raft.core import Core
-from oarlock.runtime.errors import StateDiverged, out_of_order
+from oarlock.runtime.errors import StateDiverged, disabled_by
 
 SEED = 3
 
@@ -435,6 +435,6 @@ def test_a_member_that_is_called_diverged_and_is_not(quiet: Story) -> None:
         quiet.oracles.look_for_false_alarms(quiet.processes)
     quiet.world.strayed.add("m9-1")
     quiet.oracles.look_for_false_alarms(quiet.processes)
-    process.node.broken = out_of_order(StateDiverged(5, "x", "y"))
+    process.node.broken = disabled_by(StateDiverged(5, "x", "y"))
     with found_by("false alarm"):
         quiet.oracles.look_for_false_alarms(quiet.processes)

@@ -8,18 +8,18 @@ import pytest
 from tests.simulation.scenario import Story, opened
 
 from oarlock.kv import commands
-from oarlock.machine.auth import Change, Issue, Revoke, Switch, digest_of, encode_change
+from oarlock.machine.auth import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.command import MEMBER, Batch, Command, changes_access, encode_batch
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.applier import PATIENCE_SECONDS
 from oarlock.runtime.node import Node
 
 SECRET = b"web.secret"
-NARROW, WIDE = Rights(read=(b"web/",)), Rights(read=(b"",))
+NARROW, WIDE = Permissions(read=(b"web/",)), Permissions(read=(b"",))
 
 
-def change(what: Change) -> Command:
+def change(what: AuthChange) -> Command:
     return Command(encode_change(what), by=MEMBER, of_access=True)
 
 
@@ -69,10 +69,10 @@ def apply_delays(story: Story, *batch: Command) -> list[float]:
 
 def test_followers_apply_every_change_of_permissions_immediately(story: Story) -> None:
     steps = [
-        (Switch(True, Issue("web", digest_of(SECRET), NARROW)), True, NARROW),
-        (Issue("web", digest_of(SECRET), WIDE, replace=True), True, WIDE),
-        (Revoke("web"), True, None),
-        (Switch(False), False, None),
+        (SwitchAuth(True, IssueToken("web", digest_of(SECRET), NARROW)), True, NARROW),
+        (IssueToken("web", digest_of(SECRET), WIDE, replace=True), True, WIDE),
+        (RevokeToken("web"), True, None),
+        (SwitchAuth(False), False, None),
     ]
     for what, on, rights in steps:
         assert max(apply_delays(story, change(what))) < PATIENCE_SECONDS / 4, what
@@ -82,7 +82,7 @@ def test_followers_apply_every_change_of_permissions_immediately(story: Story) -
 
 
 def test_followers_still_delay_a_put_whose_value_looks_like_a_change_of_permissions(story: Story) -> None:
-    lookalike = encode_batch(Batch(0, (change(Revoke("web")),)))
+    lookalike = encode_batch(Batch(0, (change(RevokeToken("web")),)))
     assert min(apply_delays(story, put(lookalike))) > PATIENCE_SECONDS / 2
 
 
@@ -96,5 +96,5 @@ def test_a_change_is_found_at_any_position_of_a_commit(entry_at: int, command_at
         return [Entry(index, 1, EntryKind.COMMANDS, 0, one) for index, one in enumerate(data, 1)]
 
     assert not changes_access(entries())
-    batches[entry_at][command_at] = change(Revoke("web"))
+    batches[entry_at][command_at] = change(RevokeToken("web"))
     assert changes_access(entries())

@@ -6,7 +6,7 @@ import pytest
 from tests.simulation.scenario import opened
 
 from oarlock.runtime.admin.reset import _why_unneeded
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 
 
 def test_a_voter_refuses_a_reset_until_its_removal_is_committed() -> None:
@@ -18,7 +18,7 @@ def test_a_voter_refuses_a_reset_until_its_removal_is_committed() -> None:
         node = leader.node
         story.admin.wanted.remove(leader.name)
         assert story.world.run(60_000, until=lambda: node.driver.participant(node.node_id) is None)
-        with pytest.raises(Refused, match="not known to be committed") as caught:
+        with pytest.raises(RequestError, match="not known to be committed") as caught:
             _why_unneeded(node, None)
         assert caught.value.retryable
         assert story.world.run(60_000, until=story.whole)

@@ -9,7 +9,7 @@ forwards what another member was asked for (rule 8).
     leader = cluster.elect()
     cluster.submit(leader, b"x")          # the payload is the waiter's name, so it must be used once
     cluster.run(1.0)
-    assert cluster.results[b"x"].revision # a Result; or cluster.refusals[b"x"], a Refused
+    assert cluster.results[b"x"].revision # a Result; or cluster.refusals[b"x"], a RequestError
     cluster.heal(); cluster.judge()       # what was promised is what the machines hold
 """
 
@@ -41,7 +41,7 @@ from oarlock.raft.types import (
     PlacedConfiguration,
     SnapshotMeta,
 )
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import Limits, Turn
 
@@ -146,7 +146,7 @@ class Cluster:
         self.hops: Counter[bytes] = Counter()
         self.asked: dict[bytes, NodeId] = {}  # who was asked for a write
         self.results: dict[bytes, Result] = {}
-        self.refusals: dict[bytes, Refused] = {}
+        self.refusals: dict[bytes, RequestError] = {}
         self.readable: dict[bytes, int] = {}
         self.truth: dict[int, Entry] = {}
         self.snapshots: dict[str, Toy] = {}
@@ -257,7 +257,7 @@ class Cluster:
     # -- clients ----------------------------------------------------------------------------------------------------
 
     def submit(self, name: str, payload: bytes, *, grows: bool = True, key: str = "") -> None:
-        """Raises Refused, as the member does."""
+        """Raises RequestError, as the member does."""
         self.asked.setdefault(payload, node_id(name))
         self[name].writes.submit(Command(payload, key), payload, self.now, grows=grows)
         self._turns()

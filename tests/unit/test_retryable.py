@@ -14,7 +14,6 @@ from types import SimpleNamespace
 import pytest
 
 import oarlock
-from oarlock.api.kv import responses
 from oarlock.cli.output import CommandError
 from oarlock.embedded import member as embedded
 from oarlock.errors import Error
@@ -22,16 +21,18 @@ from oarlock.peers import asgi, handshake
 from oarlock.peers.client import OpeningRefused
 from oarlock.raft.types import Member
 from oarlock.runtime.admin import membership
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
+from oarlock.service.errors import STATUS_ERRORS
 
 ASKS_FOR_RETRY = re.compile(
     r"\b(try|ask|send (it|the \w+)) again|\bretry\b|\bshortly\b|in a moment|\bwait (for|until)\b|slow down",
     re.IGNORECASE,
 )
 DEFAULTS = {
-    **dict.fromkeys(("Refused", "no_leader", "overloaded"), True),
-    **dict.fromkeys(("ApiError", "BodyRefused", "Error", "Held", "Lost", "Conflict", "Compacted"), False),
+    **dict.fromkeys(("RequestError", "AdminConflict", "no_leader", "overloaded"), True),
+    **dict.fromkeys(("ApiError", "BodyRejected", "Error", "Held", "Lost", "Conflict", "Compacted"), False),
     **dict.fromkeys(("CommandError", "Mistake", "bad_request", "too_large", "unknown_outcome"), False),
+    **dict.fromkeys(("ServiceError", "invalid_argument"), False),
 }
 """The classes and functions that make errors, with the value that `retryable` has unless the call sets it."""
 NEEDS_A_CHANGE = re.compile(r"with another Idempotency-Key|reset it, and try again|\bretry (without|with)\b")
@@ -93,10 +94,10 @@ def test_every_error_that_asks_for_a_retry_is_retryable() -> None:
 @pytest.mark.parametrize(
     ("body", "flags"),
     [
-        ('raise ApiError(503, "busy", "try again")', [False]),
-        ('raise ApiError(503, "busy", "try again", retryable=True)', [True]),
-        ('why = f"{it} is busy: try again shortly"\n raise Refused("busy", why, retryable=False)', [False]),
-        ('raise Refused("busy", BUSY)', [True]),
+        ('raise ApiError("busy", "try again")', [False]),
+        ('raise ApiError("busy", "try again", retryable=True)', [True]),
+        ('why = f"{it} is busy: try again shortly"\n raise RequestError("busy", why, retryable=False)', [False]),
+        ('raise RequestError("busy", BUSY)', [True]),
         ('why = BUSY\n why = "it is gone"\n raise Error(why)', []),
     ],
 )
@@ -106,7 +107,7 @@ def test_the_check_finds_a_disagreement(body: str, flags: list[bool]) -> None:
 
 
 def test_errors_from_tables_that_ask_for_a_retry_are_retryable() -> None:
-    errors = [(text, retryable) for _, _, retryable, text in responses._REFUSALS.values()]
+    errors = [(text, retryable) for _, retryable, text in STATUS_ERRORS.values()]
     errors += [(text, handshake.STATUS[verdict] == 503) for verdict, text in asgi._WHY.items()]
     flags = [retryable for text, retryable in errors if ASKS_FOR_RETRY.search(text)]
     assert len(flags) > 4
@@ -118,7 +119,7 @@ async def test_member_refused_is_retryable_if_the_new_members_error_is(status: i
     async def dial(_: Member) -> None:
         raise OpeningRefused(status, code, "why", None)
 
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(RequestError) as caught:
         await membership._dial(SimpleNamespace(transport=SimpleNamespace(dial=dial)), Member("m", "http://m:2380", ""))
     assert (caught.value.code, caught.value.retryable) == ("member_refused", retryable)
 

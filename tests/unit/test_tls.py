@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from oarlock import ca
 from oarlock.api.http import acceptor as accepting
-from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, Door
+from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, TlsPolicy
 from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.peer_port import RequireCertificate
@@ -123,7 +123,7 @@ async def listening(
     certificates, refused = Certificates(files), []
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
-        door = Door(mode, lambda: certificates.now.to_openers if to_openers else certificates.now.to_clients)
+        door = TlsPolicy(mode, lambda: certificates.now.to_openers if to_openers else certificates.now.to_clients)
         acceptor = Acceptor(listener, door, Echo, lambda: refused.append(1), lambda: 1000, seconds)
         try:
             yield listener.getsockname()[1], refused

@@ -4,20 +4,20 @@
 
 from __future__ import annotations
 
-from oarlock.api.framework.lazy_app import Later
-from oarlock.api.framework.middleware import Guarded
+from oarlock.api.framework.lazy_app import LazyApp
+from oarlock.api.framework.middleware import RequestGuard
 from oarlock.api.http.asgi import App, Receive, Scope, Send
-from oarlock.api.http.auth import CALLER_KEY, Caller
-from oarlock.api.http.base_app import PlainApp, headers_of
+from oarlock.api.http.base_app import CALLER_KEY, RawApp
 from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.deadlines import DeadlineExceeded
-from oarlock.api.http.errors import ApiError, from_refused, timed_out
+from oarlock.api.http.errors import to_problem
 from oarlock.api.http.limits import Limits
-from oarlock.api.kv.keys import PREFIX, KvApp
-from oarlock.api.kv.routes import RESOURCES
+from oarlock.api.http.request_headers import parse_headers
+from oarlock.api.kv.app import RESOURCES, KvApp
+from oarlock.api.kv.keys import PREFIX
 from oarlock.api.machine_app import COMMANDS, QUERIES, MachineApp
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
+from oarlock.service.auth import Caller
 from oarlock.typed import TypedMachine
 
 FOR_EVERYBODY = ("/v1/status", "/v1/cluster")
@@ -30,41 +30,41 @@ class ClientApp:
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         machine = node.machine
         self._node = node
-        self._plain: PlainApp
+        self._raw_app: RawApp
         if isinstance(machine, TypedMachine):
-            self._plain, self._is_ours = MachineApp(node, machine, limits, counts), _is_call
+            self._raw_app, self._is_ours = MachineApp(node, machine, limits, counts), _is_call
         else:
-            self._plain, self._is_ours = KvApp(node, limits, counts), _is_key
-        self.direct = self._plain.direct
+            self._raw_app, self._is_ours = KvApp(node, limits, counts), _is_key
+        self.serve_fast = self._raw_app.serve_fast
 
         def framework() -> App:
             from oarlock.api.client_routes import client_app
 
-            return client_app(node, limits, self._plain.common)
+            return client_app(node, limits, self._raw_app.common)
 
-        self._rest = Guarded(RequireCaller(Later(framework), self._plain), counts, limits.max_admin_body_bytes)
+        self._rest = RequestGuard(RequireCaller(LazyApp(framework), self._raw_app), counts, limits.max_admin_body_bytes)
 
-    def takes(self, scope: Scope) -> bool:
-        """May `direct` serve this request, once its body is there?"""
-        if not self._is_ours(scope["raw_path"]) or not self._plain.takes(scope):
+    def has_fast_path(self, scope: Scope) -> bool:
+        """Returns True if `serve_fast` can serve this request once its body has arrived."""
+        if not self._is_ours(scope["raw_path"]) or not self._raw_app.has_fast_path(scope):
             return False
-        return self.knows(scope)
+        return self.knows_caller(scope)
 
-    def knows(self, scope: Scope) -> bool:
-        """Else it goes the usual way, where somebody can wait until this member has heard of its token."""
+    def knows_caller(self, scope: Scope) -> bool:
+        """An unknown token takes the ASGI path, which can wait until this member has applied its creation."""
         if not self._node.access.on:
             return True
         for name, value in scope["headers"]:
             if name == b"authorization":
                 try:
-                    return self._plain.callers.find(value) is not None
-                except Refused:
+                    return self._raw_app.authenticator.find(value) is not None
+                except RequestError:
                     break
         return False
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if self._is_ours(scope["raw_path"]):
-            await self._plain(scope, receive, send)
+            await self._raw_app(scope, receive, send)
         else:
             await self._rest(scope, receive, send)
 
@@ -72,29 +72,25 @@ class ClientApp:
 class RequireCaller:
     """In front of the framework's routes. What is not below /v1/ is the documentation, which is everybody's."""
 
-    def __init__(self, app: App, plain: PlainApp) -> None:
-        self._app, self._plain = app, plain
+    def __init__(self, app: App, raw_app: RawApp) -> None:
+        self._app, self._raw_app = app, raw_app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if self._plain.node.access.on and scope["path"].startswith("/v1/"):
+        if self._raw_app.node.access.on and scope["path"].startswith("/v1/"):
             scope[CALLER_KEY] = await self._caller(scope)
         await self._app(scope, receive, send)
 
     async def _caller(self, scope: Scope) -> Caller:
-        plain = self._plain
+        raw_app = self._raw_app
         try:
-            headers = headers_of(scope)
-            await plain.identify(headers)
+            headers = parse_headers(scope)
+            await raw_app.authenticate(headers)
             if scope["path"] not in FOR_EVERYBODY:
-                headers.caller.administers()
-            return headers.caller
-        except ApiError as e:
-            error = e
-        except Refused as e:
-            error = from_refused(e)
-        except DeadlineExceeded:
-            error = timed_out(write=False, seconds=plain.limits.request_seconds)
-        error.headers = [*error.headers, *plain.common()]
+                headers.context.caller.check_admin()
+            return headers.context.caller
+        except Exception as raised:
+            error = to_problem(raised)
+        error.headers = [*error.headers, *raw_app.common()]
         raise error
 
 

@@ -13,17 +13,18 @@ from fastapi.openapi.utils import get_openapi
 from fastapi.responses import Response
 from starlette.requests import Request
 
-from oarlock.api.admin.snapshot_download import OCTETS, snapshot_answer, snapshot_headers
-from oarlock.api.admin.status import client_status_answer, cluster_answer
-from oarlock.api.admin.tokens import Tokens, add_token_routes, client_of
+from oarlock.api.admin.snapshot_download import OCTETS, snapshot_headers, snapshot_response
+from oarlock.api.admin.status import client_status_response, cluster_response
+from oarlock.api.admin.tokens import TokenAdmin, add_token_routes, client_caller
 from oarlock.api.framework.app_factory import json_response, known_parameters, make_app
-from oarlock.api.http.auth import CALLER_KEY, EVERYBODY
+from oarlock.api.http.base_app import CALLER_KEY
 from oarlock.api.http.errors import ApiError, Headers
 from oarlock.api.http.limits import Limits
 from oarlock.api.openapi import add_kv_paths, add_machine_paths
 from oarlock.runtime.node import Node
+from oarlock.service.auth import ANONYMOUS
 from oarlock.typed import TypedMachine
-from oarlock.wire.client import ClientStatusAnswer, ClusterAnswer
+from oarlock.wire.client import ClientStatusResponse, ClusterResponse
 
 DESCRIPTION = (
     "A durable, linearizable key-value store. Every error is a problem (RFC 9457) whose `outcome` is truthful."
@@ -39,25 +40,25 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
     typed = node.machine if isinstance(node.machine, TypedMachine) else None
     title, description = (typed.name, inspect.getdoc(typed.cls) or "") if typed else ("Oarlock", DESCRIPTION)
     app = make_app(title, description, docs=True)
-    add_token_routes(app, Tokens(node, limits), "/v1", client_of, lambda: _as_text(common()))
+    add_token_routes(app, TokenAdmin(node, limits), "/v1", client_caller, lambda: _as_text(common()))
 
     async def elsewhere(path: str = "") -> Response:
-        raise ApiError(404, "no_such_route", other_machine(typed.name if typed else ""))
+        raise ApiError("no_such_route", other_machine(typed.name if typed else ""))
 
     for path in ("/v1/kv", "/v1/kv/{path:path}") if typed else ("/v1/commands/{path:path}", "/v1/queries/{path:path}"):
         app.add_api_route(path, elsewhere, methods=["GET", "PUT", "POST", "DELETE"], include_in_schema=False)
 
     @app.head("/v1/status", response_class=Response, dependencies=[no_parameters])
-    @app.get("/v1/status", response_model=ClientStatusAnswer, dependencies=[no_parameters])
+    @app.get("/v1/status", response_model=ClientStatusResponse, dependencies=[no_parameters])
     async def status() -> Response:
         """What this member is and how far it has come. Local: it asks nobody."""
-        return json_response(client_status_answer(node.status()), _as_text(common()))
+        return json_response(client_status_response(node.status()), _as_text(common()))
 
     @app.head("/v1/cluster", response_class=Response, dependencies=[no_parameters])
-    @app.get("/v1/cluster", response_model=ClusterAnswer, dependencies=[no_parameters])
+    @app.get("/v1/cluster", response_model=ClusterResponse, dependencies=[no_parameters])
     async def cluster() -> Response:
         """Who takes part and who leads, as this member knows it."""
-        return json_response(cluster_answer(node.status()), _as_text(common()))
+        return json_response(cluster_response(node.status()), _as_text(common()))
 
     @app.get(
         "/v1/snapshot",
@@ -67,8 +68,8 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
     )
     async def snapshot(request: Request, fresh: Fresh = False) -> Response:
         """The last finished snapshot as a file: a consistent backup. `Repr-Digest` is its SHA-256."""
-        caller = request.scope.get(CALLER_KEY) or EVERYBODY
-        return await snapshot_answer(node, limits, caller, _as_text(common()), fresh=fresh)
+        caller = request.scope.get(CALLER_KEY) or ANONYMOUS
+        return await snapshot_response(node, limits, caller, _as_text(common()), fresh=fresh)
 
     @app.head("/v1/snapshot", response_class=Response, dependencies=[fresh_only])
     async def snapshot_head(fresh: Fresh = False) -> Response:

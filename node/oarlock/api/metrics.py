@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector
 from oarlock import stdio
 from oarlock.api.http.counters import HttpCounts
 from oarlock.kv import KvMachine
-from oarlock.kv.leases import read_lease_head
+from oarlock.kv.leases import read_lease_metadata
 from oarlock.raft.errors import REMOTE_ERRORS
 from oarlock.runtime.metrics import Histogram
 from oarlock.runtime.node import Node
@@ -54,6 +54,7 @@ class MemberCollector(Collector):
         yield from _raft(self._node, status)
         yield from _storage(self._node, status)
         yield from _http(self._counts)
+        yield from _watchers(self._node)
         yield from _leases(self._node)
         yield from _peers(self._node)
         if isinstance(self._node.machine, TypedMachine):
@@ -237,6 +238,10 @@ def _http(counts: HttpCounts) -> Iterator[Metric]:
         for reason, times in sorted(reasons.items()):
             rejected.add_metric([port, reason], times)
     yield rejected
+
+
+def _watchers(node: Node) -> Iterator[Metric]:
+    counts = node.metrics
     yield _gauge("oarlock_watchers", "Open watches, and requests that wait for a change or a lock", counts.watchers)
     text = "Watches that were cut off as nothing of them was read"
     yield _counter("oarlock_watchers_cut_off", text, counts.watchers_cut_off)
@@ -246,7 +251,7 @@ def _leases(node: Node) -> Iterator[Metric]:
     found = None
     if isinstance(node.machine, KvMachine) and node.driver is not None and not node.driver.halted:
         with node.driver.environment.reader() as trees:
-            found = read_lease_head(trees)
+            found = read_lease_metadata(trees)
     yield _gauge("oarlock_leases", "Leases that have not ended, of at most 100,000", found.leases if found else 0)
 
 

@@ -9,11 +9,13 @@ import msgspec
 from pydantic.json_schema import models_json_schema
 
 from oarlock.api.kv.elections import CampaignBody, ProclaimBody
+from oarlock.api.kv.keys import CompactBody
+from oarlock.api.kv.leases import GrantBody
 from oarlock.api.kv.locks import LockBody, TokenBody
-from oarlock.api.kv.routes import BatchBody, CompactBody, GrantBody
-from oarlock.api.kv.txn import Body
+from oarlock.api.kv.txn import BatchBody
+from oarlock.api.kv.txn_parser import Body
 from oarlock.typed import Machine
-from oarlock.wire.client import CountAnswer, KeyAnswer, ListAnswer, PutAnswer
+from oarlock.wire.client import CountResponse, KeyResponse, ListResponse, PutResponse
 from oarlock.wire.problem import Problem
 
 REF = "#/components/schemas/{model}"
@@ -23,7 +25,7 @@ Schema = dict[str, Any]
 
 def add_kv_paths(schema: Schema) -> Schema:
     """`schema` with the key routes and their models. In place, and returned."""
-    models = [(model, "serialization") for model in (PutAnswer, KeyAnswer, ListAnswer, CountAnswer, Problem)]
+    models = [(model, "serialization") for model in (PutResponse, KeyResponse, ListResponse, CountResponse, Problem)]
     _, definitions = models_json_schema(models, ref_template=REF)  # type: ignore[arg-type]  # the literal mode
     schema.setdefault("components", {}).setdefault("schemas", {}).update(definitions["$defs"])
     schema["paths"]["/v1/kv/{key}"] = {"parameters": [_KEY], **_key_operations()}
@@ -41,7 +43,7 @@ def add_kv_paths(schema: Schema) -> Schema:
     return schema
 
 
-class Call(NamedTuple):
+class RouteDescription(NamedTuple):
     method: str
     path: str
     summary: str
@@ -50,7 +52,7 @@ class Call(NamedTuple):
     answer: str = "200"
 
 
-def _operation(call: Call) -> Schema:
+def _operation(call: RouteDescription) -> Schema:
     names = [part[1:-1] for part in call.path.split("/") if part.startswith("{")]
     path = [{"name": name, "in": "path", "required": True, "schema": {"type": "string"}} for name in names]
     operation: Schema = {
@@ -176,32 +178,38 @@ _WATCH = (
 )
 
 CALLS = (
-    Call("post", "/v1/leases", "Make a lease", GrantBody, (_IDEMPOTENCY,), "201"),
-    Call("get", "/v1/leases", "All leases", None, (_CONSISTENCY,)),
-    Call("get", "/v1/leases/{lease}", "A lease: what is left of it, and its keys"),
-    Call("delete", "/v1/leases/{lease}", "End a lease, and delete its keys at one revision", None, (), "204"),
-    Call("post", "/v1/leases/{lease}/keepalive", "Begin its time again"),
-    Call("post", "/v1/txn", "Compare, then write and read, at one revision", Body, (_IDEMPOTENCY, _FENCE)),
-    Call("post", "/v1/batch", "Many writes in one request, each by itself", BatchBody, (_IDEMPOTENCY, _FENCE)),
-    Call("post", "/v1/compact", "Forget history below a revision", CompactBody),
-    Call("get", "/v1/watch", "Every change, as a stream", None, _WATCH),
-    Call("post", "/v1/locks/{name}", "Take a lock, or wait for it", LockBody, _WAITING, "201"),
-    Call("get", "/v1/locks/{name}", "Who holds a lock, and who waits for it", None, (_CONSISTENCY,)),
-    Call("delete", "/v1/locks/{name}", "Release a lock", None, (_TOKEN,), "204"),
-    Call("post", "/v1/locks/{name}/keepalive", "Begin the time of a lock again", TokenBody),
-    Call("post", "/v1/elections/{name}", "Lead, or wait for it", CampaignBody, _WAITING, "201"),
-    Call("get", "/v1/elections/{name}", "Who leads, and what it says", None, (_CONSISTENCY,)),
-    Call("put", "/v1/elections/{name}", "Say something else as the leader", ProclaimBody, (_TOKEN,)),
-    Call("delete", "/v1/elections/{name}", "Lead no more", None, (_TOKEN,), "204"),
-    Call("get", "/v1/elections/{name}/observe", "Who leads, and whoever leads next, as a stream", None, (_HEARTBEAT,)),
+    RouteDescription("post", "/v1/leases", "Make a lease", GrantBody, (_IDEMPOTENCY,), "201"),
+    RouteDescription("get", "/v1/leases", "All leases", None, (_CONSISTENCY,)),
+    RouteDescription("get", "/v1/leases/{lease}", "A lease: what is left of it, and its keys"),
+    RouteDescription(
+        "delete", "/v1/leases/{lease}", "End a lease, and delete its keys at one revision", None, (), "204"
+    ),
+    RouteDescription("post", "/v1/leases/{lease}/keepalive", "Begin its time again"),
+    RouteDescription("post", "/v1/txn", "Compare, then write and read, at one revision", Body, (_IDEMPOTENCY, _FENCE)),
+    RouteDescription(
+        "post", "/v1/batch", "Many writes in one request, each by itself", BatchBody, (_IDEMPOTENCY, _FENCE)
+    ),
+    RouteDescription("post", "/v1/compact", "Forget history below a revision", CompactBody),
+    RouteDescription("get", "/v1/watch", "Every change, as a stream", None, _WATCH),
+    RouteDescription("post", "/v1/locks/{name}", "Take a lock, or wait for it", LockBody, _WAITING, "201"),
+    RouteDescription("get", "/v1/locks/{name}", "Who holds a lock, and who waits for it", None, (_CONSISTENCY,)),
+    RouteDescription("delete", "/v1/locks/{name}", "Release a lock", None, (_TOKEN,), "204"),
+    RouteDescription("post", "/v1/locks/{name}/keepalive", "Begin the time of a lock again", TokenBody),
+    RouteDescription("post", "/v1/elections/{name}", "Lead, or wait for it", CampaignBody, _WAITING, "201"),
+    RouteDescription("get", "/v1/elections/{name}", "Who leads, and what it says", None, (_CONSISTENCY,)),
+    RouteDescription("put", "/v1/elections/{name}", "Say something else as the leader", ProclaimBody, (_TOKEN,)),
+    RouteDescription("delete", "/v1/elections/{name}", "Lead no more", None, (_TOKEN,), "204"),
+    RouteDescription(
+        "get", "/v1/elections/{name}/observe", "Who leads, and whoever leads next, as a stream", None, (_HEARTBEAT,)
+    ),
 )
 
 
 def _key_operations() -> Schema:
     etag = {"ETag": {"schema": {"type": "string"}, "description": "The key's mod_revision in quotes"}}
     octets = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
-    found = {"description": "The value", "headers": etag, "content": {**octets, **_json("KeyAnswer")}}
-    written = {"headers": etag, "content": _json("PutAnswer")}
+    found = {"description": "The value", "headers": etag, "content": {**octets, **_json("KeyResponse")}}
+    written = {"headers": etag, "content": _json("PutResponse")}
     none_match = _header("If-None-Match", "`*`: create the key, do not replace it; else 412")
     unchanged = _header("If-None-Match", "ETags the caller has; 304 if the key is at one of them")
     wait = _query(
@@ -250,9 +258,9 @@ def _key_operations() -> Schema:
 
 
 def _list_operation() -> Schema:
-    either: Schema = {"oneOf": [{"$ref": REF.format(model=name)} for name in ("ListAnswer", "CountAnswer")]}
+    either: Schema = {"oneOf": [{"$ref": REF.format(model=name)} for name in ("ListResponse", "CountResponse")]}
     page = {"application/json": {"schema": either}}
-    lines = {"application/x-ndjson": {"schema": {"$ref": REF.format(model="KeyAnswer")}}}
+    lines = {"application/x-ndjson": {"schema": {"$ref": REF.format(model="KeyResponse")}}}
     return {
         "summary": "List keys by prefix",
         "operationId": "list_keys",

@@ -36,7 +36,7 @@ class OpsApp:
         route = f"GET {path}"
         if scope["method"] not in ("GET", "HEAD"):
             allow = [(b"allow", b"GET, HEAD")]
-            error = ApiError(405, "method_not_allowed", "this port answers GET and HEAD", headers=allow)
+            error = ApiError("method_not_allowed", "this port answers GET and HEAD", headers=allow)
             await respond_problem(send, error, [])
             self._counts.add(OTHER, 405, perf_counter() - started)
             return
@@ -51,7 +51,7 @@ class OpsApp:
             headers.append(_TEXT)
         else:
             why = "this port has /healthz/startup, /healthz/ready, /healthz/live and /metrics"
-            await respond_problem(send, ApiError(404, "no_such_route", why), [])
+            await respond_problem(send, ApiError("no_such_route", why), [])
             self._counts.add(OTHER, 404, perf_counter() - started)
             return
         await respond(send, status, headers, body)

@@ -10,9 +10,9 @@ import sys
 from typing import Final
 
 from oarlock.api.admin.backup_upload import BACKUPS, ReceiveBackup
-from oarlock.api.admin.status import status_answer
-from oarlock.api.framework.lazy_app import Later
-from oarlock.api.framework.middleware import Guarded, RequireToken, Route
+from oarlock.api.admin.status import status_response
+from oarlock.api.framework.lazy_app import LazyApp
+from oarlock.api.framework.middleware import RequestGuard, RequireToken, RouteName
 from oarlock.api.http.asgi import JSON, App, Receive, Scope, Send, respond, respond_problem
 from oarlock.api.http.connection import CERTIFICATE, UNTIL_CLOSED
 from oarlock.api.http.counters import HttpCounts
@@ -42,10 +42,10 @@ class PeerApp:
 
         self._app = RequireToken(
             _Split(
-                Guarded(Later(admin), counts, limits.max_admin_body_bytes),
+                RequestGuard(LazyApp(admin), counts, limits.max_admin_body_bytes),
                 RequireCertificate(node.transport.asgi) if certified else node.transport.asgi,
-                Guarded(ReceiveBackup(node, limits), counts, sys.maxsize),
-                Guarded(_Status(node), counts, limits.max_admin_body_bytes),
+                RequestGuard(ReceiveBackup(node, limits), counts, sys.maxsize),
+                RequestGuard(_Status(node), counts, limits.max_admin_body_bytes),
             ),
             node.tokens,
             counts,
@@ -62,12 +62,12 @@ class _Status:
         self._node = node
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        scope["route"] = Route(STATUS)
+        scope["route"] = RouteName(STATUS)
         if scope["method"] != "GET":
-            raise ApiError(405, "method_not_allowed", "Method Not Allowed", headers=[(b"allow", b"GET")])
+            raise ApiError("method_not_allowed", "Method Not Allowed", headers=[(b"allow", b"GET")])
         parse_query(scope["query_string"], frozenset())
         node = self._node
-        answer = status_answer(node.status(), node.settings, node.tokens, node.credentials)
+        answer = status_response(node.status(), node.settings, node.tokens, node.credentials)
         await respond(send, 200, [JSON], answer.model_dump_json().encode())
 
 
@@ -88,7 +88,7 @@ class RequireCertificate:
             names = ", ".join(shown) or "no name"
             why = f"a member at {host} must show a certificate for {host}: this certificate is for {names}"
             log.warning("certificate_refused", member=host, shown=shown)
-            await respond_problem(send, ApiError(403, "wrong_certificate", why), [(b"connection", b"close")])
+            await respond_problem(send, ApiError("wrong_certificate", why), [(b"connection", b"close")])
             return
         await self._app(scope, receive, send)
 

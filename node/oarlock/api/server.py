@@ -19,9 +19,9 @@ import uvicorn
 
 from oarlock import system
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.acceptor import Acceptor, Door
+from oarlock.api.http.acceptor import Acceptor, TlsPolicy
 from oarlock.api.http.asgi import App
-from oarlock.api.http.connection import protocol_for, sweep_for_ever
+from oarlock.api.http.connection import protocol_for, sweep_connections
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.ops_port import OpsApp
@@ -74,16 +74,18 @@ def bind(host: str, port: int) -> socket.socket:
 
 
 @dataclass(frozen=True, slots=True)
-class Doors:
+class TlsPolicies:
     """How the three ports let in; None: plain HTTP."""
 
-    client: Door | None = None
-    peer: Door | None = None
-    ops: Door | None = None
+    client: TlsPolicy | None = None
+    peer: TlsPolicy | None = None
+    ops: TlsPolicy | None = None
 
 
 class _Server(uvicorn.Server):
-    def __init__(self, config: uvicorn.Config, door: Door | None, limits: Limits, rejected: dict[str, int]) -> None:
+    def __init__(
+        self, config: uvicorn.Config, door: TlsPolicy | None, limits: Limits, rejected: dict[str, int]
+    ) -> None:
         super().__init__(config)
         self._door, self._limits, self._rejected = door, limits, rejected
 
@@ -123,7 +125,7 @@ class Servers:
 
     @classmethod
     async def start(
-        cls, node: Node, listeners: Listeners, limits: Limits | None = None, doors: Doors | None = None
+        cls, node: Node, listeners: Listeners, limits: Limits | None = None, doors: TlsPolicies | None = None
     ) -> Servers:
         """Serves from now on. Returns when all three ports answer."""
         limits = limits or Limits()
@@ -131,9 +133,9 @@ class Servers:
         inner = replace(limits, idle_seconds=limits.inner_idle_seconds)
         peer = replace(inner, max_connections=limits.max_peer_connections)
         ops = replace(inner, max_connections=limits.max_ops_connections)
-        doors = doors or Doors()
+        doors = doors or TlsPolicies()
         certified = doors.peer is not None and doors.peer.mode is Mode.REQUIRED
-        ports: list[tuple[str, socket.socket, App, Limits, Door | None]] = [
+        ports: list[tuple[str, socket.socket, App, Limits, TlsPolicy | None]] = [
             ("client", listeners.client, ClientApp(node, limits, counts), limits, doors.client),
             ("peer", listeners.peer, PeerApp(node, limits, counts, certified=certified), peer, doors.peer),
             ("ops", listeners.ops, OpsApp(node, counts), ops, doors.ops),
@@ -146,7 +148,7 @@ class Servers:
         )
         for server, listener in self._servers:
             self._tasks.append(asyncio.create_task(server.serve(sockets=[listener])))
-            self._tasks.append(asyncio.create_task(sweep_for_ever(server.server_state)))
+            self._tasks.append(asyncio.create_task(sweep_connections(server.server_state)))
         while not all(server.started for server, _ in self._servers):
             for task in self._tasks:
                 if task.done():

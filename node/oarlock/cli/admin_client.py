@@ -30,7 +30,7 @@ from oarlock.cli.http import (
 from oarlock.cli.output import UNKNOWN, CommandError, say
 from oarlock.cli.process.token_reload import read_token
 from oarlock.scopes import may_follow
-from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusAnswer
+from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusResponse
 
 Answer = TypeVar("Answer", bound=BaseModel)
 
@@ -79,7 +79,7 @@ class Admin:
 
     # -- reading ----------------------------------------------------------------------------------------------------
 
-    def status(self, url: str, seconds: float = STATUS_SECONDS) -> StatusAnswer:
+    def status(self, url: str, seconds: float = STATUS_SECONDS) -> StatusResponse:
         """Raises CommandError if the member does not answer, Mistake if it is none, or refuses the token."""
         self._misses[url] += 1
         try:
@@ -93,17 +93,17 @@ class Admin:
         if response.status_code != 200:
             raise error_of(response, write=False, at=url)
         try:
-            return StatusAnswer.model_validate_json(response.content)
+            return StatusResponse.model_validate_json(response.content)
         except ValidationError:
             raise no_member(url, response, write=False) from None
 
-    def try_status(self, url: str, seconds: float = STATUS_SECONDS) -> StatusAnswer | None:
+    def try_status(self, url: str, seconds: float = STATUS_SECONDS) -> StatusResponse | None:
         try:
             return self.status(url, seconds)
         except CommandError:
             return None
 
-    def leader(self) -> tuple[str, StatusAnswer]:
+    def leader(self) -> tuple[str, StatusResponse]:
         """(peer URL, status) of the leader. Waits for an election until the deadline, but not for what no waiting
         mends: Mistakes, and members that are in no cluster. Raises CommandError."""
         began, told = time.monotonic(), False
@@ -247,7 +247,7 @@ def after(change: str) -> Iterator[None]:
         raise CommandError(f"{e}. Before that, {change}", UNKNOWN, reason=e.reason, problem=e.problem) from None
 
 
-def member_of(status: StatusAnswer, *, promote: bool) -> MemberModel:
+def member_of(status: StatusResponse, *, promote: bool) -> MemberModel:
     """What to write into a configuration for the member that answered `status`. Raises CommandError for a copy."""
     if status.copied_from is not None:
         why = f"{status.node_id} at {status.peer_url} cannot join a cluster, because its data is a copy from"
@@ -257,7 +257,7 @@ def member_of(status: StatusAnswer, *, promote: bool) -> MemberModel:
     return MemberModel(id=status.node_id, peer_url=status.peer_url, client_url=status.client_url, promote=promote)
 
 
-def _leaderless(url: str, status: StatusAnswer) -> CommandError:
+def _leaderless(url: str, status: StatusResponse) -> CommandError:
     if status.state is State.IDLE:
         text = (
             f"{url} is Idle, in no cluster yet: `oarlock cluster bootstrap` makes one; --peer names a member of another"
@@ -266,7 +266,7 @@ def _leaderless(url: str, status: StatusAnswer) -> CommandError:
     return CommandError(f"no leader is known at {url} ({status.state.value}: {status.reason})", reason="no_leader")
 
 
-def _peer_url(status: StatusAnswer, node_id: str | None) -> str | None:
+def _peer_url(status: StatusResponse, node_id: str | None) -> str | None:
     return next((url for named, url in status.peer_urls() if named == node_id), None)
 
 

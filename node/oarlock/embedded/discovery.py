@@ -19,7 +19,7 @@ from oarlock.cli.http import make_client
 from oarlock.cli.output import CommandError
 from oarlock.logs import log
 from oarlock.runtime.node import Node
-from oarlock.wire.admin import State, StatusAnswer
+from oarlock.wire.admin import State, StatusResponse
 
 PAUSE_SECONDS = 0.5  # after the first look for a cluster, and ...
 MOST_PAUSE_SECONDS = 3.0  # ... after later ones: the others may not be there for days
@@ -82,7 +82,7 @@ async def _step(node: Node, url: str, others: Sequence[str], client: httpx.Clien
         return await _stay(mine, client, over)
     admin = admin_of(others, client, over)
     found = await asyncio.gather(*(asyncio.to_thread(admin.status, other) for other in others), return_exceptions=True)
-    there = [one for one in found if isinstance(one, StatusAnswer)]
+    there = [one for one in found if isinstance(one, StatusResponse)]
     if any(one.cluster_id is not None for one in there):
         await asyncio.to_thread(admin.change, adding([member_of(mine, promote=True)]))
         return True
@@ -95,7 +95,7 @@ async def _step(node: Node, url: str, others: Sequence[str], client: httpx.Clien
     return False
 
 
-async def _stay(mine: StatusAnswer, client: httpx.Client, over: Event) -> bool:
+async def _stay(mine: StatusResponse, client: httpx.Client, over: Event) -> bool:
     """It belongs to a cluster. Where it has moved, that is stored."""
     configuration = mine.configuration
     if configuration is None or mine.state not in (State.PARTICIPATING, State.LAGGING, State.ISOLATED):

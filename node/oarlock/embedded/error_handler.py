@@ -16,5 +16,7 @@ from oarlock.errors import Error
 async def problem(request: Request, error: Exception) -> Response:
     if not isinstance(error, Error):
         raise error
-    answer = ApiError(error.status, error.code, error.message, retryable=error.retryable, outcome=error.outcome)
-    return problem_response(answer)
+    response = ApiError(
+        error.code, error.message, status=error.status, retryable=error.retryable, outcome=error.outcome
+    )
+    return problem_response(response)

@@ -28,10 +28,11 @@ from oarlock.cli.output import UNKNOWN, CommandError
 from oarlock.embedded.discovery import administer, join
 from oarlock.embedded.events import Event, changes
 from oarlock.embedded.state_view import Reading
+from oarlock.error_codes import http_status
 from oarlock.errors import Error, Outcome
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
@@ -40,7 +41,7 @@ from oarlock.storage.errors import StorageError
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import call_of, payload_of, value_of
 from oarlock.typed.watchdog import start_watching
-from oarlock.wire.admin import TransferAnswer
+from oarlock.wire.admin import TransferResponse
 from oarlock.wire.token import decode_token
 
 M = TypeVar("M", bound=Machine)
@@ -251,7 +252,7 @@ class Member(Generic[M]):
     async def _propose(self, payload: bytes, key: str, fingerprint: bytes) -> Result:
         try:
             return await self._working().propose(payload, key, fingerprint)
-        except Refused as refused:
+        except RequestError as refused:
             raise _error(refused) from None
 
     def read(self, *, stale: bool = False) -> AbstractAsyncContextManager[M]:
@@ -267,7 +268,7 @@ class Member(Generic[M]):
                     else:
                         await self._working().read()
                 return self._working().environment
-            except Refused as refused:
+            except RequestError as refused:
                 raise _error(refused) from None
             except TimeoutError:
                 why = f"no majority confirmed the read within {self._timeout:g} s"
@@ -313,7 +314,7 @@ class Member(Generic[M]):
         def call(admin: Admin) -> object:
             others = [peer.id for peer in self.members if peer.voter and not peer.leader]
             body = {"target": target or (others[0] if others else "")}
-            return admin.post(leader, "/admin/transfer", body, TransferAnswer, what="the transfer of leadership")
+            return admin.post(leader, "/admin/transfer", body, TransferResponse, what="the transfer of leadership")
 
         await self._changing([leader], call)
 
@@ -321,7 +322,7 @@ class Member(Generic[M]):
         """Takes one now. The index of the last log entry in it."""
         try:
             return (await self._working().take_snapshot()).index
-        except Refused as refused:
+        except RequestError as refused:
             raise _error(refused) from None
 
     def _urls(self) -> list[str]:
@@ -364,7 +365,6 @@ def _token(token: str | None, file: str | Path | None, urls: Sequence[str]) -> s
     return NO_TOKEN
 
 
-def _error(refused: Refused) -> Error:
-    return Error(
-        refused.why, code=refused.code, outcome=refused.outcome, retryable=refused.retryable, status=refused.status
-    )
+def _error(error: RequestError) -> Error:
+    status = http_status(error.code, error.variant)
+    return Error(error.message, code=error.code, outcome=error.outcome, retryable=error.retryable, status=status)

@@ -112,14 +112,14 @@ class Txn(Struct, frozen=True, array_like=True, tag=4):
     otherwise: tuple[PutKey | DeleteKeys | SeeKey | Txn, ...] = ()
 
 
-class Grant(Struct, frozen=True, array_like=True, tag=5, gc=False):
+class GrantLease(Struct, frozen=True, array_like=True, tag=5, gc=False):
     """Makes a lease. CREATED, the body is its number; LEASE_EXISTS, or TOO_MANY_LEASES."""
 
     lease: int
     ttl_ms: int
 
 
-class Revoke(Struct, frozen=True, array_like=True, tag=6, gc=False):
+class RevokeLease(Struct, frozen=True, array_like=True, tag=6, gc=False):
     """Ends a lease and deletes its keys, in one revision. OK, or LEASE_NOT_FOUND. `term`: a leader's, which has seen
     the lease's time pass. In an entry of another term it is too late: that leader counts anew (rule 29). It also is
     too late if the lease's time has begun again meanwhile: `order` is another then."""
@@ -129,7 +129,7 @@ class Revoke(Struct, frozen=True, array_like=True, tag=6, gc=False):
     order: int = 0
 
 
-class Remain(Struct, frozen=True, array_like=True, tag=7, gc=False):
+class CheckpointLeases(Struct, frozen=True, array_like=True, tag=7, gc=False):
     """How much time leases have left, for the next leader; 0: all of it. `term` as above."""
 
     term: int
@@ -179,7 +179,9 @@ class Leave(Struct, frozen=True, array_like=True, tag=11, gc=False):
     waits: bool = False
 
 
-Operation: TypeAlias = Put | Delete | Compact | Txn | Grant | Revoke | Remain | Enter | Hold | Fenced | Leave
+Operation: TypeAlias = (
+    Put | Delete | Compact | Txn | GrantLease | RevokeLease | CheckpointLeases | Enter | Hold | Fenced | Leave
+)
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[Operation] = msgspec.msgpack.Decoder(Operation)

@@ -1,7 +1,7 @@
 """What has changed, in order: for watches. Reads only, and no call works for longer than a part.
 
 A place in history is a revision and a number within it. All changes of a revision are there, or the sweep has begun on
-it (`whole_from`).
+it (`oldest_complete_revision`).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from oarlock.machine import Trees
 PART_BYTES = 1 << 20
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """`record` has the value: see `item_of`."""
 
     revision: int
@@ -38,15 +38,15 @@ class Change(NamedTuple):
     record: bytes
 
 
-def whole_from(trees: Trees) -> int:
+def oldest_complete_revision(trees: Trees) -> int:
     """The first revision of which nothing is gone."""
     return unpack_revision(swept_to(trees))[0] + 1
 
 
-def changes(trees: Trees, revision: int, sub: int, end: int, most: int) -> tuple[list[Change], bool]:
+def changes(trees: Trees, revision: int, sub: int, end: int, most: int) -> tuple[list[KeyChange], bool]:
     """Those after the change `sub` of `revision`, up to the revision `end`, at most so many, or PART_BYTES; and whether
     there are more."""
-    found: list[Change] = []
+    found: list[KeyChange] = []
     size = 0
     with trees.txn.cursor(trees.named[REVISIONS]) as cursor:
         valid = cursor.set_range(pack_revision(revision, sub) + b"\0")
@@ -58,13 +58,13 @@ def changes(trees: Trees, revision: int, sub: int, end: int, most: int) -> tuple
                 return found, True
             record = cursor.value()
             flags, key = record_key(record)
-            found.append(Change(main, number, key, bool(flags & TOMBSTONE), record))
+            found.append(KeyChange(main, number, key, bool(flags & TOMBSTONE), record))
             size += len(record)
             valid = cursor.next()
     return found, False
 
 
-def item_of(trees: Trees, change: Change) -> KeyValue:
+def item_of(trees: Trees, change: KeyChange) -> KeyValue:
     """The version that a put has made."""
     meta = trees.txn.get(
         escape(change.key) + inverted(pack_revision(change.revision, change.sub)), db=trees.named[KEYS]
@@ -75,7 +75,7 @@ def item_of(trees: Trees, change: Change) -> KeyValue:
     return KeyValue(change.key, value, create_revision, change.revision, version, lease_of(meta) if flags else 0)
 
 
-def before(trees: Trees, change: Change) -> KeyValue | None:
+def before(trees: Trees, change: KeyChange) -> KeyValue | None:
     """The version that it has replaced; None if there was none, or it is gone."""
     return version_from(trees, change.key, inverted(pack_revision(change.revision, change.sub)) + b"\0")
 

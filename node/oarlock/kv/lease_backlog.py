@@ -16,6 +16,7 @@ from enum import Enum, auto
 from typing import Final, TypeAlias
 
 from oarlock.kv.commands import (
+    CheckpointLeases,
     Delete,
     DeleteKeys,
     Enter,
@@ -25,13 +26,12 @@ from oarlock.kv.commands import (
     Operation,
     Put,
     PutKey,
-    Remain,
-    Revoke,
+    RevokeLease,
     Txn,
     decode_operation,
     queue_key,
 )
-from oarlock.kv.leases import Lease, keys_of, token_of
+from oarlock.kv.leases import LeaseRecord, keys_of, token_of
 from oarlock.machine import Trees
 
 MOST_KEYS: Final = 16  # of a lease, among which one is looked for that no command removes
@@ -77,11 +77,11 @@ class Backlog:
         if not self._added:
             self._prefix_lengths.clear()
 
-    def remaining_ms(self, lease: int, found: Lease) -> int:
+    def remaining_ms(self, lease: int, found: LeaseRecord) -> int:
         """Returns the checkpointed time that the lease will have when the backlog is applied, or 0."""
         return next(reversed(self._values.get((Kind.REMAIN, lease, found.order), {})), found.remaining_ms)
 
-    def may_end(self, trees: Trees, lease: int, found: Lease) -> bool:
+    def may_end(self, trees: Trees, lease: int, found: LeaseRecord) -> bool:
         """Returns True if a command may end the lease or change its TTL."""
         if (Kind.REVOKE, lease) in self._values:
             return True
@@ -119,9 +119,9 @@ def _effects(operation: Operation, term: int, *, conditional: bool) -> Iterator[
                     yield (Kind.WRITE, step.key), step.lease
                 elif isinstance(step, DeleteKeys):
                     yield (Kind.PREFIX if step.prefix else Kind.WRITE, step.key), 0
-        case Revoke() if operation.term in (0, term):
+        case RevokeLease() if operation.term in (0, term):
             yield (Kind.REVOKE, operation.lease), 0
-        case Remain() if operation.term == term:
+        case CheckpointLeases() if operation.term == term:
             for lease, order, remaining_ms in operation.remaining:
                 yield (Kind.REMAIN, lease, order), remaining_ms
         case Enter():

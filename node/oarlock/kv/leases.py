@@ -23,7 +23,7 @@ from oarlock.kv.commands import queue_key
 from oarlock.kv.encoding import DIGEST_BYTES, DIGEST_MODULUS, escape, unescape
 from oarlock.kv.metadata import KV
 from oarlock.machine import Trees
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 
 LEASES = "leases"
 LEASE_ORDER = "lease_order"
@@ -41,30 +41,30 @@ _LEASE = struct.Struct(">QQQ?")
 _NUMBER_BYTES = 8
 
 
-class Lease(NamedTuple):
+class LeaseRecord(NamedTuple):
     order: int
     ttl_ms: int
     remaining_ms: int = 0  # that the next leader grants; 0: all of `ttl_ms`
     alone: bool = False  # it was made with a key, and ends with the last key that goes with it
 
 
-class LeaseHead(NamedTuple):
+class LeaseMetadata(NamedTuple):
     leases: int
     order: int  # the last that was given
     digest: bytes  # the sum over all leases
 
 
-class Place(NamedTuple):
+class QueueEntry(NamedTuple):
     """One in the queue of a lock."""
 
     token: int
     lease: int
 
 
-def read_lease_head(trees: Trees) -> LeaseHead | None:
+def read_lease_metadata(trees: Trees) -> LeaseMetadata | None:
     """None: there has never been a lease."""
     data = trees.txn.get(_HEAD, db=trees.named[KV])
-    return None if data is None else LeaseHead._make(_HEAD_STRUCT.unpack(data))
+    return None if data is None else LeaseMetadata._make(_HEAD_STRUCT.unpack(data))
 
 
 def lease_digest(trees: Trees) -> bytes:
@@ -73,18 +73,18 @@ def lease_digest(trees: Trees) -> bytes:
     return data[-DIGEST_BYTES:]
 
 
-def get_lease(trees: Trees, lease: int) -> Lease | None:
+def get_lease(trees: Trees, lease: int) -> LeaseRecord | None:
     data = trees.txn.get(pack(lease), db=trees.named[LEASES])
-    return None if data is None else Lease._make(_LEASE.unpack(data))
+    return None if data is None else LeaseRecord._make(_LEASE.unpack(data))
 
 
-def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, Lease]]:
+def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, LeaseRecord]]:
     """In the order of their numbers."""
-    found: list[tuple[int, Lease]] = []
+    found: list[tuple[int, LeaseRecord]] = []
     with trees.txn.cursor(trees.named[LEASES]) as cursor:
         valid = cursor.set_range(pack(after + 1))
         while valid and len(found) < limit:
-            found.append((unpack(cursor.key()), Lease._make(_LEASE.unpack(cursor.value()))))
+            found.append((unpack(cursor.key()), LeaseRecord._make(_LEASE.unpack(cursor.value()))))
             valid = cursor.next()
     return found
 
@@ -100,7 +100,7 @@ def begun_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
     return found
 
 
-def belongs_to(trees: Trees, lease: int, rights: Rights | None) -> bool:
+def belongs_to(trees: Trees, lease: int, rights: Permissions | None) -> bool:
     """A lease is theirs who may lock or write one of its keys; without keys, whoever knows its number."""
     if rights is None or rights.admin:
         return True
@@ -125,20 +125,20 @@ def token_of(trees: Trees, lease: int, key: bytes) -> int:
     return unpack(trees.txn.get(pack(lease) + escape(key), b"", db=trees.named[LEASE_KEYS])[DIGEST_BYTES:])
 
 
-def queue_of(trees: Trees, name: bytes, limit: int = 1, token: int = 0) -> list[Place]:
+def queue_of(trees: Trees, name: bytes, limit: int = 1, token: int = 0) -> list[QueueEntry]:
     """Who holds the lock, and who waits for it. `token`: from that one on."""
     start = escape(name)
-    found: list[Place] = []
+    found: list[QueueEntry] = []
     with trees.txn.cursor(trees.named[QUEUES]) as cursor:
         valid = cursor.set_range(start + pack(token))
         while valid and len(found) < limit and cursor.key().startswith(start):
             rest = cursor.key()[len(start) :]
-            found.append(Place(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:])))
+            found.append(QueueEntry(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:])))
             valid = cursor.next()
     return found
 
 
-def place_before(trees: Trees, name: bytes, place: Place) -> Place | None:
+def entry_before(trees: Trees, name: bytes, place: QueueEntry) -> QueueEntry | None:
     """For whose end `place` waits; None if it is the first, or in the queue no more."""
     start = escape(name)
     with trees.txn.cursor(trees.named[QUEUES]) as cursor:
@@ -147,7 +147,7 @@ def place_before(trees: Trees, name: bytes, place: Place) -> Place | None:
         if not cursor.key().startswith(start):
             return None
         rest = cursor.key()[len(start) :]
-        return Place(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:]))
+        return QueueEntry(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:]))
 
 
 class Leases:
@@ -157,13 +157,13 @@ class Leases:
         self._trees, self._txn, named = trees, trees.txn, trees.named
         self._leases, self._order_tree = named[LEASES], named[LEASE_ORDER]
         self._keys, self._queues = named[LEASE_KEYS], named[QUEUES]
-        head = read_lease_head(trees) or LeaseHead(0, 0, bytes(DIGEST_BYTES))
+        head = read_lease_metadata(trees) or LeaseMetadata(0, 0, bytes(DIGEST_BYTES))
         self.count, self._order = head.leases, head.order
         self._digest = int.from_bytes(head.digest, "big")
         self._changed = False
         self._left: set[int] = set()  # that keys have left
 
-    def get(self, lease: int) -> Lease | None:
+    def get(self, lease: int) -> LeaseRecord | None:
         return get_lease(self._trees, lease)
 
     def grant(self, lease: int, ttl_ms: int, *, alone: bool = False) -> None:
@@ -172,7 +172,7 @@ class Leases:
         self._order += 1
         self.count += 1
         self._txn.put(pack(self._order), pack(lease), db=self._order_tree)
-        self._write(lease, Lease(self._order, ttl_ms, 0, alone))
+        self._write(lease, LeaseRecord(self._order, ttl_ms, 0, alone))
 
     def remain(self, lease: int, order: int, remaining_ms: int) -> None:
         found = self.get(lease)
@@ -240,12 +240,12 @@ class Leases:
                 cursor.delete()  # which moves to the next one
         return found
 
-    def first(self, name: bytes) -> Place | None:
+    def first(self, name: bytes) -> QueueEntry | None:
         """Who holds the lock."""
         places = queue_of(self._trees, name)
         return places[0] if places else None
 
-    def place(self, name: bytes, token: int) -> Place | None:
+    def place(self, name: bytes, token: int) -> QueueEntry | None:
         places = queue_of(self._trees, name, 1, token)
         return places[0] if places and places[0].token == token else None
 
@@ -254,13 +254,13 @@ class Leases:
             digest = self._digest.to_bytes(DIGEST_BYTES, "big")
             self._txn.put(_HEAD, _HEAD_STRUCT.pack(self.count, self._order, digest), db=self._trees.named[KV])
 
-    def _write(self, lease: int, record: Lease) -> None:
+    def _write(self, lease: int, record: LeaseRecord) -> None:
         data = _LEASE.pack(*record)
         self._txn.put(pack(lease), data, db=self._leases)
         self._digest = (self._digest + _digest(lease, data)) % DIGEST_MODULUS
         self._changed = True
 
-    def _forget(self, lease: int, record: Lease) -> None:
+    def _forget(self, lease: int, record: LeaseRecord) -> None:
         self._digest = (self._digest - _digest(lease, _LEASE.pack(*record))) % DIGEST_MODULUS
         self._changed = True
 

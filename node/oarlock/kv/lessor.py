@@ -19,11 +19,11 @@ from typing import Final, NamedTuple, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from oarlock.kv.commands import Remain, Revoke, decode_operation, encode, pack_numbers, queue_key
+from oarlock.kv.commands import CheckpointLeases, RevokeLease, decode_operation, encode, pack_numbers, queue_key
 from oarlock.kv.lease_backlog import Backlog
-from oarlock.kv.leases import begun_after, belongs_to, get_lease, queue_of, read_lease_head
+from oarlock.kv.leases import begun_after, belongs_to, get_lease, queue_of, read_lease_metadata
 from oarlock.machine import Result, Status, Trees
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 
 MOST_LEARNED: Final = 5_000  # leases in one look
 MOST_REVOKED: Final = 2_000
@@ -50,17 +50,17 @@ class TimeLeft(Struct, frozen=True, array_like=True, tag=2, gc=False):
     lease: int
 
 
-Question: TypeAlias = Renew | TimeLeft
+LeaseRequest: TypeAlias = Renew | TimeLeft
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder: msgspec.msgpack.Decoder[Question] = msgspec.msgpack.Decoder(Question)
+_decoder: msgspec.msgpack.Decoder[LeaseRequest] = msgspec.msgpack.Decoder(LeaseRequest)
 
 
-def encode_question(question: Question) -> bytes:
+def encode_lease_request(question: LeaseRequest) -> bytes:
     return _encoder.encode(question)
 
 
-class End(NamedTuple):
+class Expiry(NamedTuple):
     at: float
     order: int
     ttl_ms: int
@@ -75,7 +75,7 @@ class Lessor:
         self._looked_at = self._round_at = now
         self._stood_still = 0.0  # seconds that count for no lease
         self._seen = 0  # the order of the last lease that is known here
-        self._ends: dict[int, End] = {}
+        self._ends: dict[int, Expiry] = {}
         self._due: list[tuple[float, int]] = []  # heap; an entry may be early: what `_ends` says counts
         self._busy: dict[int, bytes] = {}  # the command in flight for each lease
         self._backlog = Backlog()
@@ -92,11 +92,13 @@ class Lessor:
         self._shortened.clear()
         remaining += self._visit(trees, time, now)
         if remaining:
-            commands.append(self._propose(Remain(self._term, tuple(remaining)), [lease for lease, *_ in remaining]))
+            commands.append(
+                self._propose(CheckpointLeases(self._term, tuple(remaining)), [lease for lease, *_ in remaining])
+            )
         return commands
 
     def answer(
-        self, payload: bytes, trees: Trees, now: float, rights: Rights | None = None, *, behind: bool = False
+        self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
         question = _decoder.decode(payload)
         lease, name = question.lease, b""
@@ -113,7 +115,7 @@ class Lessor:
         if isinstance(question, Renew):
             if not belongs_to(trees, lease, rights):
                 return None if behind else Result(Status.FORBIDDEN, 0)
-            self._set(lease, End(time + found.ttl_ms / 1000, found.order, found.ttl_ms))  # also if it has to wait
+            self._set(lease, Expiry(time + found.ttl_ms / 1000, found.order, found.ttl_ms))  # also if it has to wait
         if lease in self._busy:
             return None
         if behind and self._backlog.may_end(trees, lease, found):
@@ -137,7 +139,9 @@ class Lessor:
             self._backlog.add(command, index, term, own_term=term == self._term)
         except (msgspec.DecodeError, RecursionError):  # applying it changes nothing
             return
-        if isinstance(command, Remain) and command.term == term:  # from now on the backlog knows the checkpoint
+        if (
+            isinstance(command, CheckpointLeases) and command.term == term
+        ):  # from now on the backlog knows the checkpoint
             for lease, *_ in command.remaining:
                 if self._busy.get(lease) == payload:
                     del self._busy[lease]
@@ -147,8 +151,8 @@ class Lessor:
 
     def settled(self, payload: bytes) -> None:
         command = decode_operation(payload)
-        assert isinstance(command, (Revoke, Remain))
-        leases = [command.lease] if isinstance(command, Revoke) else [lease for lease, *_ in command.remaining]
+        assert isinstance(command, (RevokeLease, CheckpointLeases))
+        leases = [command.lease] if isinstance(command, RevokeLease) else [lease for lease, *_ in command.remaining]
         for lease in leases:
             if self._busy.get(lease) is payload:  # a later command for the lease can have equal bytes
                 del self._busy[lease]
@@ -159,12 +163,12 @@ class Lessor:
         self._looked_at = now
         return now - self._stood_still
 
-    def _propose(self, command: Revoke | Remain, leases: list[int]) -> bytes:
+    def _propose(self, command: RevokeLease | CheckpointLeases, leases: list[int]) -> bytes:
         payload = encode(command)
         self._busy.update(dict.fromkeys(leases, payload))
         return payload
 
-    def _set(self, lease: int, end: End) -> None:
+    def _set(self, lease: int, end: Expiry) -> None:
         """A renewal leaves the entry in the heap where it is: it is moved when it comes up."""
         if lease not in self._ends:
             heapq.heappush(self._due, (end.at, lease))
@@ -172,7 +176,7 @@ class Lessor:
 
     def _learn(self, trees: Trees, time: float) -> None:
         """Those whose time has begun since: their whole time is counted from now."""
-        head = read_lease_head(trees)
+        head = read_lease_metadata(trees)
         if head is None or head.order == self._seen:
             return
         begun = begun_after(trees, self._seen, MOST_LEARNED)
@@ -184,7 +188,7 @@ class Lessor:
                 at = max(at, known.at)
             elif known is not None:
                 heapq.heappush(self._due, (at, lease))  # it may end sooner now than the entry that is there
-            self._set(lease, End(at, order, found.ttl_ms))
+            self._set(lease, Expiry(at, order, found.ttl_ms))
         self._seen = begun[-1][0] if len(begun) == MOST_LEARNED else head.order
 
     def _expire(self, trees: Trees, time: float) -> list[bytes]:
@@ -202,7 +206,7 @@ class Lessor:
                 continue
             heapq.heappush(self._due, (time + AGAIN_SECONDS, lease))
             if lease not in self._busy:
-                commands.append(self._propose(Revoke(lease, self._term, end.order), [lease]))
+                commands.append(self._propose(RevokeLease(lease, self._term, end.order), [lease]))
         return commands
 
     def _visit(self, trees: Trees, time: float, now: float) -> list[tuple[int, int, int]]:

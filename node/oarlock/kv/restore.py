@@ -36,7 +36,7 @@ from oarlock.kv.leases import (
     keys_of,
     list_leases,
     pack,
-    read_lease_head,
+    read_lease_metadata,
     scan_lease_digest,
 )
 from oarlock.kv.metadata import KEYS, REVISIONS, read_head, write_head
@@ -91,7 +91,7 @@ def _stored_digest(trees: Trees) -> int:
 def _check_leases(trees: Trees, leased: int) -> None:
     """`leased`: how many keys go with one."""
     txn, named = trees
-    head = read_lease_head(trees)
+    head = read_lease_metadata(trees)
     counted = (0, bytes(DIGEST_BYTES)) if head is None else (head.leases, head.digest)
     with txn.cursor(named[LEASE_KEYS]) as cursor:
         queued = sum(len(record) > DIGEST_BYTES for _, record in cursor)

@@ -13,17 +13,17 @@ from typing import Final, TypeAlias
 from oarlock.kv import query
 from oarlock.kv.base_session import PlainSession, Work
 from oarlock.kv.commands import (
+    CheckpointLeases,
     Compare,
     DeleteKeys,
     Enter,
     Fenced,
-    Grant,
+    GrantLease,
     Hold,
     Leave,
     Operation,
     PutKey,
-    Remain,
-    Revoke,
+    RevokeLease,
     SeeKey,
     Target,
     Txn,
@@ -77,20 +77,20 @@ class KvSession(PlainSession):
         self._rights = context.rights
         if isinstance(operation, Txn):
             return self._transact(operation, context.time_ms)
-        if isinstance(operation, Revoke):
+        if isinstance(operation, RevokeLease):
             found = self.leases.get(operation.lease)
             if operation.term not in (0, context.term) or found is None or operation.order not in (0, found.order):
                 return self._says(Status.LEASE_NOT_FOUND)
             if not belongs_to(self._trees, operation.lease, context.rights):
                 return self._says(Status.FORBIDDEN)
             return self._revoke(operation.lease, context.time_ms)
-        if isinstance(operation, Grant):
+        if isinstance(operation, GrantLease):
             refused = self._refuses_lease(operation.lease, new=True)
             if refused is not None:
                 return refused
             self.leases.grant(operation.lease, operation.ttl_ms)
             return self._says(Status.CREATED, pack_number(operation.lease))
-        if isinstance(operation, Remain):
+        if isinstance(operation, CheckpointLeases):
             for lease, order, remaining_ms in operation.remaining if operation.term == context.term else ():
                 self.leases.remain(lease, order, remaining_ms)
             return self._says(Status.OK)

@@ -15,7 +15,7 @@ import lmdb
 import msgspec
 
 from oarlock.machine import state
-from oarlock.machine.auth import Access, AccessSession
+from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.command import Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, wanting_room
 from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, Records
@@ -44,7 +44,7 @@ class Committed(NamedTuple):
     placed: PlacedConfiguration
     head: Head
     origin: state.Origin
-    access: Access
+    access: AuthState
 
 
 class ApplyJob:
@@ -84,7 +84,7 @@ class ApplyJob:
             *(txn, own.records, own.expiry, position.records, position.records_digest, machine.kept_result_bytes),
             state.read_kept(txn, own.state) if self._keeps_much else 0,
         )
-        self._access = AccessSession(txn, own.state, before.access)
+        self._access = AuthSession(txn, own.state, before.access)
         self._position = position
         self._written_ms = 0
         self._placed = before.placed

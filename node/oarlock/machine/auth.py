@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.machine.command import ANYBODY, MEMBER, Command, Result, Status
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 
 if TYPE_CHECKING:
     import lmdb
@@ -38,44 +38,44 @@ class Token(Struct, frozen=True, array_like=True):
     name: str
     number: int  # in the log's commands; never given twice
     digest: bytes
-    rights: Rights
+    rights: Permissions
     expires_ms: int  # Unix time; 0: never
     former: tuple[int, ...] = ()  # the last numbers that the same secret had, with other rights
 
 
-class Issue(Struct, frozen=True, array_like=True, tag=1):
+class IssueToken(Struct, frozen=True, array_like=True, tag=1):
     """Makes a token. CREATED, or OK for a repeat; the body is its number. TOKEN_EXISTS, TOO_MANY_TOKENS.
 
     `replace`: it takes the place of a token of its name."""
 
     name: str
     digest: bytes
-    rights: Rights
+    rights: Permissions
     ttl_ms: int = 0
     replace: bool = False
 
 
-class Revoke(Struct, frozen=True, array_like=True, tag=2):
+class RevokeToken(Struct, frozen=True, array_like=True, tag=2):
     """OK, or NOT_FOUND."""
 
     name: str
 
 
-class Switch(Struct, frozen=True, array_like=True, tag=3):
+class SwitchAuth(Struct, frozen=True, array_like=True, tag=3):
     """Turns access rights on or off. `issue` comes with it, and always replaces. OK."""
 
     on: bool
-    issue: Issue | None = None
+    issue: IssueToken | None = None
 
 
-Change: TypeAlias = Issue | Revoke | Switch
+AuthChange: TypeAlias = IssueToken | RevokeToken | SwitchAuth
 
 _encoder = msgspec.msgpack.Encoder()
-_changes: msgspec.msgpack.Decoder[Change] = msgspec.msgpack.Decoder(Change)
+_changes: msgspec.msgpack.Decoder[AuthChange] = msgspec.msgpack.Decoder(AuthChange)
 _tokens = msgspec.msgpack.Decoder(Token)
 
 
-def encode_change(change: Change) -> bytes:
+def encode_change(change: AuthChange) -> bytes:
     return _encoder.encode(change)
 
 
@@ -84,7 +84,7 @@ def digest_of(secret: bytes) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class AuthState:
     """As it is after some entry. `switched_at`: the entry that turned it on or off last."""
 
     on: bool = False
@@ -114,7 +114,7 @@ class Access:
         for the first time, since a request from before the switch says nothing of whose it is."""
         return Status.REPLACED if by in self.former or by == ANYBODY else Status.UNAUTHORIZED
 
-    def rights_of(self, by: int) -> Rights | None:
+    def rights_of(self, by: int) -> Permissions | None:
         """None: every right."""
         return self.numbers[by].rights if self.on and by != MEMBER else None
 
@@ -134,10 +134,10 @@ def _is_over(token: Token, wall_ms: int) -> bool:
     return 0 < token.expires_ms <= wall_ms
 
 
-def read_access(txn: lmdb.Transaction[bytes], tree: Tree) -> Access:
+def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
     head = txn.get(_HEAD, db=tree)
     if head is None:
-        return Access()
+        return AuthState()
     on, switched_at, last = msgspec.msgpack.decode(head, type=tuple[bool, int, int])
     found: list[Token] = []
     digest = 0
@@ -149,15 +149,15 @@ def read_access(txn: lmdb.Transaction[bytes], tree: Tree) -> Access:
             valid = cursor.next()
     by_name, by_number = {token.name: token for token in found}, {token.number: token for token in found}
     former = frozenset(number for token in found for number in token.former)
-    return Access(on, switched_at, last, digest, by_name, by_number, former)
+    return AuthState(on, switched_at, last, digest, by_name, by_number, former)
 
 
-class AccessSession:
+class AuthSession:
     """Access rights within one write transaction."""
 
     __slots__ = ("_tree", "_txn", "now")
 
-    def __init__(self, txn: lmdb.Transaction[bytes], tree: Tree, before: Access) -> None:
+    def __init__(self, txn: lmdb.Transaction[bytes], tree: Tree, before: AuthState) -> None:
         self._txn, self._tree, self.now = txn, tree, before
 
     def apply(self, command: Command, index: int, wall_ms: int) -> Result:
@@ -167,14 +167,14 @@ class AccessSession:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return Result(Status.INVALID, 0)
         now = self.now
-        issue = change if isinstance(change, Issue) else change.issue if isinstance(change, Switch) else None
+        issue = change if isinstance(change, IssueToken) else change.issue if isinstance(change, SwitchAuth) else None
         if issue is not None and not (0 < len(issue.name.encode()) <= MOST_NAME_BYTES and issue.ttl_ms >= 0):
             return Result(Status.INVALID, 0)
         if command.by != MEMBER and not (now.on and now.numbers[command.by].rights.admin):
             return Result(Status.FORBIDDEN, 0)
-        if isinstance(change, Issue):
+        if isinstance(change, IssueToken):
             return self._issue(change, wall_ms)
-        if isinstance(change, Revoke):
+        if isinstance(change, RevokeToken):
             if change.name not in now.tokens:
                 return Result(Status.NOT_FOUND, 0)
             self._revoke(change.name)
@@ -188,7 +188,7 @@ class AccessSession:
             self._write_head()
         return Result(Status.OK, 0)
 
-    def _issue(self, issue: Issue, wall_ms: int) -> Result:
+    def _issue(self, issue: IssueToken, wall_ms: int) -> Result:
         for token in [token for token in self.now.tokens.values() if _is_over(token, wall_ms)]:
             self._revoke(token.name)
         known, former = self.now.tokens.get(issue.name), tuple[int, ...]()
@@ -235,7 +235,7 @@ def void_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
             cursor.delete()
 
 
-def _with(access: Access, token: Token, data: bytes) -> Access:
+def _with(access: AuthState, token: Token, data: bytes) -> AuthState:
     tokens, numbers = {**access.tokens, token.name: token}, {**access.numbers, token.number: token}
     digest, former = (access.digest + _digest(data)) % _MODULUS, access.former.union(token.former)
     return replace(access, digest=digest, tokens=tokens, numbers=numbers, former=former)

@@ -28,7 +28,7 @@ from oarlock import system
 from oarlock.machine import state
 from oarlock.machine.address_space import map_bytes
 from oarlock.machine.apply import ApplyJob, Committed, OwnTrees
-from oarlock.machine.auth import Access, read_access
+from oarlock.machine.auth import AuthState, read_auth_state
 from oarlock.machine.errors import Closed, NewerState, OutOfSpace, WrongState, wanting_room
 from oarlock.machine.protocol import Machine, Tree, Trees
 from oarlock.machine.state import EXPIRY, RECORDS, STATE, Applied
@@ -94,7 +94,7 @@ class Environment:
             machine.check(trees)
             placed = state.read_placed(txn, own.state)
             origin = state.read_origin(txn, own.state)
-            access = read_access(txn, own.state)
+            access = read_auth_state(txn, own.state)
             self._now = Committed(state.read_position(txn, own.state), placed, machine.head(trees), origin, access)
         self._placed_digest = state.placed_digest(placed)
         self.revision = self._now.head.revision  # no property: every answer tells it
@@ -175,7 +175,7 @@ class Environment:
         return self._now.origin
 
     @property
-    def access(self) -> Access:
+    def access(self) -> AuthState:
         """Another object whenever it has changed."""
         return self._now.access
 

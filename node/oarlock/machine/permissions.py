@@ -9,7 +9,7 @@ from msgspec import Struct
 ALL_CALLS: Final = "*"
 
 
-class Rights(Struct, frozen=True, array_like=True):
+class Permissions(Struct, frozen=True, array_like=True):
     """What keys begin with that may be read, written, or locked (a lock's name is such a key); who may write may lock.
     `calls`: commands and queries of a machine of your own, by name. `admin`: all of it, and tokens."""
 

@@ -28,7 +28,7 @@ from oarlock.machine.errors import CannotApply
 if TYPE_CHECKING:
     import lmdb
 
-    from oarlock.machine.permissions import Rights
+    from oarlock.machine.permissions import Permissions
 
 Tree: TypeAlias = "lmdb._Database"
 """A named tree of the environment, as LMDB's calls take it (`db=`)."""
@@ -54,7 +54,7 @@ class ApplyContext(Struct, frozen=True, gc=False):
     time_ms: int
     wall_ms: int
     cluster_version: int
-    rights: Rights | None = None
+    rights: Permissions | None = None
 
 
 class Head(NamedTuple):
@@ -107,7 +107,7 @@ class Keeper(Protocol):
         """Commands to propose. Called about ten times a second, once an entry of the leader's term is applied."""
 
     def answer(
-        self, payload: bytes, trees: Trees, now: float, rights: Rights | None = None, *, behind: bool = False
+        self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
         """What a client asks of the leader, who was in office when it arrived. None: ask again in a moment.
         `rights`: what the client may do; None: everything. `behind`: `trees` lacks commands that were committed before

@@ -22,7 +22,7 @@ import msgspec
 from lmdb.verify import VerifyError, verify
 
 from oarlock.machine import state
-from oarlock.machine.auth import Access, read_access
+from oarlock.machine.auth import AuthState, read_auth_state
 from oarlock.machine.errors import Damaged, NewerState, WrongState, wanting_room
 from oarlock.machine.idempotency import scan_records
 from oarlock.machine.protocol import Head, Inspector, Survey, Tree, Trees
@@ -42,7 +42,7 @@ class Inspected(NamedTuple):
     position: state.Position
     placed: PlacedConfiguration
     head: Head
-    access: Access
+    access: AuthState
     survey: Survey
 
 
@@ -91,7 +91,9 @@ def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: 
     machine.check(trees)
     survey = machine.survey(trees, prefix)
     written_ms, placed = state.read_written(txn, tree), state.read_placed(txn, tree)
-    return Inspected(machine.name, written_ms, position, placed, machine.head(trees), read_access(txn, tree), survey)
+    return Inspected(
+        machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), survey
+    )
 
 
 @contextmanager

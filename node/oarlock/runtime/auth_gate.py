@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from oarlock.machine.auth import Access
-from oarlock.runtime.errors import Refused
+from oarlock.machine.auth import AuthState
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import Shared
 
-OPEN: Final = Access()
-UNKNOWN: Final = Access(on=True)
+OPEN: Final = AuthState()
+UNKNOWN: Final = AuthState(on=True)
 ALONE_SECONDS: Final = 30.0  # a member without a leader for so long may not know that a token has been revoked
 
 
@@ -53,16 +53,16 @@ def joining(node: Shared) -> Iterator[None]:
 
 
 async def note(node: Shared) -> None:
-    """For the next start. Raises Refused where the disk refuses."""
+    """For the next start. Raises RequestError where the disk refuses."""
     if node.access_at > node.directory.identity.access_at:
         await node.amend_identity(access_at=node.access_at)
 
 
-def settled(node: Shared) -> Access:
-    """Raises Refused as long as this member cannot tell who may do what."""
+def settled(node: Shared) -> AuthState:
+    """Raises RequestError as long as this member cannot tell who may do what."""
     if node.access is UNKNOWN:
         look(node)
     if node.access is UNKNOWN:
         why = "this member does not know yet who may do what: use another one, or try again shortly"
-        raise Refused("not_ready", why, status=503, retry_after_seconds=1.0)
+        raise RequestError("not_ready", why, retry_after_seconds=1.0)
     return node.access

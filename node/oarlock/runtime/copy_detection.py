@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from oarlock.logs import log
 from oarlock.raft.types import PlacedConfiguration
-from oarlock.runtime.errors import OutOfOrder
+from oarlock.runtime.errors import Disabled
 from oarlock.runtime.node_state import Shared
 from oarlock.runtime.startup.frozen_log import Held, peek_held
 from oarlock.runtime.startup.origin import foreign_origin, previous_url, without_original_urls
@@ -78,8 +78,8 @@ def hold(node: Shared, held: Held) -> None:
     log.error("member_copied", copied_from=node.copied_from, scope=scope or None, why=cause, remedy=remedy)
     if (failure := node.directory.identity.diverged or held.failure) is not None:
         held = dataclasses.replace(held, failure=failure)
-        node.broken = OutOfOrder("Outdated" if held.outdated else "Corrupt", failure)
+        node.broken = Disabled("Outdated" if held.outdated else "Corrupt", failure)
     else:
-        node.broken = OutOfOrder("Copied", f"{cause}, so it contacts no peer and serves no client. {remedy}")
+        node.broken = Disabled("Copied", f"{cause}, so it contacts no peer and serves no client. {remedy}")
     node.held = presented(node, held)
     node.announce()

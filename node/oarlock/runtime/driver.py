@@ -26,7 +26,7 @@ from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.applier import SLICE_SECONDS, Applier
-from oarlock.runtime.errors import OUTDATED, Refused, StateDiverged, out_of_order, stopping
+from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.leader_requests import Keeping
 from oarlock.runtime.metrics import Counters
@@ -139,7 +139,7 @@ class Driver:
             self.wake()
 
     def ask(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
-        """Of the leader's memory (machine.protocol.Keeper). Raises Refused."""
+        """Of the leader's memory (machine.protocol.Keeper). Raises RequestError."""
         writes, now = self.replica.writes, self.now()
         writes.submit(Command(question, by=by), waiter, now, grows=False, asks=True)
         wait = writes.questions_at - now
@@ -148,7 +148,7 @@ class Driver:
         elif len(writes.questions) == 1:
             self.loop.call_later(wait, self.wake)  # with what comes until then
 
-    def refuse(self, asked: Pending | Forward, refused: Refused) -> None:
+    def refuse(self, asked: Pending | Forward, refused: RequestError) -> None:
         """A question, or all that another member has sent at once."""
         for pending in (asked,) if isinstance(asked, Pending) else questions_of(asked):
             self.answer(pending, refused)
@@ -157,18 +157,18 @@ class Driver:
         self.replica.answers.send(message)
         self.wake()
 
-    def answer(self, pending: Pending, said: Result | Refused) -> None:
+    def answer(self, pending: Pending, said: Result | RequestError) -> None:
         """To who has asked, here or through another member."""
         waiter, answers = pending.waiter, self.replica.answers
         if isinstance(waiter, Slot):
-            if isinstance(said, Refused):
+            if isinstance(said, RequestError):
                 answers.refuse(waiter, said)
             else:
                 answers.answer(waiter, said)
             self.wake()
         elif waiter.done():
             return
-        elif isinstance(said, Refused):
+        elif isinstance(said, RequestError):
             waiter.set_exception(said)
         else:
             waiter.set_result(said)
@@ -582,7 +582,7 @@ class Driver:
         the process ends."""
         if isinstance(error, (InvariantViolated, StateDiverged, *OUTDATED)):
             self.halt()
-            broken = out_of_order(error)
+            broken = disabled_by(error)
             if isinstance(error, StateDiverged) and self.machine.class_version:
                 broken = replace(broken, why=f"{broken.why}. {NOT_DETERMINISTIC}")
             self._events.out_of_order(broken)

@@ -1,4 +1,4 @@
-"""How the runtime says no. Every refusal says whether the write may have happened (rule 8)."""
+"""The errors of the runtime. Each states whether its write may have been applied (rule 8, truthful outcomes)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Literal
+from typing import ClassVar, Literal, Self
 
+from oarlock.error_codes import Variant
 from oarlock.machine.errors import CannotApply, NewerState, UnknownEntry
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.storage.errors import SPACE_ERRNOS, NewerFormat
@@ -25,33 +26,50 @@ class StateDiverged(Exception):
         )
 
 
-class Refused(Exception):
-    """A request that was not, or perhaps not, carried out.
+class RequestError(Exception):
+    """A request that was not carried out, or whose result is not known.
 
-    `code` is stable and machine readable, `status` the HTTP status that fits it, `outcome` a promise: `not_applied`
-    means that the command will never take effect. `retry_after_seconds` is a hint, 0 for none. `leader` is the node
-    id of the leader where only the leader can do it.
+    `code` is stable, and `oarlock.error_codes` explains it. The outcome `not_applied` guarantees that the command will
+    never take effect. `retry_after_seconds` is a hint, or 0. `leader` is set if only the leader can serve the request.
     """
+
+    variant: ClassVar[Variant] = ""
 
     def __init__(
         self,
         code: str,
-        why: str,
+        message: str,
         *,
-        status: int,
         outcome: Outcome = "not_applied",
         retryable: bool = True,
         retry_after_seconds: float = 0.0,
         leader: str = "",
     ) -> None:
-        super().__init__(why)
+        super().__init__(message)
         self.code = code
-        self.why = why
-        self.status = status
+        self.message = message
         self.outcome: Outcome = outcome
         self.retryable = retryable
         self.retry_after_seconds = retry_after_seconds
         self.leader = leader
+
+    def with_unknown_outcome(self) -> Self:
+        """Returns a copy, because one error may have been given to many requests."""
+        copy = type(self).__new__(type(self), self.message)
+        copy.__dict__.update(self.__dict__, outcome="unknown")
+        return copy
+
+
+class WriteInterrupted(RequestError):
+    """The write was proposed, and this member cannot find out whether it will be applied."""
+
+    variant = "interrupted"
+
+
+class AdminConflict(RequestError):
+    """The member's state forbids an administrative request. The same code tells a client to use another member."""
+
+    variant = "conflict"
 
 
 OUTDATED = (UnknownEntry, NewerState, NewerFormat, CannotApply)
@@ -59,7 +77,7 @@ OUTDATED = (UnknownEntry, NewerState, NewerFormat, CannotApply)
 
 
 @dataclass(frozen=True, slots=True)
-class OutOfOrder:
+class Disabled:
     """Why a member takes no part until somebody helps. `why` ends with what helps."""
 
     state: Literal["Corrupt", "Outdated", "Frozen", "Copied"]
@@ -67,50 +85,50 @@ class OutOfOrder:
     lasting: bool = False  # the next start would not see it by itself: it is to be remembered
 
     @property
-    def refusal(self) -> Refused:
+    def refusal(self) -> RequestError:
         code = self.state.lower()
-        return Refused(code, f"this member is disabled: {self.why}", status=503)
+        return RequestError(code, f"this member is disabled: {self.why}")
 
 
-FROZEN = OutOfOrder(
+FROZEN = Disabled(
     "Frozen",
     "it was frozen to recover a lost quorum, and neither votes nor serves: `oarlock cluster recover` goes on with it,"
     " `oarlock cluster recover --cancel` ends it",
 )
 
 
-def out_of_order(error: Exception) -> OutOfOrder:
+def disabled_by(error: Exception) -> Disabled:
     """A member whose data a newer version or another machine wrote is Outdated; any other that cannot go on is
     Corrupt."""
     if isinstance(error, CannotApply):
-        return OutOfOrder("Outdated", str(error))
+        return Disabled("Outdated", str(error))
     if isinstance(error, OUTDATED):
-        return OutOfOrder("Outdated", f"{error}: run a newer version")
-    return OutOfOrder("Corrupt", f"{error}: replace this member", lasting=isinstance(error, StateDiverged))
+        return Disabled("Outdated", f"{error}: run a newer version")
+    return Disabled("Corrupt", f"{error}: replace this member", lasting=isinstance(error, StateDiverged))
 
 
-def no_leader(why: str = "no leader is known; an election may be under way: try again shortly") -> Refused:
-    return Refused("no_leader", why, status=503, retry_after_seconds=1.0)
+def no_leader(why: str = "no leader is known; an election may be under way: try again shortly") -> RequestError:
+    return RequestError("no_leader", why, retry_after_seconds=1.0)
 
 
-def leader_changed() -> Refused:
+def leader_changed() -> RequestError:
     return no_leader("the leader changed while the write was forwarded: try again")
 
 
-def not_leader(leader: str) -> Refused:
-    return Refused("not_leader", f"only the leader does this; it is {leader or 'not known'}", status=421, leader=leader)
+def not_leader(leader: str) -> RequestError:
+    return RequestError("not_leader", f"only the leader does this; it is {leader or 'not known'}", leader=leader)
 
 
-def overloaded(why: str) -> Refused:
-    return Refused("overloaded", why, status=429, retry_after_seconds=1.0)
+def overloaded(why: str) -> RequestError:
+    return RequestError("overloaded", why, retry_after_seconds=1.0)
 
 
-def unknown_outcome(code: str, why: str) -> Refused:
+def unknown_outcome(code: str, why: str) -> RequestError:
     """The write was handed over and may yet be applied, or already is."""
-    return Refused(code, why, status=504, outcome="unknown", retryable=False)
+    return WriteInterrupted(code, why, outcome="unknown", retryable=False)
 
 
-def out_of_space(outgrown: NodeId = NOBODY) -> Refused:
+def out_of_space(outgrown: NodeId = NOBODY) -> RequestError:
     """`outgrown`: the member that is short of addresses, where it is not a majority that is short of disk."""
     why = "a majority of members is low on disk space: delete keys or grow the volumes; reads and deletes go on"
     if outgrown:
@@ -118,13 +136,12 @@ def out_of_space(outgrown: NodeId = NOBODY) -> Refused:
             f"the machine of {outgrown} has no addresses for a larger state: delete keys, or replace that member by one"
             " on a machine that has more; reads and deletes go on"
         )
-    return Refused("out_of_space", why, status=507, retryable=False)
+    return RequestError("out_of_space", why, retryable=False)
 
 
-def disk_refused(what: str, error: OSError) -> Refused:
-    full = error.errno in SPACE_ERRNOS
-    code, status = ("out_of_space", 507) if full else ("disk_failed", 500)
-    return Refused(code, f"{what}: {error}", status=status, outcome="unknown")
+def disk_error(what: str, error: OSError) -> RequestError:
+    code = "out_of_space" if error.errno in SPACE_ERRNOS else "disk_failed"
+    return RequestError(code, f"{what}: {error}", outcome="unknown")
 
 
 @contextmanager
@@ -136,5 +153,5 @@ def starting_a_thread() -> Iterator[None]:
         raise OSError(errno.EAGAIN, str(e)) from e
 
 
-def stopping() -> Refused:
-    return Refused("stopping", "this member is stopping: use another one", status=503, retry_after_seconds=0.1)
+def stopping() -> RequestError:
+    return RequestError("stopping", "this member is stopping: use another one", retry_after_seconds=0.1)

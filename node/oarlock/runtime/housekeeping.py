@@ -16,7 +16,7 @@ from oarlock.runtime import auth_gate
 from oarlock.runtime.admin import membership, restore
 from oarlock.runtime.disk_space import is_low
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import Shared
 from oarlock.runtime.replica.divergence import Finding
 from oarlock.runtime.snapshots.snapshotter import LogBytes
@@ -148,8 +148,8 @@ async def finish_bootstrap(node: Shared) -> None:
     """A bootstrap that was broken off is tried again until it is done."""
     try:
         await membership.finish_bootstrap(node)
-    except Refused as e:
-        log.error("bootstrap_delayed", why=e.why)
+    except RequestError as e:
+        log.error("bootstrap_delayed", why=e.message)
 
 
 def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
@@ -199,8 +199,8 @@ def _propose_housekeeping(driver: Driver) -> None:
         chore.add_done_callback(_decided)
         try:
             driver.submit(driver.environment.access.signed(MEMBER, payload), chore, grows=False)
-        except Refused as e:
-            log.debug("housekeeping_delayed", why=e.why)
+        except RequestError as e:
+            log.debug("housekeeping_delayed", why=e.message)
         else:
             driver.chore = chore
 

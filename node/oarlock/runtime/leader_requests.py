@@ -24,7 +24,7 @@ from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardRep
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.errors import Refused, leader_changed
+from oarlock.runtime.errors import RequestError, leader_changed
 from oarlock.runtime.host import Host
 from oarlock.runtime.replica.forwarding import Pending, Slot, questions_of
 from oarlock.runtime.replica.types import ResultWaiter
@@ -45,8 +45,8 @@ class Owner(Protocol):
     @property
     def environment(self) -> Environment: ...
     def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None: ...
-    def answer(self, pending: Pending, said: Result | Refused) -> None: ...
-    def refuse(self, asked: Pending | Forward, refused: Refused) -> None: ...
+    def answer(self, pending: Pending, said: Result | RequestError) -> None: ...
+    def refuse(self, asked: Pending | Forward, refused: RequestError) -> None: ...
     def reply(self, message: ForwardReply) -> None: ...
 
 
@@ -64,8 +64,8 @@ class Settling:
     def set_result(self, result: Result) -> None:
         self._keeper.settled(self._payload)
 
-    def set_exception(self, error: Refused) -> None:
-        log.debug("housekeeping_delayed", why=error.why)
+    def set_exception(self, error: RequestError) -> None:
+        log.debug("housekeeping_delayed", why=error.message)
         self._keeper.settled(self._payload)
 
 
@@ -94,7 +94,7 @@ class Keeping:
         for payload in payloads:
             try:
                 driver.submit(access.signed(MEMBER, payload), Settling(keeper, payload), grows=False)
-            except Refused:
+            except RequestError:
                 keeper.settled(payload)
 
     def _leads(self, keeper: Keeper, now: float) -> bool:
@@ -194,7 +194,7 @@ class Keeping:
         else:
             self._driver.answer(pending, result)
 
-    def stop(self, refused: Refused) -> None:
+    def stop(self, refused: RequestError) -> None:
         held, self.held = self.held, []
         for _, pending in held:
             self._driver.answer(pending, refused)

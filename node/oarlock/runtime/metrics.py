@@ -69,6 +69,8 @@ class Counters:
         "snapshots_taken",
         "wal_bytes_written",
         "wal_fsync",
+        "watchers",
+        "watchers_cut_off",
     )
 
     def __init__(self) -> None:
@@ -86,3 +88,5 @@ class Counters:
         self.commands_forwarded = 0  # handed to the leader by this member
         self.commands_refused = 0  # answered with an error that says not_applied
         self.reads = 0  # linearizable reads asked of this member
+        self.watchers = 0  # open watches, and requests that wait for a change or a lock
+        self.watchers_cut_off = 0  # for reading too slowly

@@ -1,7 +1,7 @@
 """One process's member, for the API: directory, transport and driver, from start to clean stop.
 
 Rules of this module: it answers probes and status from the first moment, and takes part when the driver exists; a
-request that cannot be served raises Refused, which says whether a write may have happened.
+request that cannot be served raises RequestError, which says whether a write may have happened.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from oarlock.runtime.admin import freeze as freezing
 from oarlock.runtime.admin import reset as resetting
 from oarlock.runtime.admin import restore as restoring
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import OUTDATED, OutOfOrder, Refused, out_of_order
+from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
 from oarlock.runtime.handover import hand_over
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
@@ -138,7 +138,7 @@ class Node(Shared):
             copy_detection.hold(self, copy)
             return
         if (why := self.directory.identity.diverged) is not None:
-            self._found_out_of_order(OutOfOrder("Corrupt", why))
+            self._found_out_of_order(Disabled("Corrupt", why))
             return
         if self.machine.hold:
             log.error("start_delayed", why=self.machine.hold)
@@ -147,7 +147,7 @@ class Node(Shared):
         try:
             recovered = await self._with_space(self._recovered)
         except (Corrupt, *OUTDATED) as e:
-            self._found_out_of_order(out_of_order(e))
+            self._found_out_of_order(disabled_by(e))
             return
         if (copy := await self._bind_scope(recovered)) is not None:
             copy_detection.hold(self, copy)
@@ -278,38 +278,39 @@ class Node(Shared):
     def propose(
         self, payload: bytes, key: str = "", fingerprint: bytes = b"", *, grows: bool = True, by: int = MEMBER
     ) -> asyncio.Future[Result]:
-        """Hands a command to the cluster, through its leader. The future gets the Result, or raises Refused. `by`: the
-        client's token; without it, this program speaks for itself."""
+        """Hands a command to the cluster, through its leader. The future gets the Result, or raises RequestError. `by`:
+        the client's token; without it, this program speaks for itself."""
         return self.commanded(self.access.signed(by, payload, key, fingerprint), grows=grows)
 
     def commanded(self, command: Command, *, grows: bool) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = self.loop.create_future()
         try:
             self.submit(command, future, grows=grows)
-        except Refused as e:
+        except RequestError as e:
             future.set_exception(e)
         return future
 
     def submit(self, command: Command, waiter: ResultWaiter, *, grows: bool) -> None:
-        """Hands a command to the cluster, through its leader; `waiter` gets the Result, or a Refused. Raises Refused,
-        and then `waiter` hears nothing."""
+        """Hands a command to the cluster, through its leader; `waiter` gets the Result, or a RequestError. Raises
+        RequestError, and then `waiter` hears nothing."""
         try:
             self.working().submit(command, waiter, grows=grows)
-        except Refused:
+        except RequestError:
             self.metrics.commands_refused += 1
             raise
 
     def ask(self, question: bytes, by: int = MEMBER) -> asyncio.Future[Result]:
-        """A question to the memory of the leader, whoever that is. The future gets the Result, or raises Refused."""
+        """A question to the memory of the leader, whoever that is. The future gets the Result, or raises
+        RequestError."""
         future: asyncio.Future[Result] = self.loop.create_future()
         try:
             self.ask_for(question, future, by)
-        except Refused as e:
+        except RequestError as e:
             future.set_exception(e)
         return future
 
     def ask_for(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
-        """`waiter` gets the answer. Raises Refused, and then it hears nothing."""
+        """`waiter` gets the answer. Raises RequestError, and then it hears nothing."""
         self.working().ask(question, waiter, by)
 
     @property
@@ -455,7 +456,7 @@ class Node(Shared):
 
     # -- inside -----------------------------------------------------------------------------------------------------
 
-    def _found_out_of_order(self, broken: OutOfOrder) -> None:
+    def _found_out_of_order(self, broken: Disabled) -> None:
         """Neither votes nor counts any more, but stays to say so (rules 2 and 34)."""
         if self.broken is None:
             self.broken = broken

@@ -12,14 +12,14 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from oarlock.logs import log
-from oarlock.machine.auth import Access
+from oarlock.machine.auth import AuthState
 from oarlock.machine.environment import Environment
 from oarlock.machine.protocol import Machine
 from oarlock.peers.tokens import Tokens
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import OutOfOrder, Refused, disk_refused
+from oarlock.runtime.errors import Disabled, RequestError, disk_error
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.types import ReadWaiter
@@ -52,7 +52,7 @@ class Shared:
         self.loop = asyncio.get_running_loop()
         self.metrics = Counters()
         self.driver: Driver | None = None
-        self.broken: OutOfOrder | None = None
+        self.broken: Disabled | None = None
         self.held: Held | None = None  # what is in the log of a frozen or copied member, once that has been read
         self.copied_from = foreign_origin(directory.identity, settings)  # see `copies`
         self.examined_id = directory.identity.node_id  # the node id whose data `copied_from` describes
@@ -68,7 +68,7 @@ class Shared:
         self.quarantines_known = False  # if there was one
         self.changed = asyncio.Event()  # set and replaced whenever leader, configuration or state moves
         self.on_applied: list[Callable[[], None]] = []  # called after each time that the state has moved
-        self.access = Access()  # what `guarding` has found out about it; another object with every change
+        self.access = AuthState()  # what `guarding` has found out about it; another object with every change
         self.access_at = directory.identity.access_at
         self.joining = 0  # attempts to join a cluster that are under way; see `guarding.joining`
         self.credentials: Credentials | None = None  # with which it speaks TLS
@@ -108,12 +108,12 @@ class Shared:
         future: asyncio.Future[int] = self.loop.create_future()
         try:
             self.read_for(future)
-        except Refused as e:
+        except RequestError as e:
             future.set_exception(e)
         return future
 
     def read_for(self, waiter: ReadWaiter) -> None:
-        """`waiter` gets the applied index, or a Refused. Raises Refused, and then it hears nothing."""
+        """`waiter` gets the applied index, or a RequestError. Raises RequestError, and then it hears nothing."""
         self.metrics.reads += 1
         self.working().read(waiter)
 
@@ -124,7 +124,7 @@ class Shared:
 
     @property
     def environment(self) -> Environment:
-        """For reads within one turn of the loop. Raises Refused while there is none."""
+        """For reads within one turn of the loop. Raises RequestError while there is none."""
         return self.working().environment
 
     @property
@@ -140,23 +140,23 @@ class Shared:
         if self.broken is not None:
             raise self.broken.refusal
         if self.removed:
-            raise Refused("removed", "this member was removed from the cluster: use another one", status=503)
+            raise RequestError("removed", "this member was removed from the cluster: use another one")
         if driver is None or driver.halted:
             why = "this member is starting or stopping: use another one, or try again shortly"
-            raise Refused("not_ready", why, status=503, retry_after_seconds=1.0)
+            raise RequestError("not_ready", why, retry_after_seconds=1.0)
         if self.directory.identity.cluster_id is None:
-            raise Refused("idle", "this member belongs to no cluster yet: bootstrap it, or add it to one", status=503)
+            raise RequestError("idle", "this member belongs to no cluster yet: bootstrap it, or add it to one")
         return driver
 
     # -- what is noted on the disk -------------------------------------------------------------------------------------
 
     async def amend_identity(self, expected: Identity | None = None, /, **changes: object) -> bool:
         """Durable when it returns. One at a time, so that none undoes another. False, and nothing is changed, if the
-        identity is not `expected` any more. Raises Refused where the disk refuses."""
+        identity is not `expected` any more. Raises RequestError where the disk refuses."""
         try:
             return await self._amend(expected, changes)
         except OSError as e:
-            raise disk_refused("the identity could not be written", e) from e
+            raise disk_error("the identity could not be written", e) from e
 
     async def _amend(self, expected: Identity | None, changes: Mapping[str, object]) -> bool:
         async with self.amending:
@@ -186,7 +186,7 @@ class Shared:
             self.noting = asyncio.create_task(self._note_alike(alike))
 
     async def _note_alike(self, alike: bool | None) -> None:
-        with contextlib.suppress(Refused):  # the next round tries again
+        with contextlib.suppress(RequestError):  # the next round tries again
             await self.amend_identity(states_alike=alike)
 
     async def _remember(self, why: str) -> None:
@@ -194,10 +194,10 @@ class Shared:
             await asyncio.to_thread(self.directory.ballast.release)  # nothing is written here any more but this
         try:
             await self.amend_identity(diverged=why)
-        except Refused as e:
+        except RequestError as e:
             log.error(
                 "divergence_not_saved",
-                why=e.why,
+                why=e.message,
                 remedy="do not restart this member before it is saved: it would participate again",
             )
 

@@ -15,7 +15,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId, PlacedConfiguration
 from oarlock.raft.views import Outline
-from oarlock.runtime.errors import OutOfOrder
+from oarlock.runtime.errors import Disabled
 from oarlock.runtime.metrics import Counters
 
 
@@ -26,7 +26,7 @@ class Events:
     applied: list[Callable[[], None]]  # the state is another one
     access: Callable[[], None]  # the access rights have changed: before anybody is answered who waited for it
     changed: Callable[[], None]  # leader, configuration or a non-command entry moved
-    out_of_order: Callable[[OutOfOrder], None]  # this member must not take part any more
+    out_of_order: Callable[[Disabled], None]  # this member must not take part any more
     fatal: Callable[[str], None]  # the process must end (rule 5)
     removed: Callable[[], None]  # the log says that this id is tombstoned
 

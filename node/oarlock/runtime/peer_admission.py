@@ -10,7 +10,7 @@ from oarlock.logs import log
 from oarlock.peers.handshake import Hello, HelloKind, Verdict
 from oarlock.raft.types import NodeId
 from oarlock.runtime import auth_gate
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import Shared
 from oarlock.storage.errors import OutOfSpace
 
@@ -25,7 +25,7 @@ async def judge(node: Shared, hello: Hello) -> Verdict:
     if node.cluster_id is None and hello.kind in (HelloKind.CONTROL, HelloKind.DATA):
         try:
             await _join(node, hello)
-        except (Refused, OutOfSpace) as e:
+        except (RequestError, OutOfSpace) as e:
             log.error("join_failed", cluster_id=hello.cluster_id, why=str(e))
             return Verdict.NOT_READY
     if node.cluster_id not in (None, hello.cluster_id):
@@ -41,11 +41,12 @@ def is_removed(node: Shared, node_id: NodeId) -> bool:
 
 
 async def _join(node: Shared, hello: Hello) -> None:
-    """Durable when it returns; the first cluster to come wins. Raises Refused, OutOfSpace: then nothing was joined."""
+    """Durable when it returns; the first cluster to come wins. Raises RequestError, OutOfSpace: then nothing was
+    joined."""
     while (identity := node.directory.identity).cluster_id is None:
         driver = node.driver
         if driver is None or driver.halted:
-            raise Refused("not_ready", "this member is stopping, or being reset", status=503)
+            raise RequestError("not_ready", "this member is stopping, or being reset")
         await driver.begin_log()
         joined = {"cluster_id": hello.cluster_id, "access_at": hello.access_at}
         with auth_gate.joining(node):

@@ -60,7 +60,7 @@ class MemberModel(_Request):
     promote: bool = False
 
 
-class BackupAnswer(_Answer):
+class BackupResponse(_Answer):
     """To `PUT /admin/backups/DIGEST`, whose body is a backup: the member has it, for one `restore`."""
 
     digest: str
@@ -94,7 +94,7 @@ class RestoredModel(_Answer):
     content_hash: str
 
 
-class BootstrapAnswer(_Answer):
+class BootstrapResponse(_Answer):
     cluster_id: str  # effective: the requested id, a plus sign and the nonce minted here
     node_id: str
     restored: RestoredModel | None = None
@@ -108,7 +108,7 @@ class ConfigurationRequest(_Request):
     if_config: Annotated[str, Field(max_length=64)]
 
 
-class ConfigurationAnswer(_Answer):
+class ConfigurationResponse(_Answer):
     id: str  # of the final configuration, committed
 
 
@@ -116,17 +116,17 @@ class TransferRequest(_Request):
     target: NodeId
 
 
-class TransferAnswer(_Answer):
+class TransferResponse(_Answer):
     leader: str
     term: int
 
 
-class BarrierAnswer(_Answer):
+class BarrierResponse(_Answer):
     index: int
     term: int
 
 
-class SnapshotAnswer(_Answer):
+class SnapshotResponse(_Answer):
     index: int
     term: int
     size_bytes: int
@@ -143,11 +143,11 @@ class RecoverRequest(BootstrapRequest):
     """`request_id`: of the freeze."""
 
 
-class RecoverAnswer(BootstrapAnswer):
+class RecoverResponse(BootstrapResponse):
     quarantine: str  # where the data of the lost cluster is kept
 
 
-class ResetAnswer(_Answer):
+class ResetResponse(_Answer):
     node_id: str  # the new one
     quarantine: str
 
@@ -181,7 +181,7 @@ class ConfigurationModel(_Answer):
     min_voters: int = 0
 
 
-class FrozenAnswer(_Answer):
+class FrozenResponse(_Answer):
     """What a frozen member holds. `oarlock.wire.recovery_decision` judges it."""
 
     node_id: str
@@ -250,7 +250,7 @@ class CertificateModel(_Answer):
     problems: list[str] = []  # why clients or other members may reject the certificate
 
 
-class StatusAnswer(_Answer):
+class StatusResponse(_Answer):
     state: State
     reason: str = ""  # a sentence where the state is not Participating
     cluster_id: str | None  # effective; None when Idle

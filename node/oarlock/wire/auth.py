@@ -12,7 +12,7 @@ Prefixes = Annotated[list[Prefix], Field(max_length=32)]
 Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 
 
-class RightsModel(BaseModel):
+class PermissionsModel(BaseModel):
     """`read`, `write`, `lock`: what keys, and names of locks, begin with; an empty prefix is all. Who may write may
     lock. `call`: commands and queries of a machine of your own; `*` is all. `admin`: everything, and tokens."""
 
@@ -25,7 +25,7 @@ class RightsModel(BaseModel):
     admin: bool = False
 
 
-class TokenRequest(RightsModel):
+class TokenRequest(PermissionsModel):
     """`sha256`: of a token `NAME.SECRET` that the caller has made itself: so it can be asked for again. `replace`: it
     takes the place of a token of that name."""
 
@@ -35,12 +35,12 @@ class TokenRequest(RightsModel):
     replace: bool = False
 
 
-class TokenAnswer(BaseModel):
+class TokenResponse(BaseModel):
     name: str
     token: str | None  # shown this once; None if the caller has made it
 
 
-class TokenModel(RightsModel):
+class TokenModel(PermissionsModel):
     model_config = ConfigDict(extra="ignore", frozen=True)  # an older client reads a newer member
 
     name: str
@@ -48,11 +48,11 @@ class TokenModel(RightsModel):
     expires_at: str | None = None  # RFC 3339
 
 
-class TokensAnswer(BaseModel):
+class TokensResponse(BaseModel):
     tokens: list[TokenModel]
 
 
-class AccessRequest(BaseModel):
+class AuthRequest(BaseModel):
     """To turn access rights on takes an administrator's token, which is issued with it; to do it again, issues another.
     One of the same name is revoked."""
 
@@ -63,6 +63,6 @@ class AccessRequest(BaseModel):
     sha256: Digest | None = None
 
 
-class AccessAnswer(BaseModel):
+class AuthResponse(BaseModel):
     enabled: bool
     token: str | None = None

@@ -14,7 +14,7 @@ class _Answer(BaseModel):
     model_config = ConfigDict(extra="ignore", frozen=True)
 
 
-class PutAnswer(_Answer):
+class PutResponse(_Answer):
     """One of `key` and `key_b64`: a key that is not UTF-8 comes as base64."""
 
     key: str | None = None
@@ -23,7 +23,7 @@ class PutAnswer(_Answer):
     version: int  # 1 for a new key, and one more for each write since
 
 
-class KeyAnswer(_Answer):
+class KeyResponse(_Answer):
     key: str | None = None
     key_b64: str | None = None
     value: str | None = None
@@ -33,21 +33,21 @@ class KeyAnswer(_Answer):
     version: int
 
 
-class ListAnswer(_Answer):
+class ListResponse(_Answer):
     """`next` is a relative URL that continues this list at the same revision; it is there if `more` is true."""
 
-    items: list[KeyAnswer]
+    items: list[KeyResponse]
     revision: int
     more: bool
     next: str | None = None
 
 
-class CountAnswer(_Answer):
+class CountResponse(_Answer):
     count: int
     revision: int
 
 
-class ClientStatusAnswer(_Answer):
+class ClientStatusResponse(_Answer):
     """What this member says of itself to anybody."""
 
     state: State
@@ -73,7 +73,7 @@ class ClusterMember(_Answer):
     leader: bool
 
 
-class ClusterAnswer(_Answer):
+class ClusterResponse(_Answer):
     """Who takes part, as this member knows it. `configuration_id` is the place of the configuration in the log."""
 
     cluster_id: str | None

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from oarlock.wire.admin import ConfigurationModel, FrozenAnswer, MemberModel, StatusAnswer
+from oarlock.wire.admin import ConfigurationModel, FrozenResponse, MemberModel, StatusResponse
 
 
 class Judgement(NamedTuple):
@@ -23,8 +23,8 @@ class Judgement(NamedTuple):
     contested: tuple[str, ...]  # ids that another recovery had frozen: freeze everybody once more
     silent: tuple[str, ...]  # addresses without an answer, of which no log says whose they are
     chosen: tuple[str, ...]  # ids by whose data the cluster may have gone on already, and that are not frozen now
-    unreadable: tuple[FrozenAnswer, ...]  # whose logs may have held later writes
-    survivor: FrozenAnswer | None  # whose data goes on; None: nobody's can be read
+    unreadable: tuple[FrozenResponse, ...]  # whose logs may have held later writes
+    survivor: FrozenResponse | None  # whose data goes on; None: nobody's can be read
 
     @property
     def may_go_on(self) -> bool:
@@ -32,13 +32,13 @@ class Judgement(NamedTuple):
         return self.survivor is not None and not any(obstacles) and not self.outdated
 
     @property
-    def outdated(self) -> tuple[FrozenAnswer, ...]:
+    def outdated(self) -> tuple[FrozenResponse, ...]:
         """Whose logs are sound, and may hold later writes: a newer version reads them."""
         return tuple(one for one in self.unreadable if one.outdated)
 
 
 def judge(
-    frozen: Sequence[FrozenAnswer], gone: Collection[str], silent: Iterable[str] = (), *, start_over: bool = False
+    frozen: Sequence[FrozenResponse], gone: Collection[str], silent: Iterable[str] = (), *, start_over: bool = False
 ) -> Judgement:
     """`gone`: ids of members whose data will never run again: their disk is lost, or somebody vouches for it.
     `silent`: peer URLs at which nobody answered. `start_over`: somebody vouches that no cluster has come of an earlier
@@ -63,7 +63,7 @@ def judge(
     )
 
 
-def in_force(frozen: Iterable[FrozenAnswer]) -> list[ConfigurationModel]:
+def in_force(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel]:
     """The latest configuration that anybody knows to be committed, and every later one in any log. Those before it can
     decide nothing any more: a majority of each has had its successor."""
     found = [configuration for one in frozen for configuration in one.configurations]
@@ -78,7 +78,7 @@ class Clusters(NamedTuple):
     successors: dict[str, str]  # of those that were recovered, and still have members here: as which cluster
 
 
-def clusters_of(statuses: Sequence[StatusAnswer]) -> Clusters:
+def clusters_of(statuses: Sequence[StatusResponse]) -> Clusters:
     found = {one.cluster_id: one.recovered_from for one in statuses if one.cluster_id and one.recovered_from}
     here = dict.fromkeys(one.cluster_id for one in statuses if one.cluster_id)
     successors = {before: cluster for cluster, before in found.items() if before in here}
@@ -90,7 +90,7 @@ def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
     return (*configuration.voters, *configuration.learners, *configuration.outgoing)
 
 
-def _up_to_date(one: FrozenAnswer) -> tuple[int, int, str]:
+def _up_to_date(one: FrozenResponse) -> tuple[int, int, str]:
     """By Raft's own rule of whom to vote for (paper, 5.4.1). Not by the commit index: an acknowledged write may be
     beyond every survivor's."""
     return one.last_term, one.last_index, one.node_id

@@ -24,15 +24,15 @@ from pydantic import BaseModel
 
 from oarlock.scopes import may_follow
 from oarlock.wire.admin import (
-    BarrierAnswer,
+    BarrierResponse,
     FreezeRequest,
-    FrozenAnswer,
-    RecoverAnswer,
+    FrozenResponse,
     RecoverRequest,
-    ResetAnswer,
+    RecoverResponse,
     ResetRequest,
+    ResetResponse,
     Role,
-    StatusAnswer,
+    StatusResponse,
     UnfreezeRequest,
 )
 from oarlock.wire.recovery_decision import Judgement, judge, members_of
@@ -61,7 +61,7 @@ Steps: TypeAlias = Generator[Call, Said, T]
 class Everybody(NamedTuple):
     """What came of one step, by peer URL."""
 
-    frozen: dict[str, FrozenAnswer]
+    frozen: dict[str, FrozenResponse]
     refused: dict[str, Refusal]
 
     def judge(self, gone: Collection[str], *, start_over: bool = False) -> Judgement:
@@ -70,16 +70,16 @@ class Everybody(NamedTuple):
         return judge(list(self.frozen.values()), gone, silent, start_over=start_over)
 
 
-def survey(urls: Iterable[str]) -> Steps[dict[str, StatusAnswer | Refusal]]:
+def survey(urls: Iterable[str]) -> Steps[dict[str, StatusResponse | Refusal]]:
     """The members at these addresses, and at those that their configurations name."""
-    found: dict[str, StatusAnswer | Refusal] = {}
+    found: dict[str, StatusResponse | Refusal] = {}
     queue = list(urls)
     while queue:
         url = queue.pop(0)
         if url in found:
             continue
-        said = yield Call(url, "/admin/status", None, StatusAnswer)
-        if isinstance(said, StatusAnswer):
+        said = yield Call(url, "/admin/status", None, StatusResponse)
+        if isinstance(said, StatusResponse):
             found[url] = said
             queue += [named for _, named in said.peer_urls()]
         else:
@@ -91,7 +91,7 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> Steps[Every
     """Freezes the members of this cluster at these addresses, and at those that their logs name; then all of them
     again, to find out whether somebody else has taken one over meanwhile (`recovery.judge`)."""
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id)
-    frozen: dict[str, FrozenAnswer] = {}
+    frozen: dict[str, FrozenResponse] = {}
     refused: dict[str, Refusal] = {}
     queue = list(urls)
     for again in (False, True):
@@ -99,8 +99,8 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> Steps[Every
             url = queue.pop(0)
             if url in refused or (url in frozen and not again):
                 continue
-            said = yield Call(url, "/admin/freeze", body, FrozenAnswer)
-            if isinstance(said, FrozenAnswer):
+            said = yield Call(url, "/admin/freeze", body, FrozenResponse)
+            if isinstance(said, FrozenResponse):
                 frozen[url] = said
                 if not again:
                     named = [m.peer_url for configuration in said.configurations for m in members_of(configuration)]
@@ -112,45 +112,45 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> Steps[Every
     return Everybody(frozen, refused)
 
 
-def confirmed_leader(found: Mapping[str, StatusAnswer | Refusal]) -> Steps[str | None]:
+def confirmed_leader(found: Mapping[str, StatusResponse | Refusal]) -> Steps[str | None]:
     """Who leads with a quorum behind it, if anybody does: there is nothing to recover then."""
     for url, status in found.items():
-        if isinstance(status, StatusAnswer) and status.role is Role.LEADER:
-            said = yield Call(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierAnswer)
-            if isinstance(said, BarrierAnswer):
+        if isinstance(status, StatusResponse) and status.role is Role.LEADER:
+            said = yield Call(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierResponse)
+            if isinstance(said, BarrierResponse):
                 return status.node_id
     return None
 
 
 def recover(
     request_id: str, cluster_id: str, everybody: Everybody, min_voters: int = 1
-) -> Steps[RecoverAnswer | Refusal]:
+) -> Steps[RecoverResponse | Refusal]:
     """Tells everybody whose data goes on, and lets it: the step that cannot be taken back. Only after `recovery.judge`
     has allowed it. After an answer that got lost, the member's status says whether it was done."""
     survivor = everybody.judge(()).survivor
     assert survivor is not None, "the judgement has named one"
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id, survivor=survivor.node_id)
     for url in everybody.frozen:
-        said = yield Call(url, "/admin/freeze", body, FrozenAnswer)
-        if not isinstance(said, FrozenAnswer):
+        said = yield Call(url, "/admin/freeze", body, FrozenResponse)
+        if not isinstance(said, FrozenResponse):
             return Refusal("interrupted", f"{url}: {_refusal(said).why}")
         if not said.before:
             return Refusal("contested", f"{url}: another recovery has frozen it meanwhile")
     url = next(url for url, one in everybody.frozen.items() if one is survivor)
     name = cluster_id.partition("+")[0]
     recovery = RecoverRequest(request_id=request_id, cluster_id=name, min_voters=min_voters)
-    said = yield Call(url, "/admin/recover", recovery, RecoverAnswer)
-    return said if isinstance(said, RecoverAnswer) else _refusal(said)
+    said = yield Call(url, "/admin/recover", recovery, RecoverResponse)
+    return said if isinstance(said, RecoverResponse) else _refusal(said)
 
 
-def reset(frozen: Mapping[str, str], cluster_id: str) -> Steps[dict[str, ResetAnswer | Refusal]]:
+def reset(frozen: Mapping[str, str], cluster_id: str) -> Steps[dict[str, ResetResponse | Refusal]]:
     """Sets the data of the other frozen members aside, so that they can be added to the new cluster. `frozen`: node ids
     by URL."""
-    done: dict[str, ResetAnswer | Refusal] = {}
+    done: dict[str, ResetResponse | Refusal] = {}
     for url, node_id in frozen.items():
         body = ResetRequest(request_id=f"recovered.{node_id}", node_id=node_id, recovered_as=cluster_id)
-        said = yield Call(url, "/admin/reset", body, ResetAnswer)
-        done[url] = said if isinstance(said, ResetAnswer) else _refusal(said)
+        said = yield Call(url, "/admin/reset", body, ResetResponse)
+        done[url] = said if isinstance(said, ResetResponse) else _refusal(said)
     return done
 
 
@@ -163,7 +163,7 @@ def cancel(
     first: if one member could still be recovered, the others would go on beside it.
     """
     found = yield from survey(urls)
-    statuses = {url: one for url, one in found.items() if isinstance(one, StatusAnswer)}
+    statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     asleep = {url: one.frozen_by for url, one in statuses.items() if one.frozen_by and one.cluster_id == cluster_id}
     if not asleep:
         return {}

@@ -15,7 +15,7 @@ from datetime import datetime
 import structlog
 from pydantic import ValidationError
 
-from oarlock.wire.auth import AccessRequest, TokenRequest
+from oarlock.wire.auth import AuthRequest, TokenRequest
 from oarlock.wire.token import draw_client_token
 
 from .. import names
@@ -124,7 +124,7 @@ class Logins:
                 return f"wrote Secret {wanted['metadata']['namespace']}/{wanted['metadata']['name']}: {action.why}"
             case Switch(on=on, sha256=sha256):
                 await self._members.switch(
-                    endpoint, AccessRequest(enabled=on, name=names.ADMIN_TOKEN, sha256=sha256 or None)
+                    endpoint, AuthRequest(enabled=on, name=names.ADMIN_TOKEN, sha256=sha256 or None)
                 )
                 return f"turned access rights {'on' if on else 'off'}: {action.why}"
             case Issue(user=whose, sha256=sha256):

@@ -11,7 +11,7 @@ import secrets
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from oarlock.wire.admin import FreezeRequest, FrozenAnswer, ResetRequest, StatusAnswer
+from oarlock.wire.admin import FreezeRequest, FrozenResponse, ResetRequest, StatusResponse
 from oarlock.wire.recovery_decision import Judgement, members_of
 from oarlock.wire.recovery_steps import Call, Everybody, Refusal, Said, Steps, cancel, freeze, recover, reset
 
@@ -107,7 +107,7 @@ async def set_aside(action: Reset, world: World, members: Members) -> str:
     seen = next(one for one in world.seen if one.pod == action.pod)
     url = _url(world, action.pod, seen.status)
     request = FreezeRequest(request_id=f"recovered.{secrets.token_hex(8)}", cluster_id=action.lost)
-    said = await _answer(Call(url, "/admin/freeze", request, FrozenAnswer), world, members)
+    said = await _answer(Call(url, "/admin/freeze", request, FrozenResponse), world, members)
     if isinstance(said, Refusal) and said.code == "removed":
         plain = ResetRequest(request_id=f"reset.{action.node_id}", node_id=action.node_id)
         answer = await members.reset(world.endpoint(action.pod), plain)
@@ -137,7 +137,7 @@ async def _answer(call: Call, world: World, members: Members) -> Said:
         return Refusal("" if error.code == "unreachable" else error.code, error.why)
 
 
-def _url(world: World, pod: Pod, status: StatusAnswer | None) -> str:
+def _url(world: World, pod: Pod, status: StatusResponse | None) -> str:
     """As it stands in configurations."""
     return (status.peer_url if status is not None else "") or world.urls(pod.name, pod.tls_stage.scheme)[0]
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from oarlock.scopes import scope_of
 from oarlock.tls import is_for, shown_by
-from oarlock.wire.admin import ConfigurationModel, StatusAnswer
+from oarlock.wire.admin import ConfigurationModel, StatusResponse
 from oarlock.wire.recovery_decision import members_of
 
 from .. import names
@@ -52,7 +52,7 @@ def copied_from(world: World, cluster_id: str) -> str:
     return next((scope for scope in (*scopes, *(pod.scope for pod in world.pods)) if is_foreign(world, scope)), "")
 
 
-def _scopes_of_data(status: StatusAnswer) -> Iterator[str]:
+def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
     """A member of an older version does not know that it is a copy, but it reports the URL under which it joined."""
     yield status.copied_from or ""
     for member in members_of(status.configuration) if status.configuration is not None else ():

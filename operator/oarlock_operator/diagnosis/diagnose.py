@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusAnswer
+from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusResponse
 
 from ..state.observed import Seen, World, quorum, voters_of
 from .copies import copied_from, restored
@@ -118,7 +118,7 @@ def _hibernated(world: World, cluster_id: str, configuration: ConfigurationModel
     )
 
 
-def answers(world: World) -> Iterator[tuple[Seen, StatusAnswer]]:
+def answers(world: World) -> Iterator[tuple[Seen, StatusResponse]]:
     """Those that answered, with their answers."""
     for seen in world.seen:
         if seen.status is not None:

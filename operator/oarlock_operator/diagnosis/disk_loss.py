@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from oarlock.wire.admin import State, StatusAnswer
+from oarlock.wire.admin import State, StatusResponse
 
 from .. import names
 from ..state.observed import Manifest, Pod, Volume, World
@@ -77,7 +77,7 @@ def gone_for_good(world: World, node_id: str) -> bool:
     return volume is not None and bool(stranded(world, seen.pod if seen is not None else None, volume))
 
 
-def _own_word(status: StatusAnswer, volume: Volume | None) -> Loss | None:
+def _own_word(status: StatusResponse, volume: Volume | None) -> Loss | None:
     if status.state in (State.CORRUPT, State.STALE):
         return Loss(f"it is {status.state}: {status.reason}" if status.reason else f"it is {status.state}")
     moved = volume is not None and status.volume_uid is not None and status.volume_uid != volume.uid

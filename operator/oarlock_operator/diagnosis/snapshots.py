@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from oarlock.wire.admin import StatusAnswer
+from oarlock.wire.admin import StatusResponse
 
 from .. import names
 from ..api.status import LastSnapshot
@@ -59,7 +59,7 @@ def age(record: LastSnapshot, now: float) -> float:
     return seconds if seconds >= 0 else float("inf")
 
 
-def _seen(before: LastSnapshot | None, answer: StatusAnswer, now: float) -> LastSnapshot | None:
+def _seen(before: LastSnapshot | None, answer: StatusResponse, now: float) -> LastSnapshot | None:
     snapshot = answer.snapshot
     if snapshot is None:
         return before

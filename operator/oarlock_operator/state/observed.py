@@ -9,7 +9,7 @@ from typing import Any
 
 from oarlock.ca import Pair, belongs, signs
 from oarlock.tls import shown_by
-from oarlock.wire.admin import ConfigurationModel, StatusAnswer
+from oarlock.wire.admin import ConfigurationModel, StatusResponse
 
 from .. import names
 from ..api.spec import Spec
@@ -188,7 +188,7 @@ class Seen:
     """What the member in a pod answered in this pass. `status` is None when it did not, or answered for another."""
 
     pod: Pod
-    status: StatusAnswer | None
+    status: StatusResponse | None
     why: str = ""
 
 

@@ -18,7 +18,7 @@ from oarlock.kv import KvMachine, compaction, encode_put
 from oarlock.kv.metadata import REVISIONS
 from oarlock.kv.retention import RETAIN_MS
 from oarlock.machine.errors import OutOfSpace
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import housekeep
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
@@ -95,7 +95,7 @@ class Store:
         """Rewrites one key until that is refused; how many times."""
         for written in range(1000):
             if self.low:
-                with pytest.raises(Refused, match="low on disk space"):
+                with pytest.raises(RequestError, match="low on disk space"):
                     await self.put(b"hot", bytes(MB))
                 return written
             await self.put(b"hot", bytes(MB))

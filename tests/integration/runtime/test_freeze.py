@@ -21,7 +21,7 @@ from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime import peer_admission
 from oarlock.runtime.admin import freeze as freezing
 from oarlock.runtime.admin.freeze import Frozen
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
@@ -44,7 +44,7 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
         for _ in range(3):
             await add(node, b"x")
         acknowledged = node.status().applied_index
-        with pytest.raises(Refused, match="belongs to the cluster"):
+        with pytest.raises(RequestError, match="belongs to the cluster"):
             await node.freeze("f1", "main+0")
         frozen = await freeze(node, "f1")
         assert not frozen.before
@@ -56,7 +56,7 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
         status = node.status()
         assert (status.state, status.ready, status.last_index) == ("Frozen", False, held.last_index)
         assert "--cancel" in status.reason
-        with pytest.raises(Refused, match="frozen"):
+        with pytest.raises(RequestError, match="frozen"):
             await add(node, b"x")
         assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
     assert written_format(tmp_path) == 2, "an older version, which does not know the latch, must not start here"
@@ -64,7 +64,7 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
     async with running(tmp_path) as node:
         await until(node, "Frozen")
         assert (await freeze(node, "f2")).held == held
-        with pytest.raises(Refused, match="frozen by the request f2"):
+        with pytest.raises(RequestError, match="frozen by the request f2"):
             await node.unfreeze("f1")
         await node.unfreeze("f2")
         await node.unfreeze("f2")
@@ -77,7 +77,7 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
 async def test_members_without_a_vote_are_not_frozen(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         await until(node, "Idle")
-        with pytest.raises(Refused, match="belongs to no cluster"):
+        with pytest.raises(RequestError, match="belongs to no cluster"):
             await freeze(node, "f1")
 
 
@@ -107,15 +107,15 @@ async def test_a_cluster_is_recovered_from_its_frozen_member_once(tmp_path: Path
         before = await put(node, b"a", b"1")
         await node.take_snapshot()
         before = await put(node, b"b", b"2")
-        with pytest.raises(Refused, match="has not frozen this member"):
+        with pytest.raises(RequestError, match="has not frozen this member"):
             await node.recover_cluster("f1", "main", 1)
         old_id, old_cluster = node.node_id, node.cluster_id
         await freeze(node, "f1")
-        with pytest.raises(Refused, match="may be the last"):
+        with pytest.raises(RequestError, match="may be the last"):
             await node.reset("r1", node.node_id)
-        with pytest.raises(Refused, match="still one of that very cluster"):
+        with pytest.raises(RequestError, match="still one of that very cluster"):
             await node.reset("r1", node.node_id, node.cluster_id)
-        with pytest.raises(Refused, match="was not told that its data shall go on"):
+        with pytest.raises(RequestError, match="was not told that its data shall go on"):
             await node.recover_cluster("f1", "main", 1)
         assert (await freeze(node, "f1", old_id)).survivor == old_id
         done = await node.recover_cluster("f1", "main", 1)
@@ -126,7 +126,7 @@ async def test_a_cluster_is_recovered_from_its_frozen_member_once(tmp_path: Path
         assert node.status().recovered_from == old_cluster
         assert [await value_of(node, key) for key in (b"a", b"b")] == [b"1", b"2"]
         assert await put(node, b"c", b"3") > before + LEAP, "a revision of the lost tail would be given out again"
-        with pytest.raises(Refused, match="was recovered as"):
+        with pytest.raises(RequestError, match="was recovered as"):
             await node.unfreeze("f1")
     async with storing(tmp_path) as node:
         await until(node, "Participating")
@@ -161,7 +161,7 @@ async def test_what_cannot_be_applied_is_refused_and_the_member_stays_frozen(
         await freeze(node, "f1", node.node_id)
         with monkeypatch.context() as older:
             older.setattr(KvMachine, "version", 1)
-            with pytest.raises(Refused, match="run a newer version"):
+            with pytest.raises(RequestError, match="run a newer version"):
                 await node.recover_cluster("f1", "main", 1)
         assert (await freeze(node, "f1")).before
         assert not node.directory.successor.exists()
@@ -184,7 +184,7 @@ async def test_a_disk_that_refuses_the_new_cluster(tmp_path: Path, monkeypatch: 
         await freeze(node, "f1")
         await freeze(node, "f1", node.node_id)
         monkeypatch.setattr(DataDirectory, "succeed", broken)
-        with pytest.raises(Refused, match="could not take the place"):
+        with pytest.raises(RequestError, match="could not take the place"):
             await node.recover_cluster("f1", "main", 1)
         assert len(ended) == (error == errno.EIO)
         if not ended:

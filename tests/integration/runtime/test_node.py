@@ -16,11 +16,12 @@ import msgspec
 import pytest
 from tests.support.counter_machine import CounterMachine
 
+from oarlock.api.http.errors import to_problem
 from oarlock.peers.handshake import Hello, HelloKind, Verdict
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime import auth_gate, peer_admission
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import housekeep
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
@@ -118,8 +119,8 @@ def failing(error: Exception) -> Callable[..., None]:
     return fail
 
 
-async def refusal(work: object) -> Refused:
-    with pytest.raises(Refused) as caught:
+async def refusal(work: object) -> RequestError:
+    with pytest.raises(RequestError) as caught:
         await work  # type: ignore[misc]
     return caught.value
 
@@ -160,7 +161,7 @@ async def test_bootstrap_is_idempotent_and_done_once(tmp_path: Path) -> None:
         answers = await asyncio.gather(*(node.bootstrap("r1", "main", 1) for _ in range(5)))
         assert len(set(answers)) == 1
         other = await refusal(node.bootstrap("r2", "main", 1))
-        assert (other.code, other.status) == ("already_bootstrapped", 409)
+        assert (other.code, to_problem(other).status) == ("already_bootstrapped", 409)
         await until(node, "Participating")
         assert await add(node, b"x") == 1
         assert await node.bootstrap("r1", "main", 1) == answers[0]
@@ -177,9 +178,9 @@ async def test_two_bootstraps_at_once_make_one_cluster(tmp_path: Path) -> None:
             node.bootstrap("r1", "main", 1), node.bootstrap("r2", "main", 1), return_exceptions=True
         )
         answered = [a for a in (one, two) if isinstance(a, str)]
-        refused = [a for a in (one, two) if isinstance(a, Refused)]
+        refused = [a for a in (one, two) if isinstance(a, RequestError)]
         assert answered == [node.cluster_id]
-        assert [r.status for r in refused] == [409]
+        assert [to_problem(r).status for r in refused] == [409]
 
 
 async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) -> None:
@@ -190,7 +191,7 @@ async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) 
             peer_admission.judge(node, hello(node, "theirs+1")), node.bootstrap("r1", "main", 1), return_exceptions=True
         )
         assert verdict is Verdict.OK
-        assert isinstance(answer, Refused)
+        assert isinstance(answer, RequestError)
         assert node.cluster_id == "theirs+1"
         assert node.driver is not None
         assert node.driver.core.last_index == 0
@@ -213,7 +214,7 @@ async def test_a_newcomer_is_never_open(tmp_path: Path) -> None:
             if node.cluster_id is not None:
                 try:
                     found.append(auth_gate.settled(node).on)  # as each request asks
-                except Refused:
+                except RequestError:
                     found.append(True)
             await asyncio.sleep(0)
         assert len(found) > 5
@@ -279,7 +280,7 @@ async def test_a_reset_that_finds_no_room_changes_nothing_and_can_be_repeated(
         await until(node, "Idle")
         old = node.node_id
         refused = await refusal(node.reset("q1", old))
-        assert (refused.code, refused.status, refused.outcome) == ("out_of_space", 507, "unknown")
+        assert (refused.code, to_problem(refused).status, refused.outcome) == ("out_of_space", 507, "unknown")
         await until(node, "Idle")
         assert node.node_id == old
         full = False

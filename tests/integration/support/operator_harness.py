@@ -24,7 +24,7 @@ from tests.operator.fake import api_server
 from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
 from tests.support.process_cluster import MemberProcess
 
-from oarlock.wire.admin import StatusAnswer
+from oarlock.wire.admin import StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import Members
 from oarlock_operator.controller.reconcile import Reconciler
@@ -144,14 +144,14 @@ class Town(Sim):
             seen and good and len(self.ready) == cluster["spec"]["replicas"] and not cluster["status"].get("operation")
         )
 
-    async def status(self, ordinal: int) -> StatusAnswer:
+    async def status(self, ordinal: int) -> StatusResponse:
         pod, token = names.pod(NAME, ordinal), api_server.token_of(self)
         if not of_template(self.objects[("Pod", pod)]):
             return await self.members.status(Endpoint(self.address(pod), token))
         authorities = base64.b64decode(self.objects[("Secret", names.certificate_secret(NAME))]["data"]["ca.crt"])
         return await self.members.status(Endpoint(self.address(pod), token, self.address(pod), authorities.decode()))
 
-    async def leader(self) -> StatusAnswer:
+    async def leader(self) -> StatusResponse:
         """Once everything is settled."""
         one = await self.status(0)
         return await self.status(names.ordinal_of_member(NAME, one.leader or "") or 0)

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from oarlock.wire.admin import PeerModel, Role, State, StatusAnswer
+from oarlock.wire.admin import PeerModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination
@@ -34,10 +34,10 @@ class Members:
     def __init__(self) -> None:
         self.index, self.leads, self.differs = 7, True, False
 
-    async def status(self, endpoint: Endpoint) -> StatusAnswer:
+    async def status(self, endpoint: Endpoint) -> StatusResponse:
         first = endpoint.ip == "a"
         peer = PeerModel(match_index=7, contact_age_seconds=0, progress="replicate", diverged=self.differs)
-        return StatusAnswer.model_construct(
+        return StatusResponse.model_construct(
             node_id=endpoint.ip,
             role=Role.LEADER if first and self.leads else Role.FOLLOWER,
             state=State.PARTICIPATING,
@@ -120,7 +120,7 @@ async def test_the_program_ends_with_its_reason(tmp_path: pathlib.Path, monkeypa
 
 
 class Silent:
-    async def status(self, endpoint: Endpoint) -> StatusAnswer:
+    async def status(self, endpoint: Endpoint) -> StatusResponse:
         raise MemberError("nobody is there")
 
     async def close(self) -> None:

@@ -9,7 +9,7 @@ import pytest
 from tests.operator.fake import admin_api
 from tests.operator.fake.cluster import NAME, Crash, FakeKube, Oracle, Sim
 
-from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, ResetRequest, StatusAnswer
+from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, ResetRequest, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
 from oarlock_operator.k8s.client import KubeError
@@ -67,7 +67,7 @@ async def test_the_latch_is_written_on_the_version_it_was_decided_on() -> None:
     members, notes = reconciler._members, 0
     real = members.status
 
-    async def status_then_edit(endpoint: Endpoint) -> StatusAnswer:
+    async def status_then_edit(endpoint: Endpoint) -> StatusResponse:
         nonlocal notes
         said = await real(endpoint)
         if notes < 20:
@@ -291,7 +291,7 @@ async def test_nothing_is_founded_on_an_old_volume_that_may_have_held_data(
     elif doubt == "an older image":
         real = admin_api.status
 
-        def older(*arguments: Any) -> StatusAnswer:
+        def older(*arguments: Any) -> StatusResponse:
             said = real(*arguments)
             if said.name != "demo-1":
                 return said

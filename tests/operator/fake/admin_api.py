@@ -35,7 +35,7 @@ class FakeMembers(AccessCalls):
         self.sim = sim
         self.eyes = eyes or oracles.Eyes()
 
-    async def status(self, endpoint: Endpoint) -> admin.StatusAnswer:
+    async def status(self, endpoint: Endpoint) -> admin.StatusResponse:
         self.eyes.told.pop(endpoint.ip, None)
         self.eyes.barrier = None
         self.eyes.looks(self.sim)
@@ -45,19 +45,19 @@ class FakeMembers(AccessCalls):
         self.eyes.told[endpoint.ip] = answer
         return answer
 
-    async def barrier(self, endpoint: Endpoint) -> admin.BarrierAnswer:
+    async def barrier(self, endpoint: Endpoint) -> admin.BarrierResponse:
         self.eyes.barrier = None
         await self.sim.before("barrier", "Member", endpoint.ip)
         group, disk = self._leader(endpoint)
         self.eyes.barrier = (disk.node_id, group.term)
-        return admin.BarrierAnswer(index=group.index, term=group.term)
+        return admin.BarrierResponse(index=group.index, term=group.term)
 
-    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapAnswer:
+    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapResponse:
         await self.sim.before("bootstrap", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         if disk.cluster_id:
             if disk.cluster_id.startswith(f"{request.cluster_id}+"):
-                return admin.BootstrapAnswer(cluster_id=disk.cluster_id, node_id=disk.node_id)
+                return admin.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
             raise MemberError("is not Idle", "not_idle", 409)
         oracles.bootstraps(self.sim, self.eyes, disk, request)
         disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
@@ -75,9 +75,9 @@ class FakeMembers(AccessCalls):
         if request.min_voters <= 1:
             group.min_voters = 0
         self._done(f"bootstrap {name}")
-        return admin.BootstrapAnswer(cluster_id=disk.cluster_id, node_id=disk.node_id)
+        return admin.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
 
-    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationAnswer:
+    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationResponse:
         await self.sim.before("configure", "Member", endpoint.ip)
         oracles.asks(self.sim, self.eyes, request)
         group, leader = self._leader(endpoint)
@@ -106,9 +106,9 @@ class FakeMembers(AccessCalls):
         for learner in learners:
             self._admit(learner.id, group.cluster_id)
         self._done(f"configure {len(voters)}+{len(learners)}")
-        return admin.ConfigurationAnswer(id=group.model().id)
+        return admin.ConfigurationResponse(id=group.model().id)
 
-    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferAnswer:
+    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferResponse:
         await self.sim.before("transfer", "Member", endpoint.ip)
         group, disk = self._leader(endpoint)
         self.eyes.transfers.add(disk.node_id)
@@ -119,9 +119,9 @@ class FakeMembers(AccessCalls):
         self._done(f"transfer {request.target}")
         if group.leader != request.target:
             raise MemberError("somebody else leads now", "transfer_failed", 504)
-        return admin.TransferAnswer(leader=group.leader, term=group.term)
+        return admin.TransferResponse(leader=group.leader, term=group.term)
 
-    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotAnswer:
+    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotResponse:
         await self.sim.before("snapshot", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         group = self.sim.groups.get(disk.cluster_id)
@@ -130,9 +130,9 @@ class FakeMembers(AccessCalls):
         oracles.snapshots(self.sim, self.eyes, pod)
         disk.snapshot = admin.SnapshotModel(index=disk.log, term=group.term, size_bytes=1, digest="d")
         self._done(f"snapshot {pod['metadata']['name']}")
-        return admin.SnapshotAnswer(index=disk.log, term=group.term, size_bytes=1, digest="d")
+        return admin.SnapshotResponse(index=disk.log, term=group.term, size_bytes=1, digest="d")
 
-    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetAnswer:
+    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetResponse:
         await self.sim.before("reset", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         if disk.node_id != request.node_id:
@@ -146,12 +146,12 @@ class FakeMembers(AccessCalls):
         disk.log, disk.snapshot, disk.copied_from = 0, None, ""
         disk.quarantined += 1
         self._done(f"reset {pod['metadata']['name']}")
-        return admin.ResetAnswer(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
+        return admin.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
 
     async def step(self, endpoint: Endpoint, call: Call) -> BaseModel | None:
         """For the recovery of a lost quorum."""
         match call.body:
-            case None if call.answer is admin.StatusAnswer:
+            case None if call.answer is admin.StatusResponse:
                 return await self.status(endpoint)
             case None:
                 return await self.barrier(endpoint)
@@ -213,7 +213,7 @@ def shared_addresses(voters: list[MemberModel], learners: list[MemberModel]) -> 
     return {frozenset((a.id, b.id)) for a, b in combinations(coming, 2) if a.peer_url == b.peer_url}
 
 
-def status(sim: Sim, pod: Manifest, disk: Disk) -> admin.StatusAnswer:
+def status(sim: Sim, pod: Manifest, disk: Disk) -> admin.StatusResponse:
     """What the member in this pod says of itself now. Its configuration is the one that its own log holds."""
     group = sim.groups.get(disk.cluster_id)
     name = pod["metadata"]["name"]
@@ -230,7 +230,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin.StatusAnswer:
             }
         else:
             configuration = group.model_at(disk.log)
-    return admin.StatusAnswer(
+    return admin.StatusResponse(
         state=state,
         cluster_id=disk.cluster_id or None,
         node_id=disk.node_id,

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tests.operator import oracles
 
-from oarlock.wire.auth import AccessAnswer, AccessRequest, TokenAnswer, TokenModel, TokenRequest, TokensAnswer
+from oarlock.wire.auth import AuthRequest, AuthResponse, TokenModel, TokenRequest, TokenResponse, TokensResponse
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.resources.client_secrets import digest
 from oarlock_operator.state.observed import Endpoint
@@ -34,29 +34,29 @@ class Book:
 class AccessCalls:
     """The part of the members' admin interface that is about access rights."""
 
-    async def tokens(self: FakeMembers, endpoint: Endpoint) -> TokensAnswer:
+    async def tokens(self: FakeMembers, endpoint: Endpoint) -> TokensResponse:
         await self.sim.before("tokens", "Member", endpoint.ip)
         self._leader(endpoint)
-        return TokensAnswer(tokens=list(self.sim.book.tokens.values()))
+        return TokensResponse(tokens=list(self.sim.book.tokens.values()))
 
-    async def issue(self: FakeMembers, endpoint: Endpoint, request: TokenRequest) -> TokenAnswer:
+    async def issue(self: FakeMembers, endpoint: Endpoint, request: TokenRequest) -> TokenResponse:
         await self._begin("issue", endpoint)
         self._keep(request)
         self._done(f"issue {request.name}")
-        return TokenAnswer(name=request.name, token=None)
+        return TokenResponse(name=request.name, token=None)
 
     async def revoke(self: FakeMembers, endpoint: Endpoint, name: str) -> None:
         await self._begin("revoke", endpoint)
         self.sim.book.tokens.pop(name, None)
         self._done(f"revoke {name}")
 
-    async def switch(self: FakeMembers, endpoint: Endpoint, request: AccessRequest) -> AccessAnswer:
+    async def switch(self: FakeMembers, endpoint: Endpoint, request: AuthRequest) -> AuthResponse:
         await self._begin("switch", endpoint)
         if request.enabled:
             self._keep(TokenRequest(name=request.name, sha256=request.sha256, admin=True, replace=True))
         self.sim.book.on = request.enabled
         self._done(f"switch {'on' if request.enabled else 'off'}")
-        return AccessAnswer(enabled=request.enabled, token=None)
+        return AuthResponse(enabled=request.enabled, token=None)
 
     async def _begin(self: FakeMembers, call: str, endpoint: Endpoint) -> None:
         await self.sim.before(call, "Member", endpoint.ip)

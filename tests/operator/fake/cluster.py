@@ -384,7 +384,7 @@ class Sim:
     def seen_all(self, kind: str) -> list[Manifest]:
         return [item for (of, _), item in sorted(self._view().items()) if of == kind]
 
-    def answer(self, pod: Manifest, now: admin.StatusAnswer) -> admin.StatusAnswer:
+    def answer(self, pod: Manifest, now: admin.StatusResponse) -> admin.StatusResponse:
         """What arrives when this member says this."""
         return now
 

@@ -72,7 +72,7 @@ class Chaos(Sim):
         self.weather = CALM
         self.counts: Counter[str] = Counter()
         self._past: dict[Key, deque[bytes | None]] = defaultdict(lambda: deque(maxlen=KEPT))
-        self._answers: dict[str, deque[admin.StatusAnswer]] = defaultdict(lambda: deque(maxlen=KEPT))
+        self._answers: dict[str, deque[admin.StatusResponse]] = defaultdict(lambda: deque(maxlen=KEPT))
         self._quiet = False
         super().__init__(replicas, seed=seed, spec=spec, nodes=0)
         made = self.objects
@@ -111,7 +111,7 @@ class Chaos(Sim):
         held = self.dice.choice(self._past[key])
         return None if held is None else marshal.loads(held)
 
-    def answer(self, pod: Manifest, now: admin.StatusAnswer) -> admin.StatusAnswer:
+    def answer(self, pod: Manifest, now: admin.StatusResponse) -> admin.StatusResponse:
         before = self._answers[now.name]
         before.append(now)
         if self._chance(self.weather.stale):

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
 
-def freeze(sim: Sim, disk: Disk, request: admin.FreezeRequest) -> admin.FrozenAnswer:
+def freeze(sim: Sim, disk: Disk, request: admin.FreezeRequest) -> admin.FrozenResponse:
     group = _group(sim, disk, request.cluster_id)
     if disk.node_id in group.tombstones:
         raise MemberError("its cluster has removed this member", "removed", 409)
@@ -29,7 +29,7 @@ def freeze(sim: Sim, disk: Disk, request: admin.FreezeRequest) -> admin.FrozenAn
     if group.leader == disk.node_id:
         group.leader = ""
     earlier = [model for index, model in group.history if index <= disk.log]
-    return admin.FrozenAnswer(
+    return admin.FrozenResponse(
         node_id=disk.node_id,
         cluster_id=disk.cluster_id,
         before=before,
@@ -47,7 +47,7 @@ def unfreeze(disk: Disk, request: admin.UnfreezeRequest) -> None:
     disk.frozen = ""
 
 
-def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin.RecoverRequest) -> admin.RecoverAnswer:
+def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin.RecoverRequest) -> admin.RecoverResponse:
     if disk.frozen != request.request_id:
         raise MemberError("another request froze it", "not_frozen", 409)
     if disk.survivor != disk.node_id:
@@ -66,10 +66,10 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin.RecoverRequest) 
     new = Group(disk.cluster_id, [seed], leader=disk.node_id, index=disk.log, place=(1, disk.log))
     old.successor = new.cluster_id
     sim.groups = {new.cluster_id: new, **sim.groups}
-    return admin.RecoverAnswer(cluster_id=new.cluster_id, node_id=disk.node_id, quarantine="quarantine-1")
+    return admin.RecoverResponse(cluster_id=new.cluster_id, node_id=disk.node_id, quarantine="quarantine-1")
 
 
-def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin.ResetRequest) -> admin.ResetAnswer:
+def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin.ResetRequest) -> admin.ResetResponse:
     if disk.node_id != request.node_id:
         raise MemberError("another identity", "wrong_node", 409)
     if not disk.frozen or request.recovered_as is None:
@@ -79,7 +79,7 @@ def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin.ResetRequest) -> a
     disk.cluster_id = disk.frozen = disk.survivor = disk.copied_from = ""
     disk.corrupt, disk.log, disk.snapshot = False, 0, None
     disk.quarantined += 1
-    return admin.ResetAnswer(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
+    return admin.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
 
 
 def _group(sim: Sim, disk: Disk, cluster_id: str) -> Group:

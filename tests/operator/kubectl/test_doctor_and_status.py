@@ -18,7 +18,7 @@ from rich.console import Console
 from tests.operator.builders import NAME, NAMESPACE, answer, configuration, node_id
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
-from oarlock.wire.admin import CertificateModel, PeerModel, State, StatusAnswer, StorageModel
+from oarlock.wire.admin import CertificateModel, PeerModel, State, StatusResponse, StorageModel
 from oarlock_kubectl.create_backup import destination, wait
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import Done, Found, denials, refusal, told
@@ -100,7 +100,7 @@ def swapped(things: tuple[Any, ...], number: int, new: Any | None) -> tuple[Any,
     return (*things[:number], *([new] if new else []), *things[number + 1 :])
 
 
-def away(*numbers: int, leader: int | None = 0, **changes: Any) -> dict[str, StatusAnswer]:
+def away(*numbers: int, leader: int | None = 0, **changes: Any) -> dict[str, StatusResponse]:
     """The answers of the others; `changes` are of every one of them."""
     return {f"{NAME}-{n}": answer(n, THREE, leader, **changes) for n in range(3) if n not in numbers}
 

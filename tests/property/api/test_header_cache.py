@@ -7,7 +7,7 @@ import random
 import httptools
 import pytest
 
-from oarlock.api.http.header_cache import Heads
+from oarlock.api.http.header_cache import HeaderCache
 
 KNOWN = (
     b"PUT /v1/kv/some/key HTTP/1.1\r\nHost: a:2379\r\nUser-Agent: x\r\nContent-Length: 5\r\nAccept: */*\r\n\r\nvalue",
@@ -67,7 +67,7 @@ def changed(rng: random.Random) -> bytes:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_they_agree(seed: int) -> None:
-    rng, heads = random.Random(seed), Heads()
+    rng, heads = random.Random(seed), HeaderCache()
     known = {}
     for data in KNOWN:
         parsed = Parsed(data)
@@ -89,7 +89,7 @@ def test_they_agree(seed: int) -> None:
 
 
 def test_a_length_without_a_number_is_none() -> None:
-    heads = Heads()
+    heads = HeaderCache()
     for data in KNOWN:
         heads.remember(data, {"method": "", "headers": []})
         assert heads.find(data) is not None
@@ -106,6 +106,6 @@ def test_a_length_without_a_number_is_none() -> None:
     ],
 )
 def test_only_the_whole_content_length_says_how_long_a_body_is(seen: bytes, other: bytes) -> None:
-    heads, line = Heads(), b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\n"
+    heads, line = HeaderCache(), b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\n"
     heads.remember(line + seen, {"headers": Parsed(line + seen).headers})
     assert heads.find(line + other) is None

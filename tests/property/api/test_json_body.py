@@ -14,14 +14,18 @@ from hypothesis import strategies as st
 from tests.property.test_parsers import bends, bent
 
 from oarlock.api.http import json_body
-from oarlock.api.http.base_app import decoded
-from oarlock.api.http.errors import ApiError
+from oarlock.api.http.errors import ApiError, to_problem
+from oarlock.api.http.json_body import decode_body
 from oarlock.api.http.limits import Limits
 from oarlock.api.kv.elections import CampaignBody, ProclaimBody
-from oarlock.api.kv.locks import LockBody, TokenBody, wanted
-from oarlock.api.kv.routes import BatchBody, CompactBody, GrantBody
-from oarlock.api.kv.txn import Body, parse
+from oarlock.api.kv.keys import CompactBody
+from oarlock.api.kv.leases import GrantBody
+from oarlock.api.kv.locks import LockBody, TokenBody, lock_request
+from oarlock.api.kv.txn import BatchBody
+from oarlock.api.kv.txn_parser import Body, parse
 from oarlock.kv.commands import encode
+from oarlock.service.errors import ServiceError
+from oarlock.service.transactions import check_single_writes, to_command
 
 TXN = (
     b'{"if":[{"key":"a","version":{"gt":3}},{"prefix_b64":"YQ==","exists":false},{"key":"c","value":"x"}],'
@@ -33,13 +37,13 @@ LOCK = b'{"ttl_seconds":5.5,"wait_seconds":3,"owner":"me"}'
 
 
 def read_txn(body: bytes) -> None:
-    asked = parse(decoded(body, Body), Limits())
-    if not asked.only_reads:
-        encode(asked.command())
+    request = parse(decode_body(body, Body), Limits())
+    check_single_writes(request)
+    encode(to_command(request))
 
 
 def read_batch(body: bytes) -> None:
-    for one in decoded(body, BatchBody).operations:
+    for one in decode_body(body, BatchBody).operations:
         parse(Body(then=[one]), Limits())
 
 
@@ -47,8 +51,8 @@ def read_others(body: bytes) -> None:
     """Most of them refuse what is of another."""
     for shape in (GrantBody, CompactBody, TokenBody, ProclaimBody, CampaignBody):
         with suppress(ApiError):
-            decoded(body, shape)
-    wanted(b"name", b"", decoded(body, LockBody))
+            decode_body(body, shape)
+    lock_request(b"name", b"", decode_body(body, LockBody))
 
 
 READERS = {"txn": (TXN, read_txn), "batch": (BATCH, read_batch), "others": (LOCK, read_others)}
@@ -63,8 +67,8 @@ def test_a_body_is_understood_or_refused(name: str, how: list[tuple[str, int, in
     refusal = None
     try:
         read(bent(body, how) if noise is None else noise)
-    except ApiError as error:
-        refusal = error.status, error.code
+    except (ApiError, ServiceError) as error:
+        refusal = to_problem(error).status, error.code
     assert refusal in REFUSALS
 
 
@@ -117,7 +121,7 @@ def test_what_an_object_names_twice_is_found(tree: Any) -> None:
     body = written(tree).encode()
     msgspec.json.decode(body)
     twice = any(len({name for name, _ in one}) < len(one) for one in objects(tree))
-    assert refuses(json_body.check_names, body) == twice
+    assert refuses(json_body.check_duplicate_keys, body) == twice
 
 
 @settings(max_examples=300, deadline=None)

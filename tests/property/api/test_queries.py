@@ -109,9 +109,9 @@ class World(NamedTuple):
         scope = {"type": "http", "http_version": "1.1", "method": call.method, "scheme": "http", "root_path": ""}
         scope |= {"path": call.path, "raw_path": call.path.encode(), "query_string": call.before + query}
         scope |= {"headers": list(call.headers), "client": ("127.0.0.1", 1), "server": ("127.0.0.1", 2)}
-        if client.takes(scope):  # as the server asks, and does
+        if client.has_fast_path(scope):  # as the server asks, and does
             whole: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-            client.direct(scope, b"x", lambda status, _, body, __: whole.set_result((status, body)) or True)
+            client.serve_fast(scope, b"x", lambda status, _, body, __: whole.set_result((status, body)) or True)
             return await whole
 
         told: list[Message] = []
@@ -132,7 +132,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     context = running_member(tmp_path_factory.mktemp("member") / "data")
     with asyncio.Runner() as runner, pytest.MonkeyPatch.context() as patch:
         patch.setattr(keys, "WAIT_SECONDS", 0.01)
-        patch.setattr(keys, "MOST_WAIT_SECONDS", 0)
+        patch.setattr(keys, "MAX_WAIT_SECONDS", 0)
         member = runner.run(context.__aenter__())
         try:
             client = ClientApp(member.node, member.limits, member.counts)

@@ -12,9 +12,11 @@ import pytest
 from tests.support.in_process_member import RunningMember, running_member
 
 from oarlock.api.http.limits import Limits
-from oarlock.api.kv import locks, routes, txn
-from oarlock.kv.commands import DeleteKeys, Enter, Grant, Operation, PutKey, Txn, encode
+from oarlock.api.kv import txn, txn_parser
+from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, Operation, PutKey, Txn, encode
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS
+from oarlock.service.leases import PAGE_SIZE
+from oarlock.service.locks import MAX_LISTED
 
 NDJSON = {"accept": "application/x-ndjson"}
 
@@ -105,19 +107,21 @@ async def test_later_pages_do_not_show_later_writes(member: RunningMember) -> No
     assert found == [(key, "v") for key in keys]
 
 
-@pytest.mark.parametrize("count", around(routes.PAGE))
+@pytest.mark.parametrize("count", around(PAGE_SIZE))
 async def test_many_leases_and_a_lease_with_many_keys(member: RunningMember, count: int) -> None:
-    await apply(member, (Grant(lease, 3_600_000) for lease in range(1, count + 1)))
+    await apply(member, (GrantLease(lease, 3_600_000) for lease in range(1, count + 1)))
     found = await pages(member, "/v1/leases", "leases")
     assert [int(one["lease"], 16) for one in found] == list(range(1, count + 1))
     await put(member, names(count), lease=1)
     shown = await get(member, "/v1/leases/1")
-    assert (shown["keys"], shown.get("more", False)) == (names(count)[: routes.PAGE], count > routes.PAGE)
+    assert (shown["keys"], shown.get("more", False)) == (names(count)[:PAGE_SIZE], count > PAGE_SIZE)
     assert (await member.client.delete("/v1/leases/1")).status_code == 204
     assert (await get(member, "/v1/kv?prefix=k/&count_only=true"))["count"] == 0
 
 
-@pytest.mark.parametrize("count", [txn.MOST_READ - 1, txn.MOST_READ, txn.MOST_READ + 1])
+@pytest.mark.parametrize(
+    "count", [txn_parser.MAX_PREFIX_KEYS - 1, txn_parser.MAX_PREFIX_KEYS, txn_parser.MAX_PREFIX_KEYS + 1]
+)
 async def test_reads_in_a_transaction_see_exactly_the_earlier_writes(member: RunningMember, count: int) -> None:
     await put(member, [*names(count), *names(count, "old/")])
     last = f"old/{count - 1:05}"
@@ -128,8 +132,8 @@ async def test_reads_in_a_transaction_see_exactly_the_earlier_writes(member: Run
     results = (await member.client.post("/v1/txn", json={"then": steps})).json()["results"]
     assert [results[at]["item"] and results[at]["item"]["value"] for at in (0, 2, 4, 6)] == ["v", None, None, "1"]
     assert (results[1]["deleted"], results[3]["items"]) == (count, [])
-    assert [one["key"] for one in results[7]["items"]] == names(count)[: txn.MOST_READ]
-    assert results[7]["more"] == (count > txn.MOST_READ)
+    assert [one["key"] for one in results[7]["items"]] == names(count)[: txn_parser.MAX_PREFIX_KEYS]
+    assert results[7]["more"] == (count > txn_parser.MAX_PREFIX_KEYS)
     assert (await member.client.delete("/v1/kv?prefix=k/")).json()["deleted"] == count
 
 
@@ -142,7 +146,7 @@ async def test_values_that_do_not_fit_a_transaction_response_are_marked(member: 
     assert found == [(True, False), (True, False), (False, True), (False, True)]
 
 
-@pytest.mark.parametrize(("count", "status"), [(txn.MOST_OPERATIONS, 200), (txn.MOST_OPERATIONS + 1, 400)])
+@pytest.mark.parametrize(("count", "status"), [(txn_parser.MAX_OPERATIONS, 200), (txn_parser.MAX_OPERATIONS + 1, 400)])
 async def test_the_largest_transaction(member: RunningMember, count: int, status: int) -> None:
     body = {
         "if": [{"key": key, "version": 0} for key in names(count)],
@@ -152,7 +156,7 @@ async def test_the_largest_transaction(member: RunningMember, count: int, status
     await check_listings(member, {key: key for key in names(count) if status == 200})
 
 
-@pytest.mark.parametrize("count", [513, routes.MOST_IN_BATCH])
+@pytest.mark.parametrize("count", [513, txn.MAX_BATCH_OPERATIONS])
 async def test_a_batch_that_spans_log_entries_is_applied_once_and_in_order(member: RunningMember, count: int) -> None:
     body = {"operations": [{"put": key, "value": key} for key in names(count)]}
     first, again = [await member.client.post("/v1/batch", json=body, headers={"idempotency-key": "a"}) for _ in "12"]
@@ -160,14 +164,14 @@ async def test_a_batch_that_spans_log_entries_is_applied_once_and_in_order(membe
         zip(names(count), range(1, count + 1), strict=True)
     )
     assert (again.json(), member.node.revision) == (first.json(), count)
-    too_many = {"operations": [{"delete": key} for key in names(routes.MOST_IN_BATCH + 1)]}
+    too_many = {"operations": [{"delete": key} for key in names(txn.MAX_BATCH_OPERATIONS + 1)]}
     assert (await member.client.post("/v1/batch", json=too_many)).status_code == 400
     await check_listings(member, {key: key for key in names(count)})
 
 
-@pytest.mark.parametrize("count", [locks.MOST_SHOWN - 1, locks.MOST_SHOWN + 1])
+@pytest.mark.parametrize("count", [MAX_LISTED - 1, MAX_LISTED + 1])
 async def test_a_long_lock_queue_is_shown_from_its_holder_on(member: RunningMember, count: int) -> None:
     leases = range(count, 0, -1)
     await apply(member, (Enter(b"job", b"%d" % one, one, True, 3_600_000, 3_600_000) for one in leases))
     shown = await get(member, "/v1/locks/job")
-    assert [int(one["owner"]) for one in (shown["holder"], *shown["queue"])] == list(leases)[: locks.MOST_SHOWN]
+    assert [int(one["owner"]) for one in (shown["holder"], *shown["queue"])] == list(leases)[:MAX_LISTED]

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 from tests.simulation.scripted import Call, Cluster, running_cluster
 
-from oarlock.api.admin.tokens import Tokens
-from oarlock.api.http import auth
-from oarlock.api.http.auth import OURSELVES
+from oarlock.api.admin.tokens import TokenAdmin
 from oarlock.api.http.limits import Limits
 from oarlock.machine import auth as access
 from oarlock.runtime.auth_gate import ALONE_SECONDS
-from oarlock.wire.auth import AccessRequest, TokenRequest
+from oarlock.service import auth
+from oarlock.service.auth import CLUSTER
+from oarlock.wire.auth import AuthRequest, TokenRequest
 
 NDJSON = "application/x-ndjson"
 ALL = {"read": [""], "write": [""], "lock": [""]}
@@ -28,7 +28,7 @@ MARGIN = 0.05  # seconds around the expiry in which a request may go either way
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     with running_cluster(request.param) as running:
         running.call(running.leader, "PUT", "/v1/kv/key", b"old")
-        running.on(running.leader, lambda node: Tokens(node, Limits()).switch(AccessRequest(enabled=True)))
+        running.on(running.leader, lambda node: TokenAdmin(node, Limits()).switch(AuthRequest(enabled=True)))
         running.sleep(0.3)
         yield running
 
@@ -36,7 +36,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 def issue(cluster: Cluster, name: str, **fields: Any) -> str:
     """Returns the Authorization header of a new token, once every member has applied it."""
     request = TokenRequest(name=name, **(ALL | fields))
-    made = cluster.on(cluster.leader, lambda node: Tokens(node, Limits()).issue(request, OURSELVES))
+    made = cluster.on(cluster.leader, lambda node: TokenAdmin(node, Limits()).issue(request, CLUSTER))
     cluster.sleep(0.2)
     return f"Bearer {made.token}"
 
@@ -61,7 +61,7 @@ def test_every_request_succeeds_until_the_expiry_and_none_after_it(cluster: Clus
         ("POST", "/v1/locks/job/keepalive", {"token": held["token"]}),
     ]
     calls: list[tuple[str, Call]] = []
-    while cluster.now < expires_at + 2 * auth.KNOWN_SECONDS:
+    while cluster.now < expires_at + 2 * auth.CACHE_SECONDS:
         for member in cluster.members:
             calls += [(f"{one[0]} {one[1]}", cluster.send(member, *one, authorization=token)) for one in requests]
         cluster.sleep(cluster.rng.uniform(0.2, 0.35))
@@ -119,7 +119,7 @@ def test_idle_streams_end_after_the_expiry(cluster: Cluster) -> None:
 def test_more_tokens_than_the_cache_holds_keep_their_own_permissions(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(auth, "MOST_KNOWN", 3)
+    monkeypatch.setattr(auth, "MAX_CACHED", 3)
     tokens = [issue(cluster, f"user{number}", write=[f"{number}/"]) for number in range(7)]
     for _ in range(80):
         user, owner = cluster.rng.randrange(7), cluster.rng.randrange(7)
@@ -157,6 +157,6 @@ def test_continuous_use_does_not_keep_a_token_cached_on_an_isolated_member(clust
     cluster.isolate(follower)
     start = cluster.now
     while cluster.call(follower, "GET", "/v1/kv/key?consistency=stale", authorization=token).status == 200:
-        assert cluster.now < start + ALONE_SECONDS + auth.KNOWN_SECONDS + MARGIN < start + 32
+        assert cluster.now < start + ALONE_SECONDS + auth.CACHE_SECONDS + MARGIN < start + 32
         cluster.sleep(0.4)
     assert cluster.now > start + ALONE_SECONDS - 1

@@ -13,16 +13,20 @@ from typing import Any
 import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.support.models.kv_model import Model
-from tests.unit.api.test_watch import Client
+from tests.unit.service.test_watch_hub import Client, subscribe
 
-from oarlock.api.kv import watch_hub
-from oarlock.api.kv.responses import envelope
-from oarlock.api.kv.watch_encoding import PIECE_BYTES, PIECE_CHANGES, Form
-from oarlock.api.kv.watch_hub import Watcher, Watching
+from oarlock.api.kv.responses import item_json
+from oarlock.api.kv.watch_stream import PIECE_BYTES
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
 from oarlock.kv.history import PART_BYTES
+from oarlock.service import watch_hub
+from oarlock.service.watch_events import SLICE_CHANGES
+from oarlock.service.watch_hub import WatchHub
+from oarlock.service.watchers import Watcher, WatchRequest
 
-COUNTS = sorted({1, 2, *(n * part + d for part in (watch_hub.PART, PIECE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))})
+COUNTS = sorted(
+    {1, 2, *(n * part + d for part in (watch_hub.PART_CHANGES, SLICE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))}
+)
 VALUE_BYTES = (PIECE_BYTES - 130, PIECE_BYTES, 2 * PIECE_BYTES + 1, PART_BYTES // 2 + 1)
 MOST_TURNS = 20_000
 
@@ -50,16 +54,16 @@ class SlowClient(Client):
 @dataclass
 class Watches:
     member: RunningMember
-    hub: Watching
+    hub: WatchHub
     rng: random.Random = field(default_factory=lambda: random.Random(0))
     model: Model = field(default_factory=Model)
     history: list[Message] = field(default_factory=list)  # every event has `prev` where there is one
     open: list[tuple[Watcher, SlowClient, int]] = field(default_factory=list)
 
     def watch(self, key: str = "", *, begin: int | None = None, stalls: float = 0.0, **options: Any) -> SlowClient:
-        client, options = SlowClient(self.rng, stalls), {"prefix": True, "form": Form(True, False), **options}
-        watcher = Watcher(key.encode(), stream=client, **options)
-        self.hub.begin(watcher, begin, [])
+        client, form = SlowClient(self.rng, stalls), {k: options.pop(k) for k in ("ndjson", "previous") if k in options}
+        request = WatchRequest(key.encode(), start_revision=begin, **{"prefix": True, **options})
+        watcher = subscribe(self.hub, client, request, **form)
         self.open.append((watcher, client, begin or self.model.revision + 1))
         return client
 
@@ -72,8 +76,8 @@ class Watches:
             events = []
             for key, item in self.model.changes:
                 deleted = {"type": "delete", "key": key.decode(), "mod_revision": self.model.revision}
-                event = {"type": "put", **envelope(item)} if item else deleted
-                events.append(event | ({"prev": envelope(before[key])} if key in before else {}))
+                event = {"type": "put", **item_json(item)} if item else deleted
+                events.append(event | ({"prev": item_json(before[key])} if key in before else {}))
             if events:
                 self.history.append((self.model.revision, events))
 
@@ -104,7 +108,7 @@ class Watches:
         messages = []
         for revision, events in self.history:
             wanted = [
-                {name: value for name, value in event.items() if name != "prev" or watcher.form.before}
+                {name: value for name, value in event.items() if name != "prev" or watcher.subscriber.with_previous}
                 for event in events
                 if kinds[event["type"]] and (event["key"].startswith(key) if watcher.prefix else event["key"] == key)
             ]
@@ -117,7 +121,7 @@ class Watches:
 async def watches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Watches]:
     monkeypatch.setattr(watch_hub, "SLOW_SECONDS", 3600.0)  # a busy machine must not turn a stall into a timeout
     async with running_member(tmp_path / "data") as member:
-        yield Watches(member, Watching(member.node, member.counts))
+        yield Watches(member, WatchHub(member.node))
 
 
 def puts(prefix: str, count: int, value: str) -> Txn:
@@ -147,7 +151,8 @@ async def test_every_watcher_receives_the_events_of_the_model(watches: Watches, 
             prefix=prefix,
             begin=rng.choice((None, 1, rng.randint(1, watches.model.revision + 2))),
             stalls=rng.choice((0.0, 0.3, 1.0)),
-            form=Form(lines=rng.random() < 0.5, before=rng.random() < 0.5),
+            ndjson=rng.random() < 0.5,
+            previous=rng.random() < 0.5,
             puts=with_puts,
             deletes=with_deletes,
         )
@@ -165,7 +170,7 @@ async def test_two_large_revisions_in_flight(watches: Watches, count: int, size:
     await watches.write(puts("a/", count, "old"), puts("b/", count, "old"))
     for before in (False, True):
         for key in ("a/", "b/", ""):
-            watches.watch(key, form=Form(lines=True, before=before))
+            watches.watch(key, previous=before)
     await watches.write(puts("a/", count, "x" * size), puts("b/", count, "y" * size), puts("a/", 1, "small"))
     await watches.check()
 
@@ -174,11 +179,11 @@ async def test_a_watcher_that_leaves_during_a_large_message_does_not_disturb_the
     for turns in range(6):
         for _ in range(2):
             watches.watch(stalls=0.3)
-        await watches.write(puts("a/", 2 * PIECE_CHANGES + 1, str(turns) * 100))
+        await watches.write(puts("a/", 2 * SLICE_CHANGES + 1, str(turns) * 100))
         for _ in range(turns):
             await watches.turn(resumes=0.5)
         watcher, client, _ = watches.open.pop(-2)
-        watches.hub.leave(watcher)
+        watches.hub.close(watcher)
         length = len(client.data)
         client.resume()
         await watches.check()
@@ -187,13 +192,15 @@ async def test_a_watcher_that_leaves_during_a_large_message_does_not_disturb_the
 
 @pytest.mark.parametrize("size", [1, PIECE_BYTES // 2, 2 * PIECE_BYTES])
 async def test_more_watchers_than_one_turn_serves(watches: Watches, size: int) -> None:
-    for _ in range(2 * watch_hub.TURN_BYTES // (watch_hub.WRITE_BYTES + size) + 3):
+    for _ in range(2 * watch_hub.ITERATION_BYTES // (watch_hub.WRITE_COST_BYTES + size) + 3):
         watches.watch()
     await watches.write(*(puts("a/", 1, letter * size) for letter in "xyz"))
     await watches.check()
 
 
-@pytest.mark.parametrize("revisions", [watch_hub.PART // 3, watch_hub.PART // 3 + 1, watch_hub.PART + 1])
+@pytest.mark.parametrize(
+    "revisions", [watch_hub.PART_CHANGES // 3, watch_hub.PART_CHANGES // 3 + 1, watch_hub.PART_CHANGES + 1]
+)
 async def test_small_revisions_are_not_split_at_the_edge_of_a_part(watches: Watches, revisions: int) -> None:
     watches.watch()
     await watches.write(*(puts("a/", 3, str(number)) for number in range(revisions)))
@@ -201,7 +208,7 @@ async def test_small_revisions_are_not_split_at_the_edge_of_a_part(watches: Watc
     await watches.check()
 
 
-@pytest.mark.parametrize(("count", "size"), [(1, 2 * PIECE_BYTES), (watch_hub.PART + 1, 1)])
+@pytest.mark.parametrize(("count", "size"), [(1, 2 * PIECE_BYTES), (watch_hub.PART_CHANGES + 1, 1)])
 async def test_a_watcher_that_times_out_before_a_large_message_resumes_with_it(
     watches: Watches, monkeypatch: pytest.MonkeyPatch, count: int, size: int
 ) -> None:

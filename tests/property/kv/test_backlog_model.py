@@ -11,27 +11,27 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import (
+    CheckpointLeases,
     Compare,
     Delete,
     DeleteKeys,
     Enter,
     Fenced,
-    Grant,
+    GrantLease,
     Hold,
     Leave,
     Operation,
     Operator,
     Put,
     PutKey,
-    Remain,
-    Revoke,
+    RevokeLease,
     Target,
     Txn,
     encode,
     queue_key,
 )
 from oarlock.kv.leases import get_lease, queue_of
-from oarlock.kv.lessor import Lessor, Renew, encode_question
+from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
 from oarlock.machine import Result, Status
 
 LEASES = range(1, 6)
@@ -51,17 +51,20 @@ def random_command(rng: random.Random, driver: Driver) -> Operation:
     exists = (Compare(rng.choice(KEYS), Target.VERSION, Operator.GT, 0),)
     enter = Enter(name, b"", lease, True, ttl_ms, 3000)
     commands: list[Operation] = [
-        *(Grant(lease, 1000), Revoke(lease), enter, enter, Txn((), (PutKey(key, b"", lease, ttl_ms),))),
+        *(GrantLease(lease, 1000), RevokeLease(lease), enter, enter, Txn((), (PutKey(key, b"", lease, ttl_ms),))),
         *(Put(key, b"", None, rng.random() < 0.5), Delete(key), Txn(exists, (write,)), Txn(exists, (), (write,))),
         *(Txn((), (Txn((), (write,)),)), Hold(name, token, ttl_ms if own else 0, b"v"), Leave(name, token)),
-        *(Fenced(name, token, encode(Delete(key))), Remain(1, ((lease, found.order if found else 0, ttl_ms // 2),))),
+        *(
+            Fenced(name, token, encode(Delete(key))),
+            CheckpointLeases(1, ((lease, found.order if found else 0, ttl_ms // 2),)),
+        ),
     ]
     return rng.choice(commands)
 
 
 def ask(lessor: Lessor, driver: Driver, renew: Renew, *, behind: bool) -> Result | None:
     with driver.environment.reader() as trees:
-        return lessor.answer(encode_question(renew), trees, 0.0, behind=behind)
+        return lessor.answer(encode_lease_request(renew), trees, 0.0, behind=behind)
 
 
 @pytest.mark.parametrize("seed", range(4))

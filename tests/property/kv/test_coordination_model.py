@@ -22,13 +22,13 @@ from oarlock.kv.commands import (
     DeleteKeys,
     Enter,
     Fenced,
-    Grant,
+    GrantLease,
     Hold,
     Leave,
     Operator,
     Put,
     PutKey,
-    Revoke,
+    RevokeLease,
     Target,
     Txn,
     encode,
@@ -67,8 +67,8 @@ plain = st.one_of(
     st.builds(Put, keys, values),
     st.builds(Delete, keys),
     txns,
-    st.builds(Grant, st.sampled_from(LEASES), st.just(5000)),
-    st.builds(Revoke, st.sampled_from(LEASES), st.sampled_from([0, 0, 1, 2]), st.sampled_from([0, 0, 1, 2, 3])),
+    st.builds(GrantLease, st.sampled_from(LEASES), st.just(5000)),
+    st.builds(RevokeLease, st.sampled_from(LEASES), st.sampled_from([0, 0, 1, 2]), st.sampled_from([0, 0, 1, 2, 3])),
     st.builds(
         *(Enter, st.sampled_from([b"a", b"b"]), values, st.sampled_from(LEASES), st.booleans()),
         *(st.sampled_from([0, 7000]), st.just(3000)),
@@ -99,7 +99,7 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
 
 @pytest.mark.slow
 @example([[Put(b"a", b""), Txn((Compare(b"a", Target.VERSION, Operator.EQ, 0, True),))]], False)
-@example([[Grant(1, 5000), Txn((), tuple(PutKey(key, b"x", 1) for key in KEYS[:5]))], [Revoke(1)]], True)
+@example([[GrantLease(1, 5000), Txn((), tuple(PutKey(key, b"x", 1) for key in KEYS[:5]))], [RevokeLease(1)]], True)
 @settings(max_examples=400, deadline=None)
 @given(batches, st.booleans())
 def test_coordination_is_its_model(run: list[list[Any]], sliced: bool) -> None:

@@ -8,9 +8,9 @@ import pytest
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import Call, Cluster, running_cluster
 
-from oarlock.api.kv import locks
 from oarlock.kv import lessor
 from oarlock.runtime import leader_requests
+from oarlock.service import locks
 
 LATE = 0.75  # seconds by which a lease may outlive its TTL on an undisturbed leader
 
@@ -227,7 +227,7 @@ def test_a_lagging_leader_sees_a_revocation_behind_many_unapplied_entries(cluste
 # -- when the time of a lease starts
 
 
-@pytest.mark.parametrize(("ttl", "wait"), [(2, 1), (2, locks.PLACE_SECONDS + 3), (locks.PLACE_SECONDS + 2, 2)])
+@pytest.mark.parametrize(("ttl", "wait"), [(2, 1), (2, locks.ENTRY_TTL_SECONDS + 3), (locks.ENTRY_TTL_SECONDS + 2, 2)])
 def test_the_ttl_of_a_lock_starts_when_the_waiter_acquires_it(cluster: Cluster, ttl: float, wait: float) -> None:
     holder = cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=60))
     waiter = acquire(cluster, cluster.rng.choice(cluster.members), ttl_seconds=ttl, wait_seconds=60)
@@ -250,10 +250,10 @@ def test_a_retried_acquire_restarts_the_ttl(cluster: Cluster) -> None:
 
 def test_waiting_does_not_renew_a_lease_of_the_client(cluster: Cluster) -> None:
     cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=60))
-    start, ttl = cluster.now, locks.KEEP_SECONDS + 2
+    start, ttl = cluster.now, locks.RENEW_SECONDS + 2
     waiter = acquire(cluster, cluster.followers[0], lease=cluster.lease_key("session", ttl), wait_seconds=60)
     check_expiry(cluster, "session", start + ttl, start + ttl + LATE)
-    assert cluster.finish(waiter, locks.KEEP_SECONDS + 1).json["code"] == "place_lost"
+    assert cluster.finish(waiter, locks.RENEW_SECONDS + 1).json["code"] == "place_lost"
 
 
 @pytest.mark.parametrize("delay", [0.0, 0.7])

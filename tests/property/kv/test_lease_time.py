@@ -13,9 +13,9 @@ import pytest
 from tests.support.state_machine_driver import WALL_MS, Driver
 
 from oarlock.kv import KvMachine, lessor
-from oarlock.kv.commands import Enter, Grant, Hold, Operation, Revoke, decode_operation, encode, numbers_of
-from oarlock.kv.leases import Lease, list_leases
-from oarlock.kv.lessor import Lessor, Renew, TimeLeft, encode_question
+from oarlock.kv.commands import Enter, GrantLease, Hold, Operation, RevokeLease, decode_operation, encode, numbers_of
+from oarlock.kv.leases import LeaseRecord, list_leases
+from oarlock.kv.lessor import Lessor, Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Batch, Command, Result, encode_batch
 from oarlock.raft.types import EntryKind
 
@@ -65,9 +65,9 @@ class Leaders:
 
     def ask(self, question: Renew | TimeLeft) -> Result | None:
         with self.driver.environment.reader() as trees:
-            return self._lessor.answer(encode_question(question), trees, self.now)
+            return self._lessor.answer(encode_lease_request(question), trees, self.now)
 
-    def stored(self) -> dict[int, Lease]:
+    def stored(self) -> dict[int, LeaseRecord]:
         with self.driver.environment.reader() as trees:
             return dict(list_leases(trees, 0, 1_000_000))
 
@@ -116,7 +116,7 @@ class Model:
 
     def revoke(self) -> None:
         for lease, _ in self._pick():
-            self.leaders.apply(Revoke(lease))
+            self.leaders.apply(RevokeLease(lease))
             del self.leases[lease]
 
     def renew(self) -> None:
@@ -141,7 +141,7 @@ class Model:
         for left in self.leases.values():
             left.least -= min(seconds, lessor.LATE_SECONDS)
             left.most -= STEP
-        for expiry in (one for one in proposed if isinstance(one, Revoke)):
+        for expiry in (one for one in proposed if isinstance(one, RevokeLease)):
             assert self.leases[expiry.lease].least <= ROUNDING, "a lease expires early"
         stored = self.leaders.stored()
         for lease, left in list(self.leases.items()):
@@ -152,7 +152,7 @@ class Model:
                 self.seen["expired"] += 1
                 del self.leases[lease]
 
-    def _check(self, lease: int, left: Left, stored: Lease) -> None:
+    def _check(self, lease: int, left: Left, stored: LeaseRecord) -> None:
         assert left.most > -3 * STEP, "a lease outlives its TTL"
         if (response := self.leaders.ask(TimeLeft(lease))) is not None:
             ttl_ms, left_ms = numbers_of(response.body)
@@ -185,7 +185,7 @@ def test_remaining_time_follows_the_model(leaders: Leaders, seed: int) -> None:
 @pytest.mark.parametrize("state", ["loaded", "not loaded", "new leader"])
 def test_a_keepalive_between_two_ticks_gives_the_full_ttl(leaders: Leaders, state: str) -> None:
     leaders.run(2)
-    leaders.apply(Grant(1, 2000))
+    leaders.apply(GrantLease(1, 2000))
     if state == "loaded":
         leaders.run(1)
     elif state == "new leader":
@@ -201,7 +201,7 @@ def test_a_keepalive_between_two_ticks_gives_the_full_ttl(leaders: Leaders, stat
     "count", [lessor.MOST_REVOKED + 1, lessor.MOST_LEARNED, lessor.MOST_LEARNED + 1, 2 * lessor.MOST_LEARNED + 1]
 )
 def test_more_leases_than_one_tick_handles_all_expire_on_time(leaders: Leaders, count: int) -> None:
-    leaders.apply(*(Grant(lease, 3000) for lease in range(1, count + 1)))
+    leaders.apply(*(GrantLease(lease, 3000) for lease in range(1, count + 1)))
     leaders.elect(1)
     leaders.run(3)
     assert len(leaders.stored()) == count
@@ -212,7 +212,7 @@ def test_more_leases_than_one_tick_handles_all_expire_on_time(leaders: Leaders, 
 @pytest.mark.parametrize("count", [1, 99, 100, 101, 350])
 def test_every_long_lease_is_checkpointed_in_each_round(leaders: Leaders, count: int) -> None:
     """A round takes up to 100 ticks, because one tick visits a hundredth of the leases."""
-    leaders.apply(*(Grant(lease, 600_000) for lease in range(1, count + 1)))
+    leaders.apply(*(GrantLease(lease, 600_000) for lease in range(1, count + 1)))
     leaders.run(102 * STEP)
     for minutes in (1, 2, 3):
         leaders.run(MINUTE)
@@ -233,9 +233,9 @@ def test_a_checkpoint_of_the_previous_ttl_does_not_shorten_the_new_one(leaders: 
 def test_leases_still_expire_after_many_others_were_revoked(leaders: Leaders) -> None:
     """The leader rebuilds its queue of deadlines when most entries belong to revoked leases."""
     others = range(2, lessor.MOST_LEARNED + 100)
-    leaders.apply(Grant(1, 200_000), *(Grant(lease, 3_600_000) for lease in others))
+    leaders.apply(GrantLease(1, 200_000), *(GrantLease(lease, 3_600_000) for lease in others))
     leaders.run(1)
-    leaders.apply(*map(Revoke, others))
+    leaders.apply(*map(RevokeLease, others))
     leaders.run(198)
     assert list(leaders.stored()) == [1]
     leaders.run(2)

@@ -13,17 +13,17 @@ from tests.support.state_machine_driver import Driver, TickingClock, replay
 
 from oarlock.kv import KeyValue, KvMachine, history, list_page
 from oarlock.kv.commands import (
+    CheckpointLeases,
     Compact,
     Compare,
     DeleteKeys,
     Enter,
-    Grant,
+    GrantLease,
     Leave,
     Operation,
     Operator,
     PutKey,
-    Remain,
-    Revoke,
+    RevokeLease,
     Target,
     Txn,
     encode,
@@ -33,7 +33,7 @@ from oarlock.kv.leases import MOST_LOOKED_AT, belongs_to, keys_of, list_leases, 
 from oarlock.kv.metadata import KEYS
 from oarlock.kv.session import PART
 from oarlock.machine import Environment, Trees
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import restore
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration
@@ -173,7 +173,7 @@ def test_commands_look_past_whole_parts_of_deleted_keys(store: Store, dead: int)
 @pytest.mark.parametrize("size", SIZES)
 def test_deleting_a_prefix_with_versions_tombstones_and_leases(store: Store, size: int) -> None:
     rng, keys = random.Random(size), list(map(key, range(size)))
-    store.apply(Grant(1, 5000))
+    store.apply(GrantLease(1, 5000))
     store.put(*keys)
     store.put(*rng.sample(keys, size // 2), value=b"second", lease=1)
     store.apply(Txn((), tuple(PutKey(keys[-n], b"own lease", 10 + n, 5000) for n in (1, size // 2, size))))
@@ -191,13 +191,13 @@ def test_deleting_a_prefix_with_versions_tombstones_and_leases(store: Store, siz
 @pytest.mark.parametrize("size", SIZES)
 def test_revoking_a_lease_deletes_all_its_keys_and_no_others(store: Store, size: int) -> None:
     for lease in (1, 2, 3):
-        store.apply(Grant(lease, 5000))
+        store.apply(GrantLease(lease, 5000))
     store.put(*(key(3 * number) for number in range(size - 1)), lease=2)
     store.put(key(1), key(3 * size), lease=1)
     store.put(key(2), key(3 * size + 1), lease=3)
     for lease in (2, 3):  # the lock's key is the last key of lease 2
         store.apply(Enter(b"lock", b"", lease, waits=True))
-    store.apply(Revoke(2))
+    store.apply(RevokeLease(2))
     with store.driver.environment.reader() as trees:
         assert queue_of(trees, b"lock", ALL) == store.model.queue(b"lock")
     store.check()
@@ -217,11 +217,11 @@ def test_a_long_lock_queue_keeps_its_order(store: Store) -> None:
 
 @pytest.mark.parametrize("foreign", [0, 1, MOST_LOOKED_AT - 1])
 def test_a_lease_belongs_to_the_writer_of_one_of_its_first_keys(store: Store, foreign: int) -> None:
-    store.apply(Grant(1, 5000))
+    store.apply(GrantLease(1, 5000))
     store.put(*map(key, range(foreign)), *(b"mine/%d" % number for number in range(MOST_LOOKED_AT)), lease=1)
     with store.driver.environment.reader() as trees:
-        assert belongs_to(trees, 1, Rights(write=(b"mine/",)))
-        assert not belongs_to(trees, 1, Rights(write=(b"other/",)))
+        assert belongs_to(trees, 1, Permissions(write=(b"mine/",)))
+        assert not belongs_to(trees, 1, Permissions(write=(b"other/",)))
 
 
 @pytest.mark.parametrize("prefix", [b"", PREFIX])
@@ -231,7 +231,7 @@ def test_a_restore_keeps_more_keys_and_leases_than_a_page_holds(store: Store, pr
     store.apply(Txn((), tuple(PutKey(name, b"", lease, 90_000) for lease, name in enumerate(names, 1))))
     with store.driver.environment.reader() as trees:
         checkpoints = tuple((lease, one.order, 1000) for lease, one in list_leases(trees, 0, ALL))
-    store.apply(Remain(1, checkpoints))
+    store.apply(CheckpointLeases(1, checkpoints))
     backup = store.driver.path.with_name("backup")
     store.driver.environment.copy_to(backup)
     restore(backup, KvMachine(), Configuration(), wall_seconds=1e9, prefix=prefix)

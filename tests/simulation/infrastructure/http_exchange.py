@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
-from oarlock.api.http.header_bytes import Lines, lines_of, pairs_of
-from oarlock.api.http.response_writer import SCOPE_KEY, Stream
+from oarlock.api.http.header_bytes import HeaderBytes, decode_headers, encode_headers
+from oarlock.api.http.response_writer import SCOPE_KEY, ResponseStream
 from oarlock.machine.command import Command
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.types import ResultWaiter
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from oarlock.api.http.asgi import Message
     from oarlock.api.http.errors import Headers
-    from oarlock.api.kv.keys import KvApp
+    from oarlock.api.kv.app import KvApp
 
 TURN_SECONDS = (0.0, 0.01)  # a busy member's
 
@@ -49,19 +49,19 @@ class Answer(NamedTuple):
 
 
 class Streaming:
-    def __init__(self, whole: Callable[[int, Lines, bytes, bool], bool], stream: Stream) -> None:
+    def __init__(self, whole: Callable[[int, HeaderBytes, bytes, bool], bool], stream: ResponseStream) -> None:
         self._whole, self._stream = whole, stream
 
-    def __call__(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+    def __call__(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
         return self._whole(status, lines, body, head)
 
-    def stream(self) -> Stream:
+    def stream(self) -> ResponseStream:
         return self._stream
 
 
 class Exchange:
     def __init__(
-        self, process: Process, asked: Request, told: Callable[[Answer], None], stream: Stream | None = None
+        self, process: Process, asked: Request, told: Callable[[Answer], None], stream: ResponseStream | None = None
     ) -> None:
         """`stream`: the client's end of an answer without end."""
         self._stream = stream
@@ -82,8 +82,8 @@ class Exchange:
         if len(asked.parts) == 1 and not asked.unfinished:
             headers.append((b"content-length", b"%d" % len(asked.parts[0])))
         scope = {"type": "http", "method": asked.method, "raw_path": path, "query_string": query, "headers": headers}
-        if app.takes(scope):
-            app.direct(scope, asked.parts[0], self._answer)
+        if app.has_fast_path(scope):
+            app.serve_fast(scope, asked.parts[0], self._answer)
             return
         scope[SCOPE_KEY] = self._answer if self._stream is None else Streaming(self._answer, self._stream)
         self._loop.create_task(self._serve(app(scope, self._receive, self._send)))
@@ -117,11 +117,11 @@ class Exchange:
         if message.get("more_body", False):
             await self._turn()
         else:
-            self._answer(self._status, lines_of(self._headers), b"".join(self._body), False)
+            self._answer(self._status, encode_headers(self._headers), b"".join(self._body), False)
 
-    def _answer(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+    def _answer(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
         if self._here:
-            self._told(Answer(status, dict(pairs_of(lines)), body))
+            self._told(Answer(status, dict(decode_headers(lines)), body))
         return True
 
     def _turn(self) -> asyncio.Future[None]:

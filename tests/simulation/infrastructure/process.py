@@ -21,7 +21,7 @@ from tests.simulation.infrastructure.scheduler import RATES, Loop, Violated, Wor
 
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
-from oarlock.api.kv.keys import KvApp
+from oarlock.api.kv.app import KvApp
 from oarlock.kv import retention
 from oarlock.kv.encoding import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession

@@ -22,7 +22,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
 from tests.simulation.scenario import Story
 
-from oarlock.kv.commands import Revoke, decode_operation
+from oarlock.kv.commands import RevokeLease, decode_operation
 from oarlock.machine import Status
 
 PATIENCE_SECONDS = 4.0
@@ -44,7 +44,7 @@ class Leases(Ledger):
     def _operation(self, payload: bytes, term: int) -> tuple[int, int, bytes]:
         result = super()._operation(payload, term)
         command = decode_operation(payload)
-        if isinstance(command, Revoke) and command.term and result[0] == Status.OK:
+        if isinstance(command, RevokeLease) and command.term and result[0] == Status.OK:
             self.ended_ms[command.lease] = self._appended_ms
         return result
 

@@ -23,7 +23,7 @@ from oarlock import Rejected, Table, Value, command
 from oarlock.machine import Machine, Result, Status, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind, NodeId
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.typed import TypedMachine
 from oarlock.typed.calls import payload_of
 from oarlock.typed.entries import decode_called, decode_raised
@@ -154,7 +154,7 @@ class Movers:
 
         def answered(done: Any) -> None:
             error = None if done.cancelled() else done.exception()
-            if isinstance(error, Refused):
+            if isinstance(error, RequestError):
                 said: int | str = error.outcome
             else:
                 said = _said(done.result()) if error is None and not done.cancelled() else "unknown"

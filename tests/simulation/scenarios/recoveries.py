@@ -19,12 +19,12 @@ from tests.simulation.infrastructure.network import Network
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, Violated, World
 
-from oarlock.api.admin.status import frozen_answer, status_answer
+from oarlock.api.admin.status import frozen_response, status_response
 from oarlock.kv.commands import encode_put
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.storage.identity import Identity, decode_identity
 from oarlock.storage.recovery import scan
-from oarlock.wire.admin import BarrierAnswer, RecoverAnswer, ResetAnswer, State, StatusAnswer
+from oarlock.wire.admin import BarrierResponse, RecoverResponse, ResetResponse, State, StatusResponse
 from oarlock.wire.recovery_decision import clusters_of
 from oarlock.wire.recovery_steps import (
     Call,
@@ -165,7 +165,7 @@ class Recoveries:
         begun = self.world.now
         try:
             done = await node.propose(encode_put(key, b"value"))
-        except Refused:
+        except RequestError:
             return
         self._check(lambda: self.oracle.add(key, cluster, done.revision, begun, self.world.now))
 
@@ -272,7 +272,7 @@ class Recoveries:
 
         try:
             found = await drive(survey(urls))
-            lost, successors = clusters_of([one for one in found.values() if isinstance(one, StatusAnswer)])
+            lost, successors = clusters_of([one for one in found.values() if isinstance(one, StatusResponse)])
             if len(lost) != 1:
                 self._give_up_frozen(found)
                 return
@@ -297,17 +297,17 @@ class Recoveries:
                     self.world.reach(f"a recovery was refused: {done.code}")
                     return
                 successors = {lost[0]: done.cluster_id}
-            statuses = {url: one for url, one in found.items() if isinstance(one, StatusAnswer)}
+            statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
             frozen = {u: s.node_id for u, s in statuses.items() if s.cluster_id == lost[0] and s.state is State.FROZEN}
             await drive(reset(frozen, successors[lost[0]]))
         except BrokenOffError:
             self.world.reach("a recovery was broken off")
 
-    def _give_up_frozen(self, found: dict[str, StatusAnswer | Refusal]) -> None:
+    def _give_up_frozen(self, found: dict[str, StatusResponse | Refusal]) -> None:
         """Of a cluster that was recovered more than once, the last members of the first may still be frozen."""
         for process in self.processes:
             status = found.get(process.peer_url)
-            if isinstance(status, StatusAnswer) and status.cluster_id in self.parents.values() and process.up:
+            if isinstance(status, StatusResponse) and status.cluster_id in self.parents.values() and process.up:
                 process.kill()
                 process.swap_disk(None)
                 process.start()
@@ -338,8 +338,8 @@ class Recoveries:
         async def serve() -> None:
             try:
                 said = await self._serve(process, node, call)
-            except Refused as e:
-                said = Refusal(e.code, e.why)
+            except RequestError as e:
+                said = Refusal(e.code, e.message)
             if not answer.done() and (self.ended or self.world.rng.random() > 0.03):
                 self.keeper.after(0.001, lambda: answer.done() or answer.set_result(said))
 
@@ -356,14 +356,14 @@ class Recoveries:
         match call.path.partition("?")[0]:
             case "/admin/status":
                 self._ids.add(node.node_id)
-                return status_answer(node.status(), node.settings, node.tokens, None)
+                return status_response(node.status(), node.settings, node.tokens, None)
             case "/admin/barrier":
                 index, term = await node.barrier(5.0)
-                return BarrierAnswer(index=index, term=term)
+                return BarrierResponse(index=index, term=term)
             case "/admin/freeze":
                 frozen = await node.freeze(body.request_id, body.cluster_id, body.survivor)
                 self.world.reach("a member was frozen")
-                answer = frozen_answer(node.node_id, node.cluster_id, frozen)
+                answer = frozen_response(node.node_id, node.cluster_id, frozen)
                 self._ids.update(m.id for c in answer.configurations for m in (*c.voters, *c.learners, *c.outgoing))
                 return answer
             case "/admin/unfreeze":
@@ -372,12 +372,12 @@ class Recoveries:
                 return None
             case "/admin/reset":
                 node_id, quarantine = await node.reset(body.request_id, body.node_id, body.recovered_as)
-                return ResetAnswer(node_id=node_id, quarantine=quarantine)
+                return ResetResponse(node_id=node_id, quarantine=quarantine)
             case "/admin/recover":
                 return await self._recover(process, node, body)
         raise AssertionError(call)
 
-    async def _recover(self, process: Process, node: Node, body: Any) -> RecoverAnswer:
+    async def _recover(self, process: Process, node: Node, body: Any) -> RecoverResponse:
         """What any disk of the lost cluster holds of what it has acknowledged, the new cluster begins with."""
         lost = node.cluster_id
         disks = [p for p in self.processes if (one := self.identity_of(p)) is not None and one.cluster_id == lost]
@@ -387,7 +387,7 @@ class Recoveries:
             self.world.reach("a cluster was recovered")
             missing = sorted(held - keys_on(process))
             self._check(lambda: check_kept(missing, process.name))
-        return RecoverAnswer(**done._asdict())
+        return RecoverResponse(**done._asdict())
 
 
 def check_kept(missing: list[bytes], where: str) -> None:

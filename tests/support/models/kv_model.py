@@ -9,19 +9,19 @@ from typing import Any
 
 from oarlock.kv import KeyValue
 from oarlock.kv.commands import (
+    CheckpointLeases,
     Compact,
     Compare,
     Delete,
     DeleteKeys,
     Enter,
     Fenced,
-    Grant,
+    GrantLease,
     Hold,
     Leave,
     Put,
     PutKey,
-    Remain,
-    Revoke,
+    RevokeLease,
     SeeKey,
     Target,
     Txn,
@@ -29,7 +29,7 @@ from oarlock.kv.commands import (
     pack_number,
     pack_numbers,
 )
-from oarlock.kv.leases import Place
+from oarlock.kv.leases import QueueEntry
 from oarlock.machine import Status
 
 TESTS = [lambda a, b: a == b, lambda a, b: a != b, lambda a, b: a > b, lambda a, b: a < b, lambda a, b: a in b]
@@ -53,9 +53,9 @@ class Model:
         self.revision += bool(self.changes)
         return status, self.revision, body
 
-    def queue(self, name: bytes) -> list[Place]:
+    def queue(self, name: bytes) -> list[QueueEntry]:
         return sorted(
-            Place(token, int(key[len(name) + 1 :], 16))
+            QueueEntry(token, int(key[len(name) + 1 :], 16))
             for key, token in self.bound.items()
             if key.startswith(name + b"/") and b"/" not in key[len(name) + 1 :]
         )
@@ -84,12 +84,12 @@ class Model:
                 if not self.queue(name) or self.queue(name)[0].token != token:
                     return Status.STALE_FENCE, b""
                 return self._answer(decode_operation(payload), term)
-            case Grant(lease, ttl_ms):
+            case GrantLease(lease, ttl_ms):
                 if lease in self.leases:
                     return Status.LEASE_EXISTS, b""
                 self._grant(lease, ttl_ms, alone=False)
                 return Status.CREATED, pack_number(lease)
-            case Revoke(lease, wanted, order):
+            case RevokeLease(lease, wanted, order):
                 if lease not in self.leases or wanted not in (0, term) or order not in (0, self.leases[lease][2]):
                     return Status.LEASE_NOT_FOUND, b""
                 gone = sorted(key for key, item in now.items() if item.lease == lease)
@@ -97,7 +97,7 @@ class Model:
                     self._delete(key)
                 self.leases.pop(lease, None)
                 return Status.OK, pack_number(len(gone))
-            case Remain():
+            case CheckpointLeases():
                 return Status.OK, b""
             case Enter():
                 return self._enter(command)

@@ -13,13 +13,13 @@ from tests.support.in_process_member import TOKEN, RunningMember, running_member
 from tests.unit.api.http.test_connection import Port
 
 from oarlock.api.peer_port import PeerApp
-from oarlock.wire.admin import StatusAnswer
+from oarlock.wire.admin import StatusResponse
 
 NEW = {"id": "m2-0123456789abcdef", "peer_url": "http://127.0.0.1:1", "client_url": "http://127.0.0.1:2"}
 
 
-async def status(member: RunningMember) -> StatusAnswer:
-    return StatusAnswer.model_validate_json((await member.peer.get("/admin/status")).content)
+async def status(member: RunningMember) -> StatusResponse:
+    return StatusResponse.model_validate_json((await member.peer.get("/admin/status")).content)
 
 
 def code(answer: httpx.Response) -> tuple[int, str]:

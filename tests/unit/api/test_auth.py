@@ -14,14 +14,13 @@ import httpx
 import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member, until
+from tests.unit.service.test_watch_hub import Client, subscribe
 
-from oarlock.api.http.auth import Caller
 from oarlock.api.http.counters import HttpCounts
-from oarlock.api.kv import routes
-from oarlock.api.kv.keys import KvApp
-from oarlock.api.kv.watch_encoding import Form
-from oarlock.api.kv.watch_hub import Watcher
+from oarlock.api.kv.app import KvApp
 from oarlock.runtime import auth_gate
+from oarlock.service.auth import Caller
+from oarlock.service.watchers import WatchRequest
 
 module_loop = pytest.mark.asyncio(loop_scope="module")
 
@@ -123,8 +122,10 @@ async def asked(member: RunningMember, call: Call, headers: dict[str, str]) -> h
     return await member.client.request(call.method, call.path, headers=headers, **content)  # type: ignore[arg-type]
 
 
-def test_no_route_is_forgotten() -> None:
-    known = {template: set(methods) for template, methods in _routes().items()}
+@module_loop
+async def test_no_route_is_forgotten(member: RunningMember) -> None:
+    routes = KvApp(member.node, member.limits, HttpCounts()).routes
+    known = {template: set(methods) for template, methods in routes.items()}
     for call in CALLS:
         path = call.path.partition("?")[0].replace("a%2F", "")
         for template, methods in known.items():
@@ -134,10 +135,6 @@ def test_no_route_is_forgotten() -> None:
             ):
                 methods.discard(call.method)
     assert not any(known.values()), known
-
-
-def _routes() -> dict[str, dict[str, str]]:
-    return {routes.template(shape): methods for shape, methods in routes.ROUTES.items()}
 
 
 @module_loop
@@ -214,25 +211,6 @@ async def test_a_token_that_the_caller_has_made(member: RunningMember, tokens: d
     assert (other.status_code, other.json()["code"]) == (409, "token_exists")
 
 
-class Heard:
-    """A watcher's stream."""
-
-    paused = False
-    on_drained = staticmethod(lambda: None)
-
-    def __init__(self) -> None:
-        self.said, self.ended = b"", False
-
-    def begin(self, headers: object) -> None:
-        pass
-
-    def write(self, data: bytes) -> None:
-        self.said += data
-
-    def end(self, *, whole: bool = True) -> None:
-        self.ended = True
-
-
 @module_loop
 async def test_a_revocation_that_was_put_off_is_applied_before_a_watch_begins(
     member: RunningMember, tokens: dict[str, dict[str, str]]
@@ -252,11 +230,9 @@ async def test_who_loses_its_token_hears_no_more(member: RunningMember, tokens: 
     gone, root = bearer(await issued(member, "gone", read=["a/"], lock=["a/"])), tokens["root"]
     number = member.node.access.tokens["gone"].number
     app = KvApp(member.node, member.limits, HttpCounts())
-    heard = Heard()
-    watcher = Watcher(
-        b"a/", prefix=True, form=Form(lines=True, before=False), stream=heard, caller=Caller(number, None)
-    )
-    app.watching.begin(watcher, None, [])
+    heard = Client()
+    watching = member.node.metrics.watchers + 1
+    subscribe(app.store.watches, heard, WatchRequest(b"a/", prefix=True), caller=Caller(number, None))
     held = await member.client.post("/v1/locks/a%2Fheld", json={"ttl_seconds": 60}, headers=root)
     assert held.status_code == 201
     revision = member.node.revision
@@ -265,15 +241,15 @@ async def test_who_loses_its_token_hears_no_more(member: RunningMember, tokens: 
         asyncio.create_task(member.client.post("/v1/locks/a%2Fheld", json=lock, headers=gone)),
         asyncio.create_task(member.client.get(f"/v1/kv/a/w?wait_revision={revision}&wait_seconds=60", headers=gone)),
     ]
-    await until(member.node, lambda: member.counts.watchers == 2)
+    await until(member.node, lambda: member.node.metrics.watchers == watching + 2)
     assert (await member.client.delete("/v1/tokens/gone", headers=root)).status_code == 204
     await member.client.put("/v1/kv/a/w", content=b"secret", headers=root)
     await member.client.delete("/v1/locks/a%2Fheld", headers={**root, "if-match": held.headers["etag"]})
     answers = await asyncio.wait_for(asyncio.gather(*waiting), 10)
     assert [answer.status_code for answer in answers] == [401, 401]
     assert heard.ended
-    assert b"secret" not in heard.said
-    assert b'"code":"unauthenticated"' in heard.said
+    assert b"secret" not in heard.data
+    assert b'"code":"unauthenticated"' in heard.data
 
 
 @module_loop
@@ -286,8 +262,8 @@ async def test_who_gets_other_rights_is_told_to_try_again(
     assert (await member.client.post("/v1/tokens", json=body | {"read": ["a/"]}, headers=root)).status_code == 201
     url, revision = "/v1/kv/a/edited", member.node.revision
     read = member.client.get(f"{url}?wait_revision={revision}&wait_seconds=60", headers=bearer(secret))
-    waiting, before = asyncio.create_task(read), member.counts.watchers
-    await until(member.node, lambda: member.counts.watchers > before)
+    waiting, before = asyncio.create_task(read), member.node.metrics.watchers
+    await until(member.node, lambda: member.node.metrics.watchers > before)
     assert (await member.client.post("/v1/tokens", json=body | {"write": ["a/"]}, headers=root)).status_code == 201
     await member.client.put(url, content=b"", headers=root)
     answer = await asyncio.wait_for(waiting, 10)
@@ -326,7 +302,7 @@ async def test_a_member_without_a_leader_forgets_whom_it_knew(
     member: RunningMember, tokens: dict[str, dict[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A token may have been revoked meanwhile; without access rights, it answers stale reads for ever."""
-    monkeypatch.setattr("oarlock.api.http.auth.contact_age", lambda *_: 30.1)
+    monkeypatch.setattr("oarlock.service.auth.contact_age", lambda *_: 30.1)
     answer = await member.client.get("/v1/kv/a/x?consistency=stale", headers=tokens["root"])
     assert (answer.status_code, answer.json()["code"]) == (503, "no_leader")
 

@@ -210,7 +210,7 @@ async def test_who_leaves_takes_no_place_at_which_a_repeat_waits(
     (waiting,) = (await queue(http, "shared", 1))["queue"]
     asked = {"ttl_seconds": 60, "wait_seconds": 30}
     repeat = asyncio.create_task(http.post("/v1/locks/shared", json=asked, headers={"idempotency-key": "shared"}))
-    await until(member.node, lambda: member.counts.watchers == 2)
+    await until(member.node, lambda: member.node.metrics.watchers == 2)
     await client.leave()
     await http.delete("/v1/locks/shared", headers={"if-match": f'"{first["token"]}"'})
     assert (await ok(await repeat, 201))["token"] == waiting["token"]

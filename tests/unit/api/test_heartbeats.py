@@ -7,12 +7,12 @@ import dataclasses
 
 import pytest
 from tests.support.in_process_member import running_member, until
-from tests.unit.api.test_watch import watch, write
+from tests.unit.service.test_watch_hub import watch, write
 
-from oarlock.api.http.auth import Caller
-from oarlock.api.kv import watch_hub
-from oarlock.api.kv.watch_hub import Watching
 from oarlock.kv import encode_put
+from oarlock.service import watch_hub
+from oarlock.service.auth import Caller
+from oarlock.service.watch_hub import WatchHub
 
 WAIT = {"ttl_seconds": 60, "wait_seconds": 60}
 
@@ -90,14 +90,14 @@ def tick(hub, count):
 
 
 async def test_each_watcher_gets_progress_at_its_own_interval(member):
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     clients = [(await watch(member, hub, heartbeat_seconds=seconds))[0] for seconds in (1, 3, 60, None)]
-    tick(hub, 2 * watch_hub.RINGS)
+    tick(hub, 2 * watch_hub.WHEEL_SLOTS)
     assert [len(client.messages) - 1 for client in clients] == [19, 6, 2, 2]
 
 
 async def test_a_watcher_that_is_catching_up_gets_heartbeats_that_skip_nothing(member):
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     await write(member, *[encode_put(b"a", b"x")] * 3)
     client, _ = await watch(member, hub, begin=1, heartbeat_seconds=1)
     tick(hub, 10)
@@ -107,7 +107,7 @@ async def test_a_watcher_that_is_catching_up_gets_heartbeats_that_skip_nothing(m
 
 @pytest.mark.parametrize("trigger", ["write", "tick"])
 async def test_each_watch_ends_as_soon_as_its_token_expires(member, monkeypatch, trigger):
-    node, hub, clients = member.node, Watching(member.node, member.counts), []
+    node, hub, clients = member.node, WatchHub(member.node), []
     (await member.peer.post("/admin/access", json={"enabled": True})).raise_for_status()
     for seconds in (200, 100, 300):
         asked = {"name": f"t{seconds}", "read": [""], "ttl_seconds": seconds}

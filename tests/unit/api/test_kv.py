@@ -14,7 +14,7 @@ import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member, until
 
 from oarlock.api.http.errors import ApiError
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -88,7 +88,7 @@ async def test_a_refused_request_leaves_nothing_to_the_garbage_collector(
     try:
         for size, status in ((100_000, 429), (2 << 20, 413)):  # refused by the driver, and while it is read
             assert (await member.client.put("/v1/kv/refused", content=b"x" * size)).status_code == status
-        kept = [error for error in gc.get_objects() if isinstance(error, (ApiError, Refused))]
+        kept = [error for error in gc.get_objects() if isinstance(error, (ApiError, RequestError))]
     finally:
         gc.enable()
     assert not kept

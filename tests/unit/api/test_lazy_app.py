@@ -8,7 +8,7 @@ import sys
 import httpx
 import pytest
 
-from oarlock.api.framework.lazy_app import Later
+from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
 
 
@@ -32,7 +32,7 @@ async def test_it_is_loaded_once_and_again_after_a_failure() -> None:
             raise OSError("no file to spare")
         return answer
 
-    async with httpx.AsyncClient(transport=httpx.ASGITransport(Later(load)), base_url="http://member") as client:  # type: ignore[arg-type]
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(LazyApp(load)), base_url="http://member") as client:  # type: ignore[arg-type]
         with pytest.raises(OSError, match="no file to spare"):
             await client.get("/")
         assert [(await client.get("/")).text for _ in range(2)] == ["here", "here"]

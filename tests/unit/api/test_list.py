@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member
 
-from oarlock.api.kv import responses
+from oarlock.service.ranges import Scan
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -116,7 +116,7 @@ async def test_head_has_the_headers_of_the_list(member: RunningMember, query: st
 async def test_head_reads_no_key_that_no_header_tells(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch, query: str, accept: str
 ) -> None:
-    monkeypatch.delattr(responses, "page")
+    monkeypatch.delattr(Scan, "_page")
     assert (await member.client.head(f"/v1/kv?{query}", headers={"accept": accept})).status_code == 200
 
 

@@ -14,7 +14,7 @@ import pytest
 from tests.support.in_process_member import RunningMember, running_member
 
 from oarlock import Machine, Rejected, Table, command, query
-from oarlock.api.http.base_app import PlainApp
+from oarlock.service.consensus import Consensus
 from oarlock.typed import TypedMachine
 
 
@@ -167,6 +167,5 @@ async def test_who_waits_for_a_revision_has_it_applied_now() -> None:
     """A follower puts off what nobody waits for."""
     node = SimpleNamespace(revision=1, loop=asyncio.get_running_loop())
     node.apply_now = lambda: setattr(node, "revision", node.revision + 1)
-    app = SimpleNamespace(node=node, limits=SimpleNamespace(request_seconds=60))
-    await PlainApp.reached(app, 2)  # type: ignore[arg-type]  # of which it has all that is used
+    await Consensus(node, 60).wait_for_revision(2)
     assert node.revision == 2

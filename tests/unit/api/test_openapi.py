@@ -8,10 +8,9 @@ from typing import Any
 import pytest
 from tests.support.in_process_member import running_member
 
-from oarlock.api.kv import routes
+from oarlock.api.kv.app import KvApp
 from oarlock.api.kv.keys import DELETE_PARAMETERS, GET_PARAMETERS, PUT_PARAMETERS
 from oarlock.api.kv.listing import PARAMETERS as LIST_PARAMETERS
-from oarlock.api.kv.routes import template
 
 
 def _query_names(operation: dict[str, Any]) -> set[str]:
@@ -39,7 +38,8 @@ async def test_openapi_describes_every_route_of_the_client_port(tmp_path: Path) 
             "/v1/tokens",
             "/v1/tokens/{name}",
         }
-        served = {template(shape): {m.lower() for m in methods} for shape, methods in routes.ROUTES.items()}
+        routes = KvApp(member.node, member.limits, member.counts).routes
+        served = {template: {method.lower() for method in methods} for template, methods in routes.items()}
         assert {path: set(schema["paths"][path]) for path in set(schema["paths"]) - others} == served
         key = schema["paths"]["/v1/kv/{key}"]
         assert _query_names(key["put"]) == PUT_PARAMETERS

@@ -12,11 +12,11 @@ from tests.support.in_process_member import TOKEN, RunningMember, running_member
 from tests.support.raw_http import DATE, Connection, Port
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.base_app import PlainApp
-from oarlock.api.http.errors import ApiError
 from oarlock.api.peer_port import PeerApp
 from oarlock.runtime.admin import freeze
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
+from oarlock.service.consensus import Consensus
+from oarlock.service.errors import ServiceError
 
 PUT = b"PUT /v1/kv/k HTTP/1.1\r\nhost: x\r\n"
 CHUNKED = b"transfer-encoding: chunked\r\n\r\n"
@@ -37,11 +37,10 @@ def port(member: RunningMember) -> Port:
 def lagging(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes the member behave like a follower that does not apply the leader's result in time."""
 
-    async def reached(_: PlainApp, revision: int | None) -> None:
-        if revision is not None:
-            raise ApiError(504, "timeout", "this member lags", retryable=True)
+    async def lag(_: Consensus, revision: int) -> None:
+        raise ServiceError("timeout", "this member lags", retryable=True)
 
-    monkeypatch.setattr(PlainApp, "reached", reached)
+    monkeypatch.setattr(Consensus, "wait_for_revision", lag)
 
 
 async def test_a_request_followed_by_garbage_gets_its_own_response(member: RunningMember, port: Port) -> None:
@@ -105,7 +104,7 @@ async def test_a_freeze_that_another_request_takes_over_is_unknown(member: Runni
     assert node.cluster_id is not None
     await freeze.freeze(node, node, "first", node.cluster_id, None)
     await asyncio.wait_for(node.freeze("second", node.cluster_id), 20)
-    with pytest.raises(Refused) as refused:
+    with pytest.raises(RequestError) as refused:
         await freeze.frozen_by(node, "first", before=False)
     assert refused.value.outcome == "unknown"
 

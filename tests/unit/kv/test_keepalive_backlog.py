@@ -11,15 +11,15 @@ import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 
 from oarlock.kv import KvMachine, encode_put
-from oarlock.kv.commands import Revoke, encode
-from oarlock.kv.lessor import Lessor, Renew, encode_question
+from oarlock.kv.commands import RevokeLease, encode
+from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
 from oarlock.kv.session import KvSession
 from oarlock.machine import ApplyContext, Result, Status, Trees, auth
 from oarlock.machine.command import MEMBER, Command
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 from oarlock.raft.roles import become_follower
 from oarlock.raft.types import NOBODY
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.leader_requests import PREVIEW_BYTES
 
 HEAVY = encode_put(b"heavy", b"")
@@ -105,8 +105,8 @@ async def test_a_keepalive_waits_for_a_revoke_at_the_end_of_a_long_backlog(membe
     await heavy.start()
     for _ in range(3):
         await heavy.commit(Command(encode_put(b"large", bytes(PREVIEW_BYTES))))
-    await heavy.commit(Command(encode(Revoke(lease))))
-    asked = member.node.ask(encode_question(Renew(lease)))
+    await heavy.commit(Command(encode(RevokeLease(lease))))
+    asked = member.node.ask(encode_lease_request(Renew(lease)))
     await heavy.assert_waits(asked)
     heavy.finish()
     assert (await asked).status == Status.LEASE_NOT_FOUND
@@ -117,10 +117,10 @@ async def test_a_keepalive_waits_for_a_permission_change_of_an_earlier_term(
 ) -> None:
     lease = await grant(member)
     await heavy.start()
-    enable = auth.Switch(True, auth.Issue("root", bytes(32), Rights(admin=True)))
+    enable = auth.SwitchAuth(True, auth.IssueToken("root", bytes(32), Permissions(admin=True)))
     await heavy.commit(Command(auth.encode_change(enable), by=MEMBER, of_access=True))
     await heavy.elect_again()
-    asked = member.node.ask(encode_question(Renew(lease)), by=99)
+    asked = member.node.ask(encode_lease_request(Renew(lease)), by=99)
     await heavy.assert_waits(asked)
     heavy.finish()
     assert (await asked).status == Status.UNAUTHORIZED
@@ -133,9 +133,9 @@ async def test_waiting_reads_and_writes_do_not_crowd_out_keepalives(member: Runn
     replica._reads._most = 0
     replica.writes.in_flight_bytes = replica.limits.in_flight_bytes
     for rejected in (node.read(), node.propose(encode_put(b"k", b""))):
-        with pytest.raises(Refused, match="slow down"):
+        with pytest.raises(RequestError, match="slow down"):
             await rejected
-    assert (await node.ask(encode_question(Renew(lease)))).status == Status.OK
+    assert (await node.ask(encode_lease_request(Renew(lease)))).status == Status.OK
 
 
 class OlderRenew(msgspec.Struct, array_like=True, tag=1):
@@ -145,9 +145,11 @@ class OlderRenew(msgspec.Struct, array_like=True, tag=1):
 class OlderLessor(Lessor):
     """Decodes a keepalive as the versions do that know only its lease."""
 
-    def answer(self, payload: bytes, trees: Trees, now: float, *rest: Rights | None, **named: bool) -> Result | None:
+    def answer(
+        self, payload: bytes, trees: Trees, now: float, *rest: Permissions | None, **named: bool
+    ) -> Result | None:
         lease = msgspec.msgpack.decode(payload, type=OlderRenew).lease
-        return super().answer(encode_question(Renew(lease)), trees, now, *rest, **named)
+        return super().answer(encode_lease_request(Renew(lease)), trees, now, *rest, **named)
 
 
 @pytest.mark.parametrize("lessor", [Lessor, OlderLessor])

@@ -10,20 +10,20 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import (
+    CheckpointLeases,
     Compare,
     Delete,
     DeleteKeys,
     Enter,
     Fenced,
-    Grant,
+    GrantLease,
     Hold,
     Leave,
     Operation,
     Operator,
     Put,
     PutKey,
-    Remain,
-    Revoke,
+    RevokeLease,
     Target,
     Txn,
     decode_operation,
@@ -31,7 +31,7 @@ from oarlock.kv.commands import (
     numbers_of,
     queue_key,
 )
-from oarlock.kv.lessor import Lessor, Renew, encode_question
+from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
 from oarlock.machine import Result, Status
 
 TERM = 2
@@ -47,7 +47,7 @@ class Leader:
     def __init__(self, driver: Driver) -> None:
         self.driver, self.lessor, self.now = driver, Lessor(), 0.0
         driver.version(2)
-        driver.commands(encode(Put(b"first", b"")), encode(Grant(PLAIN, 3000)), encode(Grant(LONG, 300_000)))
+        driver.commands(encode(Put(b"first", b"")), encode(GrantLease(PLAIN, 3000)), encode(GrantLease(LONG, 300_000)))
         entered = driver.command(encode(Enter(b"lock", b"", LOCK, ttl_ms=3000)))
         assert numbers_of(entered.body) == (TOKEN, LOCK)
         driver.command(encode(Enter(b"shared", b"", PLAIN)))
@@ -60,7 +60,7 @@ class Leader:
 
     def ask(self, renew: Renew) -> Result | None:
         with self.driver.environment.reader() as trees:
-            return self.lessor.answer(encode_question(renew), trees, self.now, behind=True)
+            return self.lessor.answer(encode_lease_request(renew), trees, self.now, behind=True)
 
     def look(self) -> list[bytes]:
         self.now += 0.25
@@ -78,10 +78,10 @@ def leader(tmp_path: Path) -> Iterator[Leader]:
 @pytest.mark.parametrize(
     ("command", "term", "waits"),
     [
-        (Revoke(LOCK), TERM, True),
-        (Revoke(LOCK, 1, 3), 1, True),
-        (Revoke(LOCK, 1, 3), TERM, False),  # the expiry of an earlier leader changes nothing in this term
-        (Revoke(PLAIN), TERM, False),
+        (RevokeLease(LOCK), TERM, True),
+        (RevokeLease(LOCK, 1, 3), 1, True),
+        (RevokeLease(LOCK, 1, 3), TERM, False),  # the expiry of an earlier leader changes nothing in this term
+        (RevokeLease(PLAIN), TERM, False),
         (Put(KEY, b""), TERM, True),
         (Put(KEY + b"0", b""), TERM, False),
         (Delete(KEY), TERM, True),
@@ -126,14 +126,14 @@ def test_a_lease_does_not_expire_while_its_keepalive_waits(leader: Leader) -> No
     for _ in range(40):
         assert leader.ask(Renew(LOCK)) is None
         proposed += leader.look()
-    assert [decode_operation(payload) for payload in proposed] == [Revoke(PLAIN, TERM, 1)]
+    assert [decode_operation(payload) for payload in proposed] == [RevokeLease(PLAIN, TERM, 1)]
 
 
 def test_a_checkpoint_must_be_cleared_in_the_log_but_need_not_be_applied(leader: Leader) -> None:
     def next_checkpoint() -> bytes:
         for _ in range(300):
             for payload in leader.look():
-                if isinstance(decode_operation(payload), Remain):
+                if isinstance(decode_operation(payload), CheckpointLeases):
                     return payload
         raise AssertionError("no checkpoint was proposed")
 
@@ -142,7 +142,7 @@ def test_a_checkpoint_must_be_cleared_in_the_log_but_need_not_be_applied(leader:
     leader.commit(decode_operation(checkpoint))
     assert leader.ask(Renew(LONG)) is None, "the checkpoint is committed"
     clearing = next_checkpoint()
-    assert decode_operation(clearing) == Remain(TERM, ((LONG, 2, 0),))
+    assert decode_operation(clearing) == CheckpointLeases(TERM, ((LONG, 2, 0),))
     assert leader.ask(Renew(LONG)) is None, "its removal is proposed"
     leader.commit(decode_operation(clearing))
     assert leader.ask(Renew(LONG)) is not None

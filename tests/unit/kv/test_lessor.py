@@ -9,8 +9,17 @@ import pytest
 from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine
-from oarlock.kv.commands import Enter, Grant, Hold, Remain, Revoke, decode_operation, encode, numbers_of
-from oarlock.kv.lessor import Lessor, Renew, TimeLeft, encode_question
+from oarlock.kv.commands import (
+    CheckpointLeases,
+    Enter,
+    GrantLease,
+    Hold,
+    RevokeLease,
+    decode_operation,
+    encode,
+    numbers_of,
+)
+from oarlock.kv.lessor import Lessor, Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
 
 LEASE = 7
@@ -22,7 +31,7 @@ class Leader:
     def __init__(self, driver: Driver, ttl_seconds: float) -> None:
         self.driver, self.lessor, self.now = driver, Lessor(), 1000.0
         self.lessor.lead(1, self.now)
-        driver.command(encode(Grant(LEASE, int(ttl_seconds * 1000))))
+        driver.command(encode(GrantLease(LEASE, int(ttl_seconds * 1000))))
         self.proposed: list[object] = []
 
     def look(self) -> None:
@@ -41,7 +50,7 @@ class Leader:
 
     def ask(self, question: Renew | TimeLeft) -> Result | None:
         with self.driver.environment.reader() as trees:
-            return self.lessor.answer(encode_question(question), trees, self.now)
+            return self.lessor.answer(encode_lease_request(question), trees, self.now)
 
     @property
     def lives(self) -> bool:
@@ -63,7 +72,7 @@ def test_a_lease_lasts_its_time_and_little_longer(driver: Driver) -> None:
     assert leader.lives
     leader.wait(0.5)
     assert not leader.lives
-    assert leader.proposed == [Revoke(LEASE, 1, 1)]
+    assert leader.proposed == [RevokeLease(LEASE, 1, 1)]
 
 
 def test_a_keepalive_begins_its_time_again(driver: Driver) -> None:
@@ -143,7 +152,7 @@ def test_a_lease_that_comes_up_while_its_remainder_is_written_ends(driver: Drive
     leader.now += 0.4
     with driver.environment.reader() as trees:
         (payload,) = leader.lessor.look(trees, leader.now)
-    assert isinstance(decode_operation(payload), Remain)
+    assert isinstance(decode_operation(payload), CheckpointLeases)
     leader.wait(0.9, step=0.3)
     leader.lessor.settled(payload)
     leader.wait(2)
@@ -167,7 +176,7 @@ def test_a_command_of_an_earlier_lead_settles_nothing(driver: Driver) -> None:
 def test_a_long_lease_does_not_live_for_ever_by_changes_of_leader(driver: Driver) -> None:
     leader = Leader(driver, 300)
     leader.wait(130)
-    stored = [command for command in leader.proposed if isinstance(command, Remain)]
+    stored = [command for command in leader.proposed if isinstance(command, CheckpointLeases)]
     assert 2 <= len(stored) <= 3
     leader.lessor.lead(1, leader.now)
     leader.wait(190)
@@ -180,7 +189,7 @@ def test_a_keepalive_takes_a_stored_remainder_back(driver: Driver) -> None:
     leader.wait(130)
     assert leader.ask(Renew(LEASE)) is None
     leader.look()
-    assert leader.proposed[-1] == Remain(1, ((LEASE, 1, 0),))
+    assert leader.proposed[-1] == CheckpointLeases(1, ((LEASE, 1, 0),))
     assert leader.ask(Renew(LEASE)) is not None
     leader.lessor.lead(1, leader.now)
     leader.wait(290)
@@ -190,6 +199,6 @@ def test_a_keepalive_takes_a_stored_remainder_back(driver: Driver) -> None:
 def test_what_was_revoked_is_forgotten(driver: Driver) -> None:
     leader = Leader(driver, 300)
     leader.look()
-    driver.command(encode(Revoke(LEASE)))
+    driver.command(encode(RevokeLease(LEASE)))
     leader.wait(70)
     assert leader.lessor._ends == {}

@@ -12,13 +12,13 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock import Machine, Table, command
 from oarlock.kv import KvMachine, encode_put
-from oarlock.kv.commands import Enter, Fenced, Grant, Leave, PutKey, Remain, Txn, encode, numbers_of
+from oarlock.kv.commands import CheckpointLeases, Enter, Fenced, GrantLease, Leave, PutKey, Txn, encode, numbers_of
 from oarlock.kv.leases import keys_of, list_leases, queue_of
 from oarlock.kv.query import Compacted, list_page
 from oarlock.machine import CannotRestore, Command, Result, Status, WrongState
-from oarlock.machine.auth import Change, Issue, Switch, digest_of, encode_change
+from oarlock.machine.auth import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.command import MEMBER
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import A_SECOND, LEAP, Restored, restore
 from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
@@ -116,7 +116,7 @@ def test_no_revision_comes_twice_if_one_backup_is_restored_twice(kv: Driver, ope
 
 def test_one_prefix_takes_its_leases_and_locks_along(kv: Driver, opened: list[Driver]) -> None:
     kv.commands(
-        *(encode(Grant(lease, 60_000)) for lease in (7, 8, 9)),
+        *(encode(GrantLease(lease, 60_000)) for lease in (7, 8, 9)),
         encode(Txn(then=(PutKey(b"app/kept", b"k", 7), PutKey(b"apple", b"x", 8), PutKey(b"zoo", b"x", 7)))),
         encode(Enter(b"app/lock", b"one", 8)),
         encode(Enter(b"app/lock", b"two", 9, waits=True)),
@@ -140,12 +140,12 @@ def test_one_prefix_takes_its_leases_and_locks_along(kv: Driver, opened: list[Dr
 
 def test_locks_and_leases_go_on_with_all_their_time(kv: Driver, opened: list[Driver]) -> None:
     """And the tokens that the lost cluster gave out after the backup are no holder's, ever."""
-    kv.commands(encode(Grant(7, 100_000)), encode(Grant(8, 100_000)))
+    kv.commands(encode(GrantLease(7, 100_000)), encode(GrantLease(8, 100_000)))
     token = numbers_of(kv.command(encode(Enter(b"lock", b"", 7))).body)[0]
     kv.command(encode(Enter(b"lock", b"", 8, waits=True)))
     with kv.environment.reader() as trees:
         order = [lease.order for _, lease in list_leases(trees, 0, 9)]
-    kv.command(encode(Remain(1, ((7, order[0], 5_000),))))
+    kv.command(encode(CheckpointLeases(1, ((7, order[0], 5_000),))))
     path = saved(kv)
     lost = kv.command(encode(Enter(b"lock", b"", 7))).revision
     revision = restored(path).revision
@@ -160,12 +160,12 @@ def test_locks_and_leases_go_on_with_all_their_time(kv: Driver, opened: list[Dri
 
 @pytest.mark.parametrize("keep_tokens", [False, True])
 def test_access_rights_stay_on_and_tokens_are_void(kv: Driver, opened: list[Driver], keep_tokens: bool) -> None:
-    def change(driver: Driver, what: Change) -> Result:
+    def change(driver: Driver, what: AuthChange) -> Result:
         return driver.command(Command(encode_change(what), by=MEMBER, of_access=True))
 
-    issued = change(kv, Issue("web", digest_of(b"web.s3cret"), Rights(write=(b"",))))
+    issued = change(kv, IssueToken("web", digest_of(b"web.s3cret"), Permissions(write=(b"",))))
     web = int.from_bytes(issued.body, "big")
-    change(kv, Switch(on=True))
+    change(kv, SwitchAuth(on=True))
     path = saved(kv)
     restored(path, keep_tokens=keep_tokens)
     new = continued(path, opened)
@@ -175,7 +175,7 @@ def test_access_rights_stay_on_and_tokens_are_void(kv: Driver, opened: list[Driv
     assert (access.find(b"web.s3cret", 0) is not None) == keep_tokens
     answer = new.command(Command(encode_put(b"a", b"1"), by=web))
     assert answer.status == (Status.CREATED if keep_tokens else Status.UNAUTHORIZED)
-    again = change(new, Issue("other", digest_of(b"other.s3cret"), Rights()))
+    again = change(new, IssueToken("other", digest_of(b"other.s3cret"), Permissions()))
     assert int.from_bytes(again.body, "big") > web
 
 
@@ -227,7 +227,7 @@ def test_a_backup_of_the_first_release_is_restored(tmp_path: Path, opened: list[
             (b"keyed", b"4"),
         ]
     new.version(2)
-    assert new.command(encode(Grant(7, 60_000))).status == Status.CREATED
+    assert new.command(encode(GrantLease(7, 60_000))).status == Status.CREATED
 
 
 def test_what_is_no_whole_backup_of_this_machine_is_refused_and_left_alone(kv: Driver) -> None:

@@ -6,9 +6,10 @@ import pytest
 from tests.support.raft.cluster import node_id
 from tests.support.replica_cluster import Cluster
 
+from oarlock.api.http.errors import to_problem
 from oarlock.raft.messages import ReadIndex, ReadIndexReply
 from oarlock.raft.state import Role
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.replica.types import Limits
 
 
@@ -187,9 +188,9 @@ def test_waiting_reads_are_bounded() -> None:
     cluster.split(*"abc")
     for number in range(10):
         cluster.read(leader, b"%d" % number)
-    with pytest.raises(Refused) as refusal:
+    with pytest.raises(RequestError) as refusal:
         cluster.read(leader, b"too many")
-    assert (refusal.value.code, refusal.value.status) == ("overloaded", 429)
+    assert (refusal.value.code, to_problem(refusal.value).status) == ("overloaded", 429)
     assert cluster[leader].waiting_reads == 10
     cluster.heal()
     cluster.run(5.0)

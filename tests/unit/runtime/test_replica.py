@@ -7,12 +7,13 @@ import pytest
 from tests.support.raft.cluster import node_id
 from tests.support.replica_cluster import Cluster
 
+from oarlock.api.http.errors import to_problem
 from oarlock.machine.command import Command, Result, decode_batch
 from oarlock.peers.messages import Forward, ForwardedCommand, ForwardReply, ForwardResult, Report
 from oarlock.raft.messages import Append, AppendReply, TimeoutNow
 from oarlock.raft.options import Options
 from oarlock.raft.types import EntryKind
-from oarlock.runtime.errors import Refused, leader_changed
+from oarlock.runtime.errors import RequestError, leader_changed
 from oarlock.runtime.replica.divergence import WITNESS_SECONDS
 from oarlock.runtime.replica.forwarding import to_wire, unpack
 from oarlock.runtime.replica.reads import Asked
@@ -23,7 +24,7 @@ UNDECIDED = Limits().undecided_seconds
 
 def refused(cluster: Cluster, payload: bytes) -> tuple[str, str, int]:
     refusal = cluster.refusals[payload]
-    return refusal.code, refusal.outcome, refusal.status
+    return refusal.code, refusal.outcome, to_problem(refusal).status
 
 
 def lone_leader(cluster: Cluster) -> tuple[str, str]:
@@ -113,7 +114,7 @@ def test_timeout_reported_as_unknown() -> None:
     cluster.split(old, "".join(n for n in "abc" if n != old))
     for number in range(3):
         cluster.submit(old, b"%d" % number * 150)
-    with pytest.raises(Refused) as full:
+    with pytest.raises(RequestError) as full:
         cluster.submit(old, b"x" * 400)
     assert full.value.code == "overloaded"
     cluster.elect("".join(n for n in "abc" if n != old))
@@ -139,12 +140,12 @@ def test_apply_lag_backpressure() -> None:
     for number in range(7):
         cluster.submit(leader, b"%d" % number)
         cluster.run(0.1)
-    with pytest.raises(Refused):
+    with pytest.raises(RequestError):
         cluster.submit(leader, b"too much")
     cluster.run(UNDECIDED + 5.0)
     assert cluster.leads(leader)
     assert not cluster.refusals
-    with pytest.raises(Refused):
+    with pytest.raises(RequestError):
         cluster.submit(leader, b"too much")
     cluster.heal()
     cluster.run(1.0)
@@ -198,7 +199,7 @@ def test_stop_answers_everybody() -> None:
     assert refused(cluster, b"queued")[:2] == ("stopping", "not_applied")
     member = cluster[name]
     assert member.writes.in_flight_bytes == 0
-    with pytest.raises(Refused) as late:
+    with pytest.raises(RequestError) as late:
         member.writes.submit(Command(b"late"), b"late", cluster.now)
     assert (late.value.code, late.value.outcome) == ("stopping", "not_applied")
 
@@ -574,12 +575,12 @@ def test_a_turn_is_one_entry_closed_at_one_mebibyte() -> None:
     assert ["".join(chr(p[0]) for p in b) for b in batches(cluster)] == ["abcd", "e", "f"]
 
 
-def until_refused(cluster: Cluster, name: str, payload_bytes: int) -> tuple[int, Refused]:
+def until_refused(cluster: Cluster, name: str, payload_bytes: int) -> tuple[int, RequestError]:
     """How many were taken before the first that was not."""
     for accepted in range(10_000):
         try:
             cluster.submit(name, b"%05d" % accepted + bytes(payload_bytes))
-        except Refused as refusal:
+        except RequestError as refusal:
             return accepted, refusal
     raise AssertionError("nothing was ever refused")
 
@@ -591,7 +592,7 @@ def test_in_flight_bound_refuses_with_429() -> None:
     cluster.split(*"abc")
     accepted, refusal = until_refused(cluster, leader, 10_000)
     assert 90 < accepted < 110
-    assert (refusal.code, refusal.status, refusal.outcome) == ("overloaded", 429, "not_applied")
+    assert (refusal.code, to_problem(refusal).status, refusal.outcome) == ("overloaded", 429, "not_applied")
     assert refusal.retry_after_seconds > 0
     assert cluster[leader].writes.in_flight_bytes <= 1 << 20
     cluster.heal()
@@ -619,7 +620,9 @@ def test_uncommitted_bound_without_quorum() -> None:
         cluster.submit(leader, b"%d" % number * 400)
         cluster.run(2 * cluster[leader].limits.gather_seconds)  # an entry each
     assert cluster.refusals
-    assert {(r.code, r.status, r.outcome) for r in cluster.refusals.values()} == {("overloaded", 429, "not_applied")}
+    assert {(r.code, to_problem(r).status, r.outcome) for r in cluster.refusals.values()} == {
+        ("overloaded", 429, "not_applied")
+    }
     cluster.heal()
     cluster.settle()
     cluster.judge()

@@ -14,9 +14,10 @@ import pytest
 from tests.support.counter_machine import CounterMachine
 from tests.unit.runtime.test_crash_recovery import apply, entries
 
+from oarlock.api.http.errors import to_problem
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.snapshots import snapshotter
@@ -108,10 +109,10 @@ async def test_a_client_is_asked_to_wait_for_a_file_to_spare(bench: Bench, monke
 
     with monkeypatch.context() as patch:
         patch.setattr(Path, "open", scarce)
-        with pytest.raises(Refused) as refused:
+        with pytest.raises(RequestError) as refused:
             async with bench.snapshots.opened_newest(fresh=False):
                 pass
-    assert (refused.value.code, refused.value.status, refused.value.retryable) == ("overloaded", 429, True)
+    assert (refused.value.code, to_problem(refused.value).status, refused.value.retryable) == ("overloaded", 429, True)
     assert bench.snapshots.readers == 0
     async with bench.snapshots.opened_newest(fresh=False) as (meta, _):
         assert meta.index == 3
@@ -139,7 +140,7 @@ async def test_published_only_when_the_log_is_durable(bench: Bench, monkeypatch:
 
     monkeypatch.setattr(snapshotter, "DURABLE_SECONDS", 0.0)
     bench.move(5)
-    with pytest.raises(Refused) as refusal:
+    with pytest.raises(RequestError) as refusal:
         await bench.snapshots.take()
     assert refusal.value.code == "disk_slow"
     assert bench.snapshots.failure
@@ -226,9 +227,9 @@ async def test_readers_are_bounded(bench: Bench) -> None:
     async with AsyncExitStack() as stack:
         for _ in range(MOST_READERS):
             await stack.enter_async_context(bench.snapshots.opened_newest(fresh=True))
-        with pytest.raises(Refused, match="copying snapshots") as refusal:
+        with pytest.raises(RequestError, match="copying snapshots") as refusal:
             await stack.enter_async_context(bench.snapshots.opened_newest(fresh=False))
-        assert (refusal.value.code, refusal.value.status) == ("overloaded", 429)
+        assert (refusal.value.code, to_problem(refusal.value).status) == ("overloaded", 429)
     assert bench.snapshots.readers == 0
     bench.store.path(bench.snapshots.newest).unlink()
     with pytest.raises(FileNotFoundError):
@@ -296,9 +297,9 @@ async def test_one_that_has_no_room_is_not_begun(bench: Bench, monkeypatch: pyte
     """Rule 5: it would take the last page from the log before it fails."""
     monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 4096)
     monkeypatch.setattr(Environment, "copy_to", None)
-    with pytest.raises(Refused, match="4096 are free") as refusal:
+    with pytest.raises(RequestError, match="4096 are free") as refusal:
         await bench.take(3)
-    assert (refusal.value.code, refusal.value.status) == ("out_of_space", 507)
+    assert (refusal.value.code, to_problem(refusal.value).status) == ("out_of_space", 507)
 
 
 async def test_a_rotten_snapshot_is_set_aside_before_another_has_room(
@@ -406,6 +407,6 @@ async def test_a_stop_refuses_whoever_waits_for_a_snapshot(tmp_path: Path) -> No
     waiting = asyncio.ensure_future(bench.snapshots.take())
     await asyncio.sleep(0)
     await bench.end()
-    with pytest.raises(Refused) as refusal:
+    with pytest.raises(RequestError) as refusal:
         await waiting
     assert refusal.value.code == "stopping"

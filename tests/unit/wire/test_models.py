@@ -7,7 +7,7 @@ import json
 import pytest
 from pydantic import ValidationError
 
-from oarlock.api.http.errors import ApiError, body_of
+from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.runtime.status import State as RuntimeState
 from oarlock.wire.admin import (
     BootstrapRequest,
@@ -16,7 +16,7 @@ from oarlock.wire.admin import (
     NotesRequest,
     ResetRequest,
     State,
-    StatusAnswer,
+    StatusResponse,
     TransferRequest,
 )
 from oarlock.wire.problem import Outcome, Problem
@@ -97,7 +97,7 @@ def test_status_of_a_newer_member_can_be_read() -> None:
         "storage": storage,
         "a_field_of_the_future": {"x": 1},
     }
-    assert StatusAnswer.model_validate(body).state is State.IDLE
+    assert StatusResponse.model_validate(body).state is State.IDLE
 
 
 def test_states_of_the_runtime_are_those_of_the_wire() -> None:
@@ -106,7 +106,7 @@ def test_states_of_the_runtime_are_those_of_the_wire() -> None:
 
 @pytest.mark.parametrize("outcome", ["not_applied", "unknown"])
 def test_every_problem_fits_its_model(outcome: str) -> None:
-    error = ApiError(412, "precondition_failed", "a sentence", outcome=outcome, extra={"current_mod_revision": 7})
-    problem = Problem.model_validate_json(body_of(error))
+    error = ApiError("precondition_failed", "a sentence", outcome=outcome, extra={"current_mod_revision": 7})
+    problem = Problem.model_validate_json(problem_body(error))
     assert (problem.status, problem.title, problem.outcome) == (412, "Precondition Failed", Outcome(outcome))
-    assert json.loads(body_of(error))["current_mod_revision"] == 7
+    assert json.loads(problem_body(error))["current_mod_revision"] == 7

@@ -11,14 +11,15 @@ import re
 from collections.abc import AsyncIterator
 from typing import Final
 
-from oarlock.api.framework.middleware import Route
-from oarlock.api.http.asgi import Disconnected, Receive, Scope, Send, respond
+from oarlock.api.framework.middleware import RouteName
+from oarlock.api.http.asgi import Receive, Scope, Send, respond
 from oarlock.api.http.connection import OWN_TIME
-from oarlock.api.http.errors import BodyRefused
+from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.limits import Limits
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.wire.admin import BackupAnswer
+from oarlock.service.waiting import Disconnected
+from oarlock.wire.admin import BackupResponse
 
 BACKUPS: Final = "/admin/backups/"
 _DIGEST = re.compile(r"[0-9a-f]{64}")
@@ -31,23 +32,23 @@ class ReceiveBackup:
         self._node, self._limits = node, limits
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        scope["route"], scope[OWN_TIME] = Route(f"{BACKUPS}{{digest}}"), True
+        scope["route"], scope[OWN_TIME] = RouteName(f"{BACKUPS}{{digest}}"), True
         digest = scope["path"].removeprefix(BACKUPS)
         if not _DIGEST.fullmatch(digest):
-            raise BodyRefused(400, "invalid_argument", "the path ends with the SHA-256 of the file, in hexadecimal")
+            raise BodyRejected("invalid_argument", "the path ends with the SHA-256 of the file, in hexadecimal")
         length = dict(scope["headers"]).get(b"content-length")
         if length is None:
             why = "send Content-Length: the member looks first whether the backup finds room on its disk"
-            raise BodyRefused(411, "length_required", why)
+            raise BodyRejected("length_required", why)
         try:
             await self._node.receive_backup(digest, int(length), self._parts(receive))
-        except Refused as e:
-            error = BodyRefused(e.status, e.code, e.why, retryable=e.retryable)
+        except RequestError as e:
+            error = BodyRejected(e.code, e.message, retryable=e.retryable)
             error.outcome = e.outcome
             raise error from None
         except Disconnected:
             return
-        answer = BackupAnswer(digest=digest, size_bytes=int(length)).model_dump_json().encode()
+        answer = BackupResponse(digest=digest, size_bytes=int(length)).model_dump_json().encode()
         await respond(send, 200, [(b"content-type", b"application/json")], answer)
 
     async def _parts(self, receive: Receive) -> AsyncIterator[bytes]:
@@ -58,7 +59,7 @@ class ReceiveBackup:
                     message = await receive()
             except TimeoutError:
                 why = f"nothing came for {self._limits.body_seconds:g} s: send the backup again"
-                raise BodyRefused(408, "request_timeout", why, retryable=True) from None
+                raise BodyRejected("request_timeout", why, retryable=True) from None
             if message["type"] == "http.disconnect":
                 raise Disconnected
             yield message.get("body", b"")

@@ -13,11 +13,10 @@ from fastapi import Depends, FastAPI, Query
 from fastapi.responses import Response
 from starlette.requests import Request
 
-from oarlock.api.admin.snapshot_download import snapshot_answer
-from oarlock.api.admin.status import frozen_answer
-from oarlock.api.admin.tokens import Tokens, add_token_routes, ourselves
-from oarlock.api.framework.app_factory import bounded, json_response, known_parameters, make_app
-from oarlock.api.http.auth import OURSELVES, note
+from oarlock.api.admin.snapshot_download import snapshot_response
+from oarlock.api.admin.status import frozen_response
+from oarlock.api.admin.tokens import TokenAdmin, add_token_routes, cluster_caller
+from oarlock.api.framework.app_factory import json_response, known_parameters, make_app, with_timeout
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
@@ -25,28 +24,29 @@ from oarlock.peers.handshake import BadHello, split_url
 from oarlock.raft.types import Member
 from oarlock.runtime.admin.restore import Backup
 from oarlock.runtime.node import Node
+from oarlock.service.auth import CLUSTER, audit
 from oarlock.tls import names_of
 from oarlock.wire.admin import (
-    BarrierAnswer,
-    BootstrapAnswer,
+    BarrierResponse,
     BootstrapRequest,
-    ConfigurationAnswer,
+    BootstrapResponse,
     ConfigurationRequest,
+    ConfigurationResponse,
     FreezeRequest,
-    FrozenAnswer,
+    FrozenResponse,
     MemberModel,
     NotesRequest,
-    RecoverAnswer,
     RecoverRequest,
-    ResetAnswer,
+    RecoverResponse,
     ResetRequest,
+    ResetResponse,
     RestoredModel,
-    SnapshotAnswer,
-    TransferAnswer,
+    SnapshotResponse,
     TransferRequest,
+    TransferResponse,
     UnfreezeRequest,
 )
-from oarlock.wire.auth import AccessAnswer, AccessRequest
+from oarlock.wire.auth import AuthRequest, AuthResponse
 
 Timeout = Annotated[float | None, Query(gt=0, le=600, description="Seconds to wait; 504 `unknown` beyond")]
 
@@ -56,21 +56,21 @@ timeout_only = Depends(known_parameters("timeout_seconds"))
 
 def admin_app(node: Node, limits: Limits) -> FastAPI:
     app = make_app("Oarlock: admin", "The contract between a member and its operator.", docs=False)
-    tokens = Tokens(node, limits)
-    add_token_routes(app, tokens, "/admin", ourselves)
+    tokens = TokenAdmin(node, limits)
+    add_token_routes(app, tokens, "/admin", cluster_caller)
 
     def noted(action: str) -> Callable[[Request], Awaitable[None]]:
         """Of requests that change something, also of those that are refused then."""
 
         async def write(request: Request) -> None:
             shown = names_of(request.scope.get(CERTIFICATE) or {})
-            note(node, OURSELVES, action, **({"certificate": shown[0]} if shown else {}))
+            audit(node, CLUSTER, action, **({"certificate": shown[0]} if shown else {}))
 
         return write
 
     @app.post(
         "/admin/bootstrap",
-        response_model=BootstrapAnswer,
+        response_model=BootstrapResponse,
         dependencies=[no_parameters, Depends(noted("bootstrap"))],
     )
     async def bootstrap(request: BootstrapRequest) -> Response:
@@ -82,11 +82,11 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
             asked = request.restore
             cluster_id, made = await node.restore(*wanted, Backup(asked.digest, asked.prefix, asked.keep_tokens))
             restored = RestoredModel(revision=made.revision, keys=made.keys, content_hash=made.content_hash)
-        return json_response(BootstrapAnswer(cluster_id=cluster_id, node_id=node.node_id, restored=restored))
+        return json_response(BootstrapResponse(cluster_id=cluster_id, node_id=node.node_id, restored=restored))
 
     @app.put(
         "/admin/configuration",
-        response_model=ConfigurationAnswer,
+        response_model=ConfigurationResponse,
         dependencies=[timeout_only, Depends(noted("change_members"))],
     )
     async def configuration(request: ConfigurationRequest, timeout_seconds: Timeout = None) -> Response:
@@ -95,55 +95,59 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         voters = [_member(m) for m in request.voters]
         learners = [_member(m) for m in request.learners]
         change = node.change_configuration(voters, learners, request.if_config, seconds)
-        return json_response(ConfigurationAnswer(id=await bounded(change, seconds, "the change of configuration")))
+        return json_response(
+            ConfigurationResponse(id=await with_timeout(change, seconds, "the change of configuration"))
+        )
 
     @app.post(
         "/admin/transfer",
-        response_model=TransferAnswer,
+        response_model=TransferResponse,
         dependencies=[timeout_only, Depends(noted("transfer_leadership"))],
     )
     async def transfer(request: TransferRequest, timeout_seconds: Timeout = None) -> Response:
         """Leader only. Answers who leads afterwards."""
         seconds = timeout_seconds or limits.admin_seconds
-        leader, term = await bounded(node.transfer(request.target, seconds), seconds, "the transfer of leadership")
-        return json_response(TransferAnswer(leader=leader, term=term))
+        leader, term = await with_timeout(node.transfer(request.target, seconds), seconds, "the transfer of leadership")
+        return json_response(TransferResponse(leader=leader, term=term))
 
-    @app.get("/admin/barrier", response_model=BarrierAnswer, dependencies=[timeout_only])
+    @app.get("/admin/barrier", response_model=BarrierResponse, dependencies=[timeout_only])
     async def barrier(timeout_seconds: Timeout = None) -> Response:
         """A linearizable no-op: it answers only with a majority."""
         seconds = timeout_seconds or limits.request_seconds
-        index, term = await bounded(node.barrier(seconds), seconds, "the barrier", changes=False)
-        return json_response(BarrierAnswer(index=index, term=term))
+        index, term = await with_timeout(node.barrier(seconds), seconds, "the barrier", changes=False)
+        return json_response(BarrierResponse(index=index, term=term))
 
-    @app.post("/admin/snapshot", response_model=SnapshotAnswer, dependencies=[no_parameters])
+    @app.post("/admin/snapshot", response_model=SnapshotResponse, dependencies=[no_parameters])
     async def snapshot() -> Response:
         """Takes one now and answers when it is durable."""
         meta = await node.take_snapshot()
-        answer = SnapshotAnswer(index=meta.index, term=meta.term, size_bytes=meta.size_bytes, digest=meta.digest)
+        answer = SnapshotResponse(index=meta.index, term=meta.term, size_bytes=meta.size_bytes, digest=meta.digest)
         return json_response(answer)
 
     @app.get("/admin/snapshot", response_class=Response, dependencies=[no_parameters])
     async def backup() -> Response:
         """A snapshot of now as a file, as `/v1/snapshot?fresh=true` gives it to clients: for backups."""
-        return await snapshot_answer(node, limits, OURSELVES, {}, fresh=True, revision=True)
+        return await snapshot_response(node, limits, CLUSTER, {}, fresh=True, revision=True)
 
-    @app.post("/admin/reset", response_model=ResetAnswer, dependencies=[no_parameters, Depends(noted("reset_member"))])
+    @app.post(
+        "/admin/reset", response_model=ResetResponse, dependencies=[no_parameters, Depends(noted("reset_member"))]
+    )
     async def reset(request: ResetRequest) -> Response:
         """Renames the data to a quarantine and makes a new incarnation."""
         node_id, quarantine = await node.reset(request.request_id, request.node_id, request.recovered_as)
-        return json_response(ResetAnswer(node_id=node_id, quarantine=str(quarantine)))
+        return json_response(ResetResponse(node_id=node_id, quarantine=str(quarantine)))
 
     @app.post(
         "/admin/freeze",
-        response_model=FrozenAnswer,
+        response_model=FrozenResponse,
         dependencies=[timeout_only, Depends(noted("freeze_member"))],
     )
     async def freeze(request: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
         """For the recovery of a lost quorum: this member neither votes nor serves until it is unfrozen."""
         seconds = timeout_seconds or limits.admin_seconds
         freeze = node.freeze(request.request_id, request.cluster_id, request.survivor)
-        frozen = await bounded(freeze, seconds, "the freeze")
-        return json_response(frozen_answer(node.node_id, node.cluster_id, frozen))
+        frozen = await with_timeout(freeze, seconds, "the freeze")
+        return json_response(frozen_response(node.node_id, node.cluster_id, frozen))
 
     @app.post("/admin/unfreeze", status_code=204, dependencies=[no_parameters, Depends(noted("unfreeze_member"))])
     async def unfreeze(request: UnfreezeRequest) -> Response:
@@ -153,13 +157,13 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
 
     @app.post(
         "/admin/recover",
-        response_model=RecoverAnswer,
+        response_model=RecoverResponse,
         dependencies=[no_parameters, Depends(noted("recover_cluster"))],
     )
     async def recover(request: RecoverRequest) -> Response:
         """Makes this frozen member the first of a new cluster, with all that it holds of the lost one."""
         done = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters)
-        return json_response(RecoverAnswer(**done._asdict()))
+        return json_response(RecoverResponse(**done._asdict()))
 
     @app.put("/admin/notes", status_code=204, dependencies=[no_parameters])
     async def notes(request: NotesRequest) -> Response:
@@ -167,8 +171,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         await node.record_notes(request.pod_uid, request.volume_uid)
         return Response(status_code=204)
 
-    @app.post("/admin/access", response_model=AccessAnswer, dependencies=[no_parameters])
-    async def access(request: AccessRequest) -> Response:
+    @app.post("/admin/access", response_model=AuthResponse, dependencies=[no_parameters])
+    async def access(request: AuthRequest) -> Response:
         """Turns access rights on or off. On: also issues an administrator's token."""
         return json_response(await tokens.switch(request))
 

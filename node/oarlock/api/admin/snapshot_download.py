@@ -12,21 +12,22 @@ from pathlib import Path
 from fastapi.responses import Response, StreamingResponse
 
 from oarlock.api.http.asgi import CACHE_CONTROL, Receive, Scope, Send
-from oarlock.api.http.auth import Caller, note
 from oarlock.api.http.limits import Limits
 from oarlock.machine.verify import head_of
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.node import Node
+from oarlock.service.auth import Caller, audit
 
 CHUNK_BYTES = 256 * 1024
 
 OCTETS = "application/octet-stream"
 
 
-async def snapshot_answer(
+async def snapshot_response(
     node: Node, limits: Limits, caller: Caller, common: dict[str, str], *, fresh: bool, revision: bool = False
 ) -> Response:
-    """`common`: headers of every answer on that port. `revision`: tell that of the snapshot, too. Raises Refused."""
+    """`common`: headers of every answer on that port. `revision`: tell that of the snapshot, too. Raises
+    RequestError."""
     headers = dict(common)
 
     def add_revision(path: Path) -> None:
@@ -35,7 +36,7 @@ async def snapshot_answer(
     async with AsyncExitStack() as stack:
         opening = node.newest_snapshot(fresh=fresh, inspect=add_revision if revision else None)
         meta, file = await stack.enter_async_context(opening)
-        note(node, caller, "snapshot_downloaded", index=meta.index)
+        audit(node, caller, "snapshot_downloaded", index=meta.index)
         read = partial(asyncio.to_thread, file.read, CHUNK_BYTES)
         seconds = limits.snapshot_seconds + meta.size_bytes / limits.snapshot_bytes_per_second
         return _FileAnswer(_chunks(read), headers | snapshot_headers(meta), stack.pop_all(), seconds)

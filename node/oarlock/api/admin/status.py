@@ -13,7 +13,7 @@ from oarlock.version import __version__
 from oarlock.wire.admin import (
     CertificateModel,
     ConfigurationModel,
-    FrozenAnswer,
+    FrozenResponse,
     MemberModel,
     PeerModel,
     QuarantineModel,
@@ -21,19 +21,19 @@ from oarlock.wire.admin import (
     Role,
     SnapshotModel,
     State,
-    StatusAnswer,
+    StatusResponse,
     StorageModel,
 )
-from oarlock.wire.client import ClientStatusAnswer, ClusterAnswer, ClusterMember
+from oarlock.wire.client import ClientStatusResponse, ClusterMember, ClusterResponse
 from oarlock.wire.token import token_id
 
 
-def status_answer(
+def status_response(
     status: MemberStatus, settings: NodeSettings, tokens: Tokens, credentials: Credentials | None
-) -> StatusAnswer:
+) -> StatusResponse:
     """For the operator: everything. `settings` has the addresses that this member advertises."""
     storage = status.storage
-    return StatusAnswer(
+    return StatusResponse(
         state=State(status.state),
         reason=status.reason,
         cluster_id=status.cluster_id,
@@ -90,9 +90,9 @@ def status_answer(
     )
 
 
-def client_status_answer(status: MemberStatus) -> ClientStatusAnswer:
+def client_status_response(status: MemberStatus) -> ClientStatusResponse:
     """For anybody: nothing about disks or peers."""
-    return ClientStatusAnswer(
+    return ClientStatusResponse(
         state=State(status.state),
         reason=status.reason,
         cluster_id=status.cluster_id,
@@ -109,7 +109,7 @@ def client_status_answer(status: MemberStatus) -> ClientStatusAnswer:
     )
 
 
-def cluster_answer(status: MemberStatus) -> ClusterAnswer:
+def cluster_response(status: MemberStatus) -> ClusterResponse:
     placed = status.placed
     members: list[ClusterMember] = []
     if placed is not None:
@@ -126,7 +126,7 @@ def cluster_answer(status: MemberStatus) -> ClusterAnswer:
                     leader=member.id == status.leader,
                 )
             )
-    return ClusterAnswer(
+    return ClusterResponse(
         cluster_id=status.cluster_id,
         configuration_id=placed.id if placed is not None else None,
         committed=status.configuration_committed,
@@ -162,9 +162,9 @@ def _certificate(credentials: Credentials | None) -> CertificateModel | None:
     )
 
 
-def frozen_answer(node_id: NodeId, cluster_id: str | None, frozen: Frozen) -> FrozenAnswer:
+def frozen_response(node_id: NodeId, cluster_id: str | None, frozen: Frozen) -> FrozenResponse:
     held = frozen.held
-    return FrozenAnswer(
+    return FrozenResponse(
         node_id=node_id,
         cluster_id=cluster_id or "",
         before=frozen.before,

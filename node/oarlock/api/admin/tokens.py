@@ -14,84 +14,86 @@ from fastapi import FastAPI
 from fastapi.responses import Response
 from starlette.requests import Request
 
-from oarlock.api.framework.app_factory import bounded, json_response
-from oarlock.api.http.auth import CALLER_KEY, EVERYBODY, OURSELVES, Caller, note
+from oarlock.api.framework.app_factory import json_response, with_timeout
+from oarlock.api.http.base_app import CALLER_KEY
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
-from oarlock.api.kv import responses
 from oarlock.machine import Result, Status
-from oarlock.machine.auth import Change, Issue, Revoke, Switch, Token, digest_of, encode_change
+from oarlock.machine.auth import AuthChange, IssueToken, RevokeToken, SwitchAuth, Token, digest_of, encode_change
 from oarlock.machine.command import Command
-from oarlock.machine.permissions import Rights
+from oarlock.machine.permissions import Permissions
 from oarlock.runtime.node import Node
+from oarlock.service.auth import ANONYMOUS, CLUSTER, Caller, audit
+from oarlock.service.consensus import check_version
+from oarlock.service.errors import error_for
 from oarlock.wire.auth import (
-    AccessAnswer,
-    AccessRequest,
-    RightsModel,
-    TokenAnswer,
+    AuthRequest,
+    AuthResponse,
+    PermissionsModel,
     TokenModel,
     TokenRequest,
-    TokensAnswer,
+    TokenResponse,
+    TokensResponse,
 )
 from oarlock.wire.token import draw_client_token
 
 Common: TypeAlias = Callable[[], dict[str, str]]
 
 
-class Tokens:
+class TokenAdmin:
     def __init__(self, node: Node, limits: Limits) -> None:
         self._node, self._limits = node, limits
 
-    async def issue(self, request: TokenRequest, caller: Caller) -> TokenAnswer:
+    async def issue(self, request: TokenRequest, caller: Caller) -> TokenResponse:
         ttl_ms = int(request.ttl_seconds * 1000) if request.ttl_seconds is not None else 0
         issue, secret = _issue(request.name, request.sha256, _rights(request), ttl_ms, replace=request.replace)
         result = await self._decide(issue, caller)
         if result.status not in (Status.CREATED, Status.OK):
-            raise responses.refusal(result)
-        note(self._node, caller, "token_created", token=request.name, rights=request.model_dump(include=_RIGHTS))
-        return TokenAnswer(name=request.name, token=secret)
+            raise error_for(result)
+        audit(self._node, caller, "token_created", token=request.name, rights=request.model_dump(include=_RIGHTS))
+        return TokenResponse(name=request.name, token=secret)
 
     async def revoke(self, name: str, caller: Caller) -> None:
-        result = await self._decide(Revoke(name), caller)
+        result = await self._decide(RevokeToken(name), caller)
         if result.status == Status.NOT_FOUND:
-            raise ApiError(404, "token_not_found", f"there is no token {name[:128]!r}: it was revoked, or never was")
+            raise ApiError("token_not_found", f"there is no token {name[:128]!r}: it was revoked, or never was")
         if result.status != Status.OK:
-            raise responses.refusal(result)
-        note(self._node, caller, "token_revoked", token=name)
+            raise error_for(result)
+        audit(self._node, caller, "token_revoked", token=name)
 
-    async def listed(self) -> TokensAnswer:
-        await bounded(self._node.read(), self._limits.request_seconds, "the read", changes=False)
+    async def listed(self) -> TokensResponse:
+        await with_timeout(self._node.read(), self._limits.request_seconds, "the read", changes=False)
         tokens = self._node.environment.access.tokens
-        return TokensAnswer(tokens=[_shown(tokens[name]) for name in sorted(tokens)])
+        return TokensResponse(tokens=[_shown(tokens[name]) for name in sorted(tokens)])
 
-    async def switch(self, request: AccessRequest) -> AccessAnswer:
+    async def switch(self, request: AuthRequest) -> AuthResponse:
         """Only for who has the cluster's own token."""
-        caller, issue, secret = OURSELVES, None, None
+        caller, issue, secret = CLUSTER, None, None
         if request.enabled:
-            issue, secret = _issue(request.name, request.sha256, Rights(admin=True), 0)
-        result = await self._decide(Switch(request.enabled, issue), caller)
+            issue, secret = _issue(request.name, request.sha256, Permissions(admin=True), 0)
+        result = await self._decide(SwitchAuth(request.enabled, issue), caller)
         if result.status != Status.OK:
-            raise responses.refusal(result)
+            raise error_for(result)
         action = "access_rights_enabled" if request.enabled else "access_rights_disabled"
-        note(self._node, caller, action, **({"token": request.name} if issue else {}))
-        return AccessAnswer(enabled=request.enabled, token=secret)
+        audit(self._node, caller, action, **({"token": request.name} if issue else {}))
+        return AuthResponse(enabled=request.enabled, token=secret)
 
-    async def _decide(self, change: Change, caller: Caller) -> Result:
-        responses.check_version(self._node)
+    async def _decide(self, change: AuthChange, caller: Caller) -> Result:
+        check_version(self._node)
         command = Command(encode_change(change), by=caller.number, of_access=True)
         seconds = self._limits.request_seconds
-        return await bounded(self._node.commanded(command, grows=False), seconds, "the change")
+        return await with_timeout(self._node.commanded(command, grows=False), seconds, "the change")
 
 
-_RIGHTS = set(RightsModel.model_fields)
+_RIGHTS = set(PermissionsModel.model_fields)
 
 
 def add_token_routes(
-    app: FastAPI, tokens: Tokens, prefix: str, caller_of: Callable[[Request], Caller], common: Common = dict
+    app: FastAPI, tokens: TokenAdmin, prefix: str, caller_of: Callable[[Request], Caller], common: Common = dict
 ) -> None:
     """`common`: headers of every answer."""
 
-    @app.post(f"{prefix}/tokens", status_code=201, response_model=TokenAnswer)
+    @app.post(f"{prefix}/tokens", status_code=201, response_model=TokenResponse)
     async def issue(body: TokenRequest, request: Request) -> Response:
         """Make a token. It is shown this once."""
         made = await tokens.issue(body, caller_of(request))
@@ -99,7 +101,7 @@ def add_token_routes(
         answer.status_code = 201
         return answer
 
-    @app.get(f"{prefix}/tokens", response_model=TokensAnswer)
+    @app.get(f"{prefix}/tokens", response_model=TokensResponse)
     async def listed(request: Request) -> Response:
         """All tokens, and what they may do."""
         caller_of(request)
@@ -112,33 +114,33 @@ def add_token_routes(
         return Response(status_code=204, headers=common())
 
 
-def ourselves(_: Request) -> Caller:
+def cluster_caller(_: Request) -> Caller:
     """On the peer port, where everybody has the cluster's own token."""
-    return OURSELVES
+    return CLUSTER
 
 
-def client_of(request: Request) -> Caller:
+def client_caller(request: Request) -> Caller:
     """On the client port. Raises 409 as long as anybody might ask."""
     caller: Caller | None = request.scope.get(CALLER_KEY)
-    if caller is None or caller is EVERYBODY:
+    if caller is None or caller is ANONYMOUS:
         why = "access rights are off, and tokens are ignored: enable them first, with `oarlock auth enable`"
-        raise ApiError(409, "access_rights_off", why)
+        raise ApiError("access_rights_off", why)
     return caller
 
 
 def _issue(
-    name: str, sha256: str | None, rights: Rights, ttl_ms: int, *, replace: bool = False
-) -> tuple[Issue, str | None]:
+    name: str, sha256: str | None, rights: Permissions, ttl_ms: int, *, replace: bool = False
+) -> tuple[IssueToken, str | None]:
     """With the secret, unless the caller has it."""
     if sha256 is not None:
-        return Issue(name, bytes.fromhex(sha256), rights, ttl_ms, replace), None
+        return IssueToken(name, bytes.fromhex(sha256), rights, ttl_ms, replace), None
     secret = draw_client_token(name)
-    return Issue(name, digest_of(secret.encode()), rights, ttl_ms, replace), secret
+    return IssueToken(name, digest_of(secret.encode()), rights, ttl_ms, replace), secret
 
 
-def _rights(model: RightsModel) -> Rights:
+def _rights(model: PermissionsModel) -> Permissions:
     read, write, lock = (tuple(one.encode() for one in some) for some in (model.read, model.write, model.lock))
-    return Rights(read, write, lock, tuple(model.call), model.admin)
+    return Permissions(read, write, lock, tuple(model.call), model.admin)
 
 
 def _shown(token: Token) -> TokenModel:

@@ -19,9 +19,9 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 
 from oarlock.api.http.asgi import CACHE_CONTROL, CLIENT_CLOSED
-from oarlock.api.http.errors import ApiError, bad_request, body_of, from_refused
-from oarlock.api.http.json_body import NamedTwice, loads
-from oarlock.runtime.errors import Refused
+from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
+from oarlock.api.http.json_body import DuplicateKey, loads
+from oarlock.runtime.errors import RequestError
 from oarlock.version import __version__
 from oarlock.wire.problem import Problem
 
@@ -45,8 +45,8 @@ def make_app(title: str, description: str, *, docs: bool) -> FastAPI:
     else:
         app = FastAPI(docs_url=None, redoc_url=None, openapi_url=None, **about)
     app.router.route_class = _Route
-    app.add_exception_handler(ApiError, _on_api_error)
-    app.add_exception_handler(Refused, _on_refused)
+    app.add_exception_handler(ApiError, _on_error)
+    app.add_exception_handler(RequestError, _on_error)
     app.add_exception_handler(RequestValidationError, _on_invalid)
     app.add_exception_handler(HTTPException, _on_http)
     return app
@@ -65,7 +65,7 @@ async def _docs_page(title: str) -> Response:
 
 def problem_response(error: ApiError) -> Response:
     headers = {name.decode(): value.decode("latin-1") for name, value in error.headers}
-    return Response(body_of(error), error.status, {**headers, "cache-control": CACHE_CONTROL}, PROBLEM)
+    return Response(problem_body(error), error.status, {**headers, "cache-control": CACHE_CONTROL}, PROBLEM)
 
 
 def json_response(model: BaseModel, headers: dict[str, str] | None = None) -> Response:
@@ -82,21 +82,21 @@ def known_parameters(*names: str) -> Any:
             if name not in names:
                 knows = ", ".join(names) or "none"
                 why = f"unknown query parameter {name[:64]!r}; this call knows: {knows}"
-                raise ApiError(400, "unknown_parameter", why)
+                raise ApiError("unknown_parameter", why)
             if len(request.query_params.getlist(name)) > 1:
                 raise bad_request(f"the query parameter {name!r} is given twice")
 
     return check
 
 
-async def bounded(work: Awaitable[T], seconds: float, what: str, *, changes: bool = True) -> T:
+async def with_timeout(work: Awaitable[T], seconds: float, what: str, *, changes: bool = True) -> T:
     """The node keeps to its time-out by itself; this holds if it does not."""
     try:
         return await asyncio.wait_for(work, seconds + 1.0)
     except TimeoutError:
         outcome = "unknown" if changes else "not_applied"
         why = f"{what} was not done within {seconds:g} s" + ("; it may still happen" if changes else "")
-        raise ApiError(504, "timeout", why, outcome=outcome, retryable=not changes) from None
+        raise ApiError("timeout", why, outcome=outcome, retryable=not changes) from None
 
 
 class _Request(Request):
@@ -105,7 +105,7 @@ class _Request(Request):
         body = await self.body()
         try:
             return loads(body.decode(json.detect_encoding(body)))
-        except NamedTwice as e:
+        except DuplicateKey as e:
             raise HTTPException(400, f"the body: {e}") from None
         except (UnicodeDecodeError, RecursionError):
             raise HTTPException(400, "the body is no text, or is nested too deeply: send JSON in UTF-8") from None
@@ -127,14 +127,8 @@ class _Route(APIRoute):
         return handle
 
 
-async def _on_api_error(request: Request, error: Exception) -> Response:
-    assert isinstance(error, ApiError)
-    return problem_response(error)
-
-
-async def _on_refused(request: Request, error: Exception) -> Response:
-    assert isinstance(error, Refused)
-    return problem_response(from_refused(error))
+async def _on_error(request: Request, error: Exception) -> Response:
+    return problem_response(to_problem(error))
 
 
 async def _on_invalid(request: Request, error: Exception) -> Response:
@@ -145,7 +139,7 @@ async def _on_invalid(request: Request, error: Exception) -> Response:
     detail = f"{first['at']}: {first['why']}"
     if isinstance(error.body, bytes):  # as it came: its content type does not say that it is JSON
         detail = "the body is JSON here, and its content type has to say so: send Content-Type: application/json"
-    return problem_response(ApiError(400, "invalid_argument", detail, extra={"errors": errors}))
+    return problem_response(ApiError("invalid_argument", detail, extra={"errors": errors}))
 
 
 async def _on_http(request: Request, error: Exception) -> Response:
@@ -153,4 +147,4 @@ async def _on_http(request: Request, error: Exception) -> Response:
     code = _CODES.get(error.status_code, "invalid_argument")
     headers = [(k.lower().encode(), v.encode()) for k, v in (error.headers or {}).items()]
     detail = "there is no such route; GET /docs on the client port lists them" if code == "no_such_route" else ""
-    return problem_response(ApiError(error.status_code, code, detail or str(error.detail), headers=headers))
+    return problem_response(ApiError(code, detail or str(error.detail), status=error.status_code, headers=headers))

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from oarlock.api.http.asgi import App, Receive, Scope, Send
 
 
-class Later:
+class LazyApp:
     """`load` runs in a thread, and again with the next request if it raises."""
 
     def __init__(self, load: Callable[[], App]) -> None:

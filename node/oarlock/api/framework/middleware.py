@@ -9,21 +9,19 @@ from __future__ import annotations
 from time import perf_counter
 from typing import NamedTuple
 
-from oarlock.api.http.asgi import App, Message, Receive, Scope, Send, body_too_large, refuse_body, respond_problem
+from oarlock.api.http.asgi import App, Message, Receive, Scope, Send, body_too_large, reject_body, respond_problem
 from oarlock.api.http.counters import OTHER, HttpCounts
-from oarlock.api.http.errors import ApiError, BodyRefused, too_large
-from oarlock.logs import log
+from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, to_problem, too_large
 from oarlock.peers.tokens import Tokens
 
 UNAUTHORIZED = ApiError(
-    401,
     "unauthorized",
     "this port requires the cluster's token: Authorization: Bearer <token>",
-    headers=[(b"www-authenticate", b'Bearer realm="oarlock"')],
+    headers=[CHALLENGE],
 )
 
 
-class Route(NamedTuple):
+class RouteName(NamedTuple):
     """What `scope["route"]` is for an application without the framework: the name under which it is counted."""
 
     path: str
@@ -46,7 +44,7 @@ class RequireToken:
         await respond_problem(send, UNAUTHORIZED, [(b"connection", b"close")])
 
 
-class Guarded:
+class RequestGuard:
     """Bounds the request's body, counts the answer, and turns what nobody foresaw into a problem."""
 
     def __init__(self, app: App, counts: HttpCounts, max_body_bytes: int) -> None:
@@ -79,18 +77,14 @@ class Guarded:
                 if name == b"content-length" and int(value) > self._limit:
                     raise too_large(f"the request's body has more than {self._limit} bytes")
             await self._app(scope, counted_receive, watched_send)
-        except ApiError as e:
-            error = e.with_traceback(None)  # which leads to this frame, in a cycle
-        except Exception:
-            log.exception("request_failed")
-            why = "the member failed at this request; its log says why"
-            error = ApiError(500, "internal", why, outcome="unknown")
+        except Exception as raised:
+            error = to_problem(raised, writes=True).with_traceback(None)  # The traceback would form a cycle.
         if error is not None:
             if status:  # an answer had begun: only its end can be cut off
                 raise error
             status = error.status
-            if isinstance(error, BodyRefused):
-                await refuse_body(scope, receive, send, error, [])
+            if isinstance(error, BodyRejected):
+                await reject_body(scope, receive, send, error, [])
             else:
                 await respond_problem(send, error, [])
         route = scope.get("route")

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from oarlock.api.http.errors import ApiError, body_of
+from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.logs import log
 from oarlock.tls import Mode
 
@@ -33,7 +33,7 @@ AGAIN_SECONDS: Final = 0.2  # after the machine refused a socket
 
 
 @dataclass(frozen=True, slots=True)
-class Door:
+class TlsPolicy:
     """How a port lets in. `context` is asked for each connection."""
 
     mode: Mode
@@ -47,7 +47,7 @@ class Acceptor:
     def __init__(
         self,
         listener: socket.socket,
-        door: Door | None,
+        door: TlsPolicy | None,
         make: Callable[[], asyncio.Protocol],
         refused: Callable[[], None],
         room: Callable[[], int],
@@ -121,7 +121,7 @@ class Acceptor:
             if isinstance(e, ssl.SSLError):
                 self._tell(e.verify_message if isinstance(e, ssl.SSLCertVerificationError) else e.reason or str(e))
 
-    async def _through(self, door: Door, connection: socket.socket) -> None:
+    async def _through(self, door: TlsPolicy, connection: socket.socket) -> None:
         first = await self._first_byte(connection)
         if first == HANDSHAKE:
             await self._loop.connect_accepted_socket(
@@ -164,7 +164,7 @@ def _wake(readable: asyncio.Future[None]) -> None:
 
 
 def _needs_tls() -> bytes:
-    body = body_of(ApiError(400, "tls_required", "this port speaks TLS alone: use https://"))
+    body = problem_body(ApiError("tls_required", "this port speaks TLS alone: use https://"))
     head = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\n"
     return head + b"content-length: %d\r\nconnection: close\r\n\r\n%s" % (len(body), body)
 

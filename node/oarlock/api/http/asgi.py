@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import deque
 from collections.abc import Awaitable, Callable, MutableMapping
+from functools import partial
 from typing import Any, TypeAlias
 
 from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.errors import CONTENT_TYPE, ApiError, BodyRefused, Headers, body_of, too_large
+from oarlock.api.http.errors import CONTENT_TYPE, ApiError, BodyRejected, Headers, problem_body, too_large
+from oarlock.service.waiting import Disconnected, WaitForDisconnect
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Message: TypeAlias = MutableMapping[str, Any]
@@ -33,80 +34,16 @@ UNBUFFERED = (b"x-accel-buffering", b"no")  # nginx passes each part of such a r
 JSON = (b"content-type", b"application/json")
 
 
-class Disconnected(Exception):
-    """The client went away before its request was complete, or answered; nobody waits for an answer."""
+async def until_disconnected(receive: Receive) -> None:
+    while (await receive())["type"] != "http.disconnect":
+        pass
 
 
-class Turns:
-    """Long answers of many clients take turns: in one turn of the loop, a part of one of them. Else everybody else
-    would wait for a part of each."""
-
-    def __init__(self) -> None:
-        self._waiting: deque[asyncio.Future[None]] = deque()
-        self._handle: asyncio.Handle | None = None
-
-    @property
-    def busy(self) -> bool:
-        return self._handle is not None
-
-    async def next(self) -> None:
-        loop = asyncio.get_running_loop()
-        if self._handle is None:
-            self._handle = loop.call_soon(self._grant)
-            await asyncio.sleep(0)
-            return
-        future: asyncio.Future[None] = loop.create_future()
-        self._waiting.append(future)
-        await future
-
-    def _grant(self) -> None:
-        self._handle = None
-        while self._waiting:
-            future = self._waiting.popleft()
-            if not future.done():  # or its client has gone
-                future.set_result(None)
-                self._handle = asyncio.get_running_loop().call_soon(self._grant)
-                return
+def disconnect_of(receive: Receive) -> WaitForDisconnect:
+    return partial(until_disconnected, receive)
 
 
-class Client:
-    """Who waits for an answer that takes many turns of the loop. To be left by `with`."""
-
-    def __init__(self, receive: Receive, turns: Turns | None = None) -> None:
-        self._receive, self._turns = receive, turns or Turns()
-        self._leaving: asyncio.Task[None] | None = None
-
-    def __enter__(self) -> Client:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._leaving is not None:
-            self._leaving.cancel()
-
-    async def turn(self) -> None:
-        """Lets others have their turn. Raises Disconnected if the client has gone."""
-        if self._leaving is None:
-            self._leaving = asyncio.create_task(self._until_gone())
-        await self._turns.next()
-        if self._leaving.done():
-            raise Disconnected
-
-    async def waits(self, ring: asyncio.Future[None], end: float) -> bool:
-        """Until `ring` is done. False: it was not by `end`, on the loop's clock. Raises Disconnected."""
-        if self._leaving is None:
-            self._leaving = asyncio.create_task(self._until_gone())
-        seconds = max(0.0, end - asyncio.get_running_loop().time())
-        await asyncio.wait((ring, self._leaving), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-        if self._leaving.done():
-            raise Disconnected
-        return ring.done()
-
-    async def _until_gone(self) -> None:
-        while (await self._receive())["type"] != "http.disconnect":
-            pass
-
-
-class Bodies:
+class BodyBudget:
     """Bounds the bytes of bodies that are kept and not whole yet, those of all connections together (rule 33)."""
 
     def __init__(self, most_bytes: int, counts: HttpCounts) -> None:
@@ -118,14 +55,14 @@ class Bodies:
         held = self._counts.reading_bytes
         if held + size > self._most_bytes:
             why = f"{held >> 20} MiB of requests are being read at this member: slow down, or use another"
-            raise BodyRefused(429, "overloaded", why, retryable=True, wait=True)
+            raise BodyRejected("overloaded", why, retryable=True, wait=True)
         self._counts.reading_bytes += size
 
     def give(self, size: int) -> None:
         self._counts.reading_bytes -= size
 
 
-async def read_body(receive: Receive, limit: int, bodies: Bodies) -> bytes:
+async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
     """The whole body. Raises 413 as soon as more than `limit` bytes have come, whatever was announced; 429 when too
     much is being read from others."""
     message = await receive()
@@ -155,7 +92,7 @@ async def read_body(receive: Receive, limit: int, bodies: Bodies) -> bytes:
         bodies.give(size)
 
 
-def body_too_large(limit: int) -> BodyRefused:
+def body_too_large(limit: int) -> BodyRejected:
     return too_large(f"the request's body has more than {limit} bytes")
 
 
@@ -168,17 +105,17 @@ async def respond(send: Send, status: int, headers: Headers, body: bytes, *, hea
 
 
 async def respond_problem(send: Send, error: ApiError, headers: Headers) -> None:
-    await respond(send, error.status, [*headers, CONTENT_TYPE, NO_STORE, *error.headers], body_of(error))
+    await respond(send, error.status, [*headers, CONTENT_TYPE, NO_STORE, *error.headers], problem_body(error))
 
 
-async def refuse_body(scope: Scope, receive: Receive, send: Send, error: ApiError, headers: Headers) -> None:
+async def reject_body(scope: Scope, receive: Receive, send: Send, error: ApiError, headers: Headers) -> None:
     """Answers with a problem while the request's body is still coming, so that the client sees the answer.
 
     Closing a connection on unread bytes resets it, and the reset overtakes the answer. So the answer goes out at once,
     what comes is thrown away for a moment, within bounds, and only then the connection closes. A client that waits for
     `100 Continue` sends nothing any more.
     """
-    body = body_of(error)
+    body = problem_body(error)
     length = (b"content-length", b"%d" % len(body))
     head = [*headers, CONTENT_TYPE, NO_STORE, length, *error.headers]
     await send({"type": "http.response.start", "status": error.status, "headers": head})

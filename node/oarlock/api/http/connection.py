@@ -23,13 +23,13 @@ from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 from uvicorn.server import ServerState
 
 from oarlock.api.http.asgi import Scope
-from oarlock.api.http.errors import ApiError, body_of
-from oarlock.api.http.header_bytes import lines_of
-from oarlock.api.http.header_cache import Heads
+from oarlock.api.http.errors import ApiError, problem_body
+from oarlock.api.http.header_bytes import encode_headers
+from oarlock.api.http.header_cache import HeaderCache
 from oarlock.api.http.http10 import unchunked
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
-from oarlock.api.http.response_writer import SCOPE_KEY, Answering, AnswerWhole, Burst
+from oarlock.api.http.response_writer import SCOPE_KEY, ResponseBatch, ResponseWriter, WriteResponse
 from oarlock.logs import log
 
 SWEEP_SECONDS = 1.0
@@ -59,18 +59,18 @@ UNTIL_CLOSED = "oarlock.until_closed"
 """An application puts this into the scope of a request that it answers until the client closes its sending side."""
 
 
-class DirectApp(Protocol):
+class FastPathApp(Protocol):
     """An application that serves some requests by a callback, without a task for each."""
 
-    def takes(self, scope: Scope) -> bool:
+    def has_fast_path(self, scope: Scope) -> bool:
         """Asked at the end of the head. Only of requests with a small body, which is gathered first."""
         ...
 
-    def knows(self, scope: Scope) -> bool:
+    def knows_caller(self, scope: Scope) -> bool:
         """Does it still know who sends this? It has taken a request with the same head before."""
         ...
 
-    def direct(self, scope: Scope, body: bytes, answer: AnswerWhole) -> None:
+    def serve_fast(self, scope: Scope, body: bytes, answer: WriteResponse) -> None:
         """Sees to it that `answer` is called once, now or later. Raises nothing: the parser stands below. The scope is
         another request's as soon as it returns."""
         ...
@@ -81,15 +81,15 @@ class BoundedProtocol(HttpToolsProtocol):
 
     # Attribute access is slower in objects with more than 30 attributes. Slots do not count towards that limit.
     __slots__ = (
-        *("active", "answering", "body_since", "direct", "ended", "gathering", "head_bytes", "head_since"),
+        *("active", "answering", "body_since", "fast_app", "ended", "gathering", "head_bytes", "head_since"),
         *("idle_since", "on_drained", "parting", "stalled_since", "unlike"),
     )
 
     limits: Limits
     rejected: dict[str, int]  # by reason, for the metrics
     resting: dict[BoundedProtocol, None]  # those of the port with nothing under way, idle longest first
-    heads: Heads  # that requests of the port have had
-    burst: Burst  # the port's
+    heads: HeaderCache  # that requests of the port have had
+    burst: ResponseBatch  # the port's
 
     def __init__(
         self,
@@ -107,17 +107,17 @@ class BoundedProtocol(HttpToolsProtocol):
         self.idle_since: float | None = None  # nothing is under way since then
         self.head_bytes = 0
         self.active: RequestResponseCycle | None = None
-        self.direct: DirectApp | None = cast(DirectApp, config.app) if hasattr(config.app, "direct") else None
+        self.fast_app: FastPathApp | None = cast(FastPathApp, config.app) if hasattr(config.app, "serve_fast") else None
         self.on_drained: Callable[[], None] | None = None  # of a stream that others write to
-        self.gathering: RequestResponseCycle | None = None  # for `direct`: its body is not whole yet
-        self.answering: Answering | None = None  # of the last request that was served directly
+        self.gathering: RequestResponseCycle | None = None  # for `serve_fast`: its body is not whole yet
+        self.answering: ResponseWriter | None = None  # of the last request that was served directly
         self.unlike = 0  # requests in a row whose head was new
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
         if len(self.connections) > self.limits.max_connections and not self._make_room():
             why = f"this member serves {self.limits.max_connections} connections a port: close some, or use another"
-            self.end("too_many_connections", ApiError(503, "too_many_connections", why, retryable=True))
+            self.end("too_many_connections", ApiError("too_many_connections", why, retryable=True))
             return
         self.head_since = self.loop.time()
         self._rest()
@@ -135,7 +135,7 @@ class BoundedProtocol(HttpToolsProtocol):
         if rested and self.answering is not None:
             known = self.heads.find(data)
             fits = not self.flow.write_paused and len(data) <= self.limits.max_head_bytes
-            if known is not None and fits and self.direct is not None and self.direct.knows(known[0]):
+            if known is not None and fits and self.fast_app is not None and self.fast_app.knows_caller(known[0]):
                 self._repeat(self.answering, known[0], known[1])
                 return
         answering = self.answering
@@ -144,7 +144,7 @@ class BoundedProtocol(HttpToolsProtocol):
             self.unlike += 1
             self.heads.remember(data, self.answering.scope)
 
-    def _repeat(self, answering: Answering, scope: Scope, body: bytes) -> None:
+    def _repeat(self, answering: ResponseWriter, scope: Scope, body: bytes) -> None:
         """A request with a known head, on a connection where the last one of its kind has been answered."""
         self.idle_since = None
         self.resting.pop(self, None)
@@ -152,7 +152,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.active = self.cycle = answering.again(self.server_state.default_headers)
         # Writes gain nothing in a burst. Python calls a method faster than an object.
         answer = partial(self.burst.add, answering) if scope["method"] == "GET" else answering.__call__
-        self.direct.direct(scope, body, answer)  # type: ignore[union-attr]  # as the one before
+        self.fast_app.serve_fast(scope, body, answer)  # type: ignore[union-attr]  # as the one before
 
     def _parse(self, data: bytes) -> None:
         head_only = self.head_since is not None
@@ -259,21 +259,21 @@ class BoundedProtocol(HttpToolsProtocol):
             return
         if self.scheme == "https":
             cycle.scope[CERTIFICATE] = self.transport.get_extra_info("peercert")  # type: ignore[literal-required]
-        cycle.scope[SCOPE_KEY] = Answering(cycle)  # type: ignore[literal-required]  # ASGI lets servers add keys
+        cycle.scope[SCOPE_KEY] = ResponseWriter(cycle)  # type: ignore[literal-required]  # ASGI lets servers add keys
         if cycle.scope["http_version"] == "1.0":
             app = unchunked(app, cycle)
         super()._start_asgi_task(cycle, app)
 
     def _goes_directly(self, cycle: RequestResponseCycle) -> bool:
-        if self.direct is None or cycle.waiting_for_100_continue or (cycle.more_body and cycle is not self.cycle):
+        if self.fast_app is None or cycle.waiting_for_100_continue or (cycle.more_body and cycle is not self.cycle):
             return False
         # Its answer must find room: a client that takes none of those before is made to wait, the usual way.
-        return not cycle.flow.write_paused and self.direct.takes(_mutable(cycle))
+        return not cycle.flow.write_paused and self.fast_app.has_fast_path(_mutable(cycle))
 
     def _serve_directly(self, cycle: RequestResponseCycle) -> None:
-        if self.direct is not None and not cycle.disconnected:
-            self.answering = Answering(cycle)
-            self.direct.direct(_mutable(cycle), bytes(cycle.body), self.answering)
+        if self.fast_app is not None and not cycle.disconnected:
+            self.answering = ResponseWriter(cycle)
+            self.fast_app.serve_fast(_mutable(cycle), bytes(cycle.body), self.answering)
 
     def on_body(self, body: bytes) -> None:
         if not self.ended:
@@ -336,18 +336,18 @@ class BoundedProtocol(HttpToolsProtocol):
             self.transport.close()
         elif self.head_since is not None and now - self.head_since > limits.head_seconds:
             why = f"the request's head was not complete after {limits.head_seconds:g} s"
-            self.end("slow_head", ApiError(408, "request_timeout", why, retryable=True))
+            self.end("slow_head", ApiError("request_timeout", why, retryable=True))
         elif self.body_since is not None and now - self.body_since > limits.body_seconds:
             if self.flow.read_paused:  # the body waits for us, not we for it
                 return
             if self.cycle is not None and OWN_TIME in self.cycle.scope:
                 return
             why = f"the request's body was not complete after {limits.body_seconds:g} s"
-            self.end("slow_body", ApiError(408, "request_timeout", why, retryable=True))
+            self.end("slow_body", ApiError("request_timeout", why, retryable=True))
 
     def _head_too_large(self) -> None:
         why = f"the request line and headers have more than {self.limits.max_head_bytes} bytes"
-        self.end("head_too_large", ApiError(431, "headers_too_large", why))
+        self.end("head_too_large", ApiError("headers_too_large", why))
 
     def end(self, reason: str, error: ApiError) -> None:
         """Drops all further input and closes the connection. `error` is sent only if the client will take it for the
@@ -363,8 +363,8 @@ class BoundedProtocol(HttpToolsProtocol):
             return
         answered = self.active is not None and self.active.more_body and self.active.response_started
         if not answered and not self.transport.is_closing():
-            body = body_of(error)
-            head = [STATUS_LINE[error.status], lines_of(self.server_state.default_headers)]
+            body = problem_body(error)
+            head = [STATUS_LINE[error.status], encode_headers(self.server_state.default_headers)]
             head += [b"content-type: application/problem+json\r\n"]
             head += [b"content-length: %d\r\n" % len(body), b"connection: close\r\n\r\n", body]
             self.transport.write(b"".join(head))
@@ -413,11 +413,11 @@ def protocol_for(limits: Limits, rejected: dict[str, int]) -> type[BoundedProtoc
     """A protocol class for one port; `rejected` counts, by reason, what it turned away."""
     for reason in REASONS:
         rejected.setdefault(reason, 0)
-    port = {"limits": limits, "rejected": rejected, "resting": {}, "heads": Heads(), "burst": Burst()}
+    port = {"limits": limits, "rejected": rejected, "resting": {}, "heads": HeaderCache(), "burst": ResponseBatch()}
     return type("PortProtocol", (BoundedProtocol,), port)
 
 
-async def sweep_for_ever(state: ServerState) -> None:
+async def sweep_connections(state: ServerState) -> None:
     """Looks at every connection of one server, once a second, until cancelled."""
     loop = asyncio.get_running_loop()
     while True:

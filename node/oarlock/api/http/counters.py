@@ -14,8 +14,6 @@ class HttpCounts:
         self.requests: dict[tuple[str, int], int] = {}
         self.seconds: dict[str, Histogram] = {}
         self.reading_bytes = 0  # of large bodies that are not whole yet
-        self.watchers = 0  # open watches, and requests that wait for a change or a lock
-        self.watchers_cut_off = 0  # for reading too slowly
         self.rejected: dict[str, dict[str, int]] = {}  # port name -> reason -> connections ended before a request
 
     def add(self, route: str, status: int, seconds: float) -> None:

@@ -1,7 +1,10 @@
-"""Errors as bytes: RFC 9457 problem details, one shape on every port.
+"""Turns errors into RFC 9457 problem details, which have the same form on every port.
 
-* `outcome` is a promise (rule 8): `not_applied` is said only where the write can never take effect.
-* `detail` is a sentence that says what to do. It never repeats what the client sent unescaped or at length.
+`to_problem` is the only place where an error of the service or the runtime becomes an HTTP response. Its status comes
+from the table in `oarlock.error_codes`.
+
+* The outcome `not_applied` guarantees that the write will never take effect (rule 8, truthful outcomes).
+* `detail` tells the user what to do. It never repeats the client's input unescaped or at full length.
 """
 
 from __future__ import annotations
@@ -9,27 +12,35 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
-from oarlock.runtime.errors import Refused
+from oarlock.api.http.json_values import text_or_base64
+from oarlock.error_codes import http_status
+from oarlock.logs import log
+from oarlock.runtime.errors import RequestError
+from oarlock.service import errors as service
+from oarlock.service.deadlines import DeadlineExceeded
 
 Headers = list[tuple[bytes, bytes]]
 
-CONTENT_TYPE = (b"content-type", b"application/problem+json")
+CONTENT_TYPE: Final = (b"content-type", b"application/problem+json")
+CHALLENGE: Final = (b"www-authenticate", b'Bearer realm="oarlock"')
 
 
 class ApiError(Exception):
-    """A request that is answered with a problem. `extra` are further members of its body, `headers` of its head;
-    `revision` is the store's where it said no, 0 if it was not asked."""
+    """An error response. `extra` adds fields to its body. `revision` is the store's, or 0 if it was not involved.
+
+    `status` is only for codes that the table cannot know, such as those of a user's state machine.
+    """
 
     def __init__(
         self,
-        status: int,
         code: str,
         detail: str,
         *,
+        status: int = 0,
         retryable: bool = False,
         outcome: str = "not_applied",
         extra: Mapping[str, Any] | None = None,
@@ -37,7 +48,7 @@ class ApiError(Exception):
         revision: int = 0,
     ) -> None:
         super().__init__(detail)
-        self.status = status
+        self.status = status or http_status(code)
         self.code = code
         self.detail = detail
         self.retryable = retryable
@@ -47,30 +58,80 @@ class ApiError(Exception):
         self.revision = revision
 
 
-class BodyRefused(ApiError):
-    """The rest of the request's body is not read: the connection closes with the answer (`asgi.refuse_body`)."""
+class BodyRejected(ApiError):
+    """The rest of the request's body is not read, so the connection closes after the response (`asgi.reject_body`)."""
 
-    def __init__(self, status: int, code: str, detail: str, *, retryable: bool = False, wait: bool = False) -> None:
+    def __init__(self, code: str, detail: str, *, retryable: bool = False, wait: bool = False) -> None:
         headers = [(b"connection", b"close"), *([(b"retry-after", b"1")] if wait else [])]
-        super().__init__(status, code, detail, retryable=retryable, headers=headers)
+        super().__init__(code, detail, retryable=retryable, headers=headers)
 
 
 def bad_request(detail: str, code: str = "invalid_argument") -> ApiError:
-    return ApiError(400, code, detail)
+    return ApiError(code, detail)
 
 
-def too_large(detail: str) -> BodyRefused:
-    return BodyRefused(413, "request_too_large", detail)
+def too_large(detail: str) -> BodyRejected:
+    return BodyRejected("request_too_large", detail)
 
 
-def timed_out(*, write: bool, seconds: float) -> ApiError:
-    """A write that was handed over may still be applied (rule 8); a read changes nothing."""
-    if write:
-        detail = (
-            f"no answer within {seconds:g} s; the write may have been applied, or may yet be: read before you repeat"
-        )
-        return ApiError(504, "timeout", detail, outcome="unknown")
-    return ApiError(504, "timeout", f"no majority confirmed the read within {seconds:g} s: try again", retryable=True)
+def to_problem(error: Exception, *, writes: bool = False) -> ApiError:
+    """Logs an unexpected error. If the request `writes`, such an error and a timeout have the outcome `unknown`."""
+    if isinstance(error, ApiError):
+        return error
+    if isinstance(error, RequestError):
+        return _from_request_error(error)
+    if isinstance(error, DeadlineExceeded):
+        return _timeout(error.seconds, writes=writes)
+    log.error("request_failed", exc_info=error)
+    detail = "the member failed unexpectedly; its log has the cause"
+    return ApiError("internal", detail, outcome="unknown" if writes else "not_applied")
+
+
+def _from_request_error(error: RequestError) -> ApiError:
+    headers: Headers = [CHALLENGE] if error.code == "unauthenticated" else []
+    if error.retry_after_seconds > 0:
+        headers.append((b"retry-after", b"%d" % max(1, math.ceil(error.retry_after_seconds))))
+    return ApiError(
+        error.code,
+        error.message,
+        status=http_status(error.code, error.variant),
+        retryable=error.retryable,
+        outcome=error.outcome,
+        extra=_fields(error),
+        headers=headers,
+        revision=error.revision if isinstance(error, service.ServiceError) else 0,
+    )
+
+
+def _fields(error: RequestError) -> dict[str, Any]:
+    match error:
+        case service.PreconditionFailed():
+            return {"current_mod_revision": error.current_revision}
+        case service.RevisionCompacted():
+            return {"compact_revision": error.compact_revision}
+        case service.RevisionInFuture():
+            return {"current_revision": error.current_revision}
+        case service.IdempotencyKeyExpired() if error.age_seconds:
+            return {"key_age_seconds": error.age_seconds}
+        case service.WatcherTooSlow():
+            return {"from": error.resume_from}
+    return {"leader": error.leader} if error.leader or error.code == "not_leader" else {}
+
+
+def lock_held(error: service.LockHeld, field: str) -> ApiError:
+    """Adds the holder, whose value is called `owner` for a lock and `value` for an election."""
+    problem = to_problem(error)
+    if error.holder is not None:
+        name, text = text_or_base64(field, error.holder.value)
+        problem.extra = {name: text, "token": error.holder.token}
+    return problem
+
+
+def _timeout(seconds: float, *, writes: bool) -> ApiError:
+    if writes:
+        detail = f"no response within {seconds:g} s; the write may have been applied, or may yet be: read it first"
+        return ApiError("timeout", detail, outcome="unknown")
+    return ApiError("timeout", f"no majority confirmed the read within {seconds:g} s: try again", retryable=True)
 
 
 def after_effect(error: ApiError, *, repeatable: bool) -> ApiError:
@@ -83,22 +144,6 @@ def after_effect(error: ApiError, *, repeatable: bool) -> ApiError:
     return error
 
 
-def from_refused(refused: Refused) -> ApiError:
-    headers: Headers = []
-    if refused.retry_after_seconds > 0:
-        headers.append((b"retry-after", b"%d" % max(1, math.ceil(refused.retry_after_seconds))))
-    extra = {"leader": refused.leader} if refused.leader or refused.status == 421 else {}
-    return ApiError(
-        refused.status,
-        refused.code,
-        refused.why,
-        retryable=refused.retryable,
-        outcome=refused.outcome,
-        extra=extra,
-        headers=headers,
-    )
-
-
 def title_of(status: int) -> str:
     try:
         return HTTPStatus(status).phrase
@@ -106,8 +151,8 @@ def title_of(status: int) -> str:
         return "Error"
 
 
-def body_of(error: ApiError) -> bytes:
-    """The JSON of a problem; `wire.problem.Problem` is its model."""
+def problem_body(error: ApiError) -> bytes:
+    """Returns the JSON of a problem. `wire.problem.Problem` is its model."""
     return msgspec.json.encode(
         {
             "type": "about:blank",

@@ -1,10 +1,10 @@
-"""A small write, or the read of a key, without a task of its own: the overhead of a request, halved.
+"""Serves a small write, a keepalive or the read of a key without a task, which halves the overhead of a request.
 
-    head and body parsed --> command proposed --> [disks, quorum, machine] --> result: the answer is written at once
+    request parsed --> operation started --> [disks, quorum, state machine] --> the result's callback writes the
+    response
 
-The driver hands a result to whoever waits. Here that is not a future, which would wake a task a turn later, but an
-object that writes the answer. Three rules: nothing that goes wrong here leaves this module, since the parser or the
-driver stands below; every request gets one answer; what is said is what the application says.
+A future would wake a task one loop iteration later. `FastRequest` takes its place and writes the response immediately.
+It runs inside the parser or the driver, so no exception may leave it. It responds exactly once.
 """
 
 from __future__ import annotations
@@ -14,37 +14,36 @@ from time import perf_counter
 from typing import Any, Protocol, TypeAlias
 
 from oarlock.api.http.asgi import NO_STORE, Scope
-from oarlock.api.http.auth import RequestHeaders
 from oarlock.api.http.counters import OTHER
-from oarlock.api.http.deadlines import Deadlines
-from oarlock.api.http.errors import CONTENT_TYPE, ApiError, body_of, from_refused, timed_out
-from oarlock.api.http.header_bytes import Lines, lines_of
-from oarlock.api.http.response_writer import AnswerWhole
+from oarlock.api.http.errors import CONTENT_TYPE, problem_body, to_problem
+from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
+from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
+from oarlock.api.http.response_writer import WriteResponse
 from oarlock.logs import log
-from oarlock.machine import Result
-from oarlock.runtime.errors import Refused
+from oarlock.service.deadlines import DeadlineExceeded, Deadlines
+from oarlock.service.types import Prepared
 
 MAX_BODY_BYTES = 16 << 10
-"""Larger bodies go the usual way: uvicorn reads no more than 64 KiB of a body until somebody takes them."""
+"""Larger bodies take the ASGI path, because uvicorn buffers only 64 KiB of a body until the application reads it."""
 
-NO_HEADERS = RequestHeaders()
+Response: TypeAlias = tuple[int, HeaderBytes, bytes, int]
+"""The status, the headers, the body, and the revision that the response reports, or 0."""
+
+PreparedCall: TypeAlias = tuple[Prepared[Any], Callable[[Any], Response]]
+"""An operation of the service, and the function that encodes its result. Both paths serve a route from this pair."""
 
 
-Answer: TypeAlias = tuple[int, Lines, bytes, int]
-"""Status, headers, body, and the revision of the state that it tells of, or 0."""
-
-
-class Says(Protocol):
-    """What is asked of the application."""
+class FastPathOwner(Protocol):
+    """What a FastRequest needs from its application."""
 
     deadlines: Deadlines
     count: Callable[[str, int, float], None]  # route, status, seconds
 
-    def common_lines(self, request_headers: RequestHeaders, revision: int) -> Lines: ...
+    def common_lines(self, request_headers: RequestHeaders, revision: int) -> HeaderBytes: ...
 
 
 def is_small(scope: Scope) -> bool:
-    """Does the head announce a body that may be kept in memory until it is whole?"""
+    """Returns True if the request announces a body that can be buffered until it is complete."""
     length = b""
     for name, value in scope["headers"]:
         if name == b"content-length":
@@ -53,60 +52,54 @@ def is_small(scope: Scope) -> bool:
 
 
 def has_no_body(scope: Scope) -> bool:
-    told = [value for name, value in scope["headers"] if name in (b"content-length", b"transfer-encoding")]
-    return not told or told == [b"0"]
+    announced = [value for name, value in scope["headers"] if name in (b"content-length", b"transfer-encoding")]
+    return not announced or announced == [b"0"]
 
 
-def _nothing(result: Any) -> Answer:
-    raise AssertionError("what was refused has no result")
+class FastRequest:
+    """A request that waits for its result. It implements `service.consensus.Callback`."""
 
+    __slots__ = ("_app", "_done", "_since", "_write_response", "encode", "finish", "headers", "route", "writes")
 
-class DirectAnswer:
-    """A request that waits for its result. To the driver and to the deadlines it is what a future would be."""
+    finish: Callable[[Any], Any]  # These two are set before the operation starts.
+    encode: Callable[[Any], Response]
 
-    __slots__ = ("_answer", "_app", "_done", "_since", "headers", "route", "says", "writes")
-
-    def __init__(self, app: Says, answer: AnswerWhole) -> None:
-        self._app, self._answer = app, answer
+    def __init__(self, app: FastPathOwner, write_response: WriteResponse) -> None:
+        self._app, self._write_response = app, write_response
         self._since = perf_counter()
         self._done = False
         self.headers = NO_HEADERS
         self.route = OTHER
         self.writes = True
-        self.says: Callable[[Any], Answer] = _nothing  # of a write's result, or of the index at which a read may begin
 
     def done(self) -> bool:
         return self._done
 
-    def set_result(self, result: Result | int) -> None:
+    def set_result(self, result: Any) -> None:
         try:
-            status, lines, body, revision = self.says(result)
-        except Exception as e:
-            self.set_exception(e)
+            status, lines, body, revision = self.encode(self.finish(result))
+        except Exception as error:
+            self.set_exception(error)
         else:
-            self._write(status, lines + self._app.common_lines(self.headers, revision), body)
+            self._respond(status, lines + self._app.common_lines(self.headers, revision), body)
 
     def set_exception(self, error: Exception) -> None:
-        if isinstance(error, Refused):
-            error = from_refused(error)
-        elif not isinstance(error, ApiError):
-            log.error("request_failed", exc_info=error)
-            why = "the member failed at this request; its log says why"
-            error = ApiError(500, "internal", why, outcome="unknown" if self.writes else "not_applied")
-        lines = self._app.common_lines(self.headers, error.revision)
-        self._write(error.status, lines + lines_of([CONTENT_TYPE, NO_STORE, *error.headers]), body_of(error))
+        problem = to_problem(error, writes=self.writes)
+        lines = self._app.common_lines(self.headers, problem.revision)
+        lines += encode_headers([CONTENT_TYPE, NO_STORE, *problem.headers])
+        self._respond(problem.status, lines, problem_body(problem))
 
     def cancel(self, msg: object = None) -> None:
-        """Its time is over."""
-        self.set_exception(timed_out(write=self.writes, seconds=self._app.deadlines.seconds))
+        """The deadline has passed."""
+        self.set_exception(DeadlineExceeded(self._app.deadlines.seconds))
 
-    def _write(self, status: int, lines: Lines, body: bytes) -> None:
+    def _respond(self, status: int, lines: HeaderBytes, body: bytes) -> None:
         if self._done:
-            return  # what is written now would be the answer to the next request of the connection
+            return  # The client would take a second response for that of its next request.
         self._done = True
         self._app.deadlines.forget(self)
         try:
-            if not self._answer(status, lines, body, False):
+            if not self._write_response(status, lines, body, False):
                 log.error("answer_not_written")
             self._app.count(self.route, status, perf_counter() - self._since)
         except Exception:

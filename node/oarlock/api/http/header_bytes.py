@@ -11,19 +11,19 @@ from typing import TypeAlias
 from oarlock.api.http.asgi import JSON, NO_STORE
 from oarlock.api.http.errors import Headers
 
-Lines: TypeAlias = bytes
+HeaderBytes: TypeAlias = bytes
 """`name: value` and CRLF, for each header. No value holds a line break."""
 
 
-def lines_of(headers: Iterable[tuple[bytes, bytes]]) -> Lines:
+def encode_headers(headers: Iterable[tuple[bytes, bytes]]) -> HeaderBytes:
     return b"".join([b"%s: %s\r\n" % header for header in headers])
 
 
-def pairs_of(lines: Lines) -> Headers:
+def decode_headers(lines: HeaderBytes) -> Headers:
     return [line.partition(b": ")[::2] for line in lines.splitlines()]
 
 
-JSON_LINE = lines_of([JSON])
-NO_STORE_LINE = lines_of([NO_STORE])
+JSON_LINE = encode_headers([JSON])
+NO_STORE_LINE = encode_headers([NO_STORE])
 UNCACHED_JSON = JSON_LINE + NO_STORE_LINE
 ETAG_LINE = b'etag: "%d"\r\n'

@@ -25,12 +25,12 @@ ALWAYS_NEW: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparen
 
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
 
-Shape: TypeAlias = tuple[bytes, bytes, bytes, bytes | None]
+RequestShape: TypeAlias = tuple[bytes, bytes, bytes, bytes | None]
 """All of a request but its key and its body: method, route, and the rest of the head before and after the body's
 length. None: the head tells no length, and there is no body."""
 
 
-def cut(data: bytes) -> tuple[Shape, bytes, bytes] | None:
+def cut(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
     """Shape, path and body, which together determine every byte of `data`. Whether that is a request, and one request
     alone, only the parser says."""
     try:
@@ -45,11 +45,11 @@ def cut(data: bytes) -> tuple[Shape, bytes, bytes] | None:
     return (method, route[1], before, after if length else None), path, body
 
 
-class Heads:
+class HeaderCache:
     """Of one port. Requests of one shape use one scope, one after the other: `raw_path` is the current one's."""
 
     def __init__(self) -> None:
-        self._known: dict[Shape, Scope] = {}
+        self._known: dict[RequestShape, Scope] = {}
 
     def find(self, data: bytes) -> tuple[Scope, bytes] | None:
         """The scope and the body of the request that `data` is, if its head is known."""
@@ -73,7 +73,7 @@ class Heads:
         self._known[found[0]] = dict(scope)
 
 
-def _is_plain(shape: Shape, names: list[bytes]) -> bool:
+def _is_plain(shape: RequestShape, names: list[bytes]) -> bool:
     """Is it worth keeping, and was it cut at the whole number of its Content-Length, not in another header?"""
     method, _, before, after = shape
     if method not in (b"GET", b"PUT", b"POST") or not before.startswith(b"HTTP/1.1\r\n"):

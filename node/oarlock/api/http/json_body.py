@@ -8,7 +8,12 @@
 from __future__ import annotations
 
 import json
-from typing import Any, Final
+import re
+from collections.abc import Mapping
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec import Struct
 
 from oarlock.api.http.errors import bad_request
 
@@ -16,7 +21,7 @@ MOST_PARTS: Final = 8192
 """Objects and strings together. A batch of 1,000 operations has 7,000 at most, a transaction of 128 fewer."""
 
 
-class NamedTwice(ValueError):
+class DuplicateKey(ValueError):
     """A sentence, with the member's name."""
 
 
@@ -32,7 +37,7 @@ def check_size(body: bytes) -> None:
         raise bad_request("the body has more objects and strings than any call takes: send it in several requests")
 
 
-def check_names(body: bytes) -> None:
+def check_duplicate_keys(body: bytes) -> None:
     """Of a body that has been parsed. Raises 400 if an object has two members of one name."""
     if b"\\" not in body:
         strings = body.split(b'"')[1::2]
@@ -45,7 +50,7 @@ def check_names(body: bytes) -> None:
 
 
 def loads(text: str) -> Any:
-    """As `json.loads`. Raises NamedTwice, too."""
+    """As `json.loads`. Raises DuplicateKey, too."""
     return _decoder.decode(text)
 
 
@@ -54,8 +59,31 @@ def _once(members: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(made) < len(members):
         names = [name for name, _ in members]
         twice = next(name for name in made if names.count(name) > 1)
-        raise NamedTwice(f"an object has two members {twice[:64]!r}: give one")
+        raise DuplicateKey(f"an object has two members {twice[:64]!r}: give one")
     return made
 
 
 _decoder = json.JSONDecoder(object_pairs_hook=_once)
+
+
+T = TypeVar("T", bound=Struct)
+_NO_TYPES: Mapping[str, type[Struct]] = {}
+
+
+def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] = _NO_TYPES) -> T:
+    """Decodes a body as JSON, whatever its Content-Type is. An empty body is `{}`. Raises 400.
+
+    For an unknown field, the error lists the known ones. `inner` gives the types of the objects in the body's lists.
+    """
+    check_size(body)
+    try:
+        found = msgspec.json.decode(body.strip() or b"{}", type=shape)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:
+        why = str(e)
+        if "unknown field" in why:
+            within = re.search(r"(\w+)\[[^]]*\]`$", why)
+            kind: type[Struct] = inner.get(within[1], shape) if within and not why.endswith(".txn`") else shape
+            why += f"; known are {', '.join(field.encode_name for field in msgspec.structs.fields(kind))}"
+        raise bad_request(f"the body: {why}") from None
+    check_duplicate_keys(body)
+    return found

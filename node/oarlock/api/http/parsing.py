@@ -15,6 +15,7 @@ from urllib.parse import unquote_to_bytes
 
 from oarlock.api.http.errors import ApiError, bad_request, too_large
 from oarlock.api.http.limits import Limits
+from oarlock.service.types import Freshness
 
 MAX_PARAMETERS = 32
 MAX_REVISION = 2**63 - 1
@@ -85,14 +86,12 @@ def decimal(parameters: Mapping[str, bytes], name: str) -> float:
         raise bad_request(f"the query parameter {name!r} takes a number") from None
 
 
-def stale_allowed(parameters: Mapping[str, bytes]) -> bool:
-    """Is `consistency=stale` asked for? Linearizable is the default."""
-    value = parameters.get("consistency")
-    if value is None or value == b"linearizable":
-        return False
-    if value == b"stale":
-        return True
-    raise bad_request("the query parameter 'consistency' takes linearizable (the default) or stale")
+def freshness_of(parameters: Mapping[str, bytes]) -> Freshness:
+    """Parses `consistency` and `min_revision`."""
+    consistency = parameters.get("consistency", b"linearizable")
+    if consistency not in (b"linearizable", b"stale"):
+        raise bad_request("the query parameter 'consistency' takes linearizable (the default) or stale")
+    return Freshness(consistency == b"stale", number(parameters, "min_revision", 1, MAX_REVISION))
 
 
 def decode_base64(value: bytes, what: str) -> bytes:
@@ -161,5 +160,5 @@ def request_id(value: bytes) -> bytes:
 def content_length(value: bytes) -> int:
     """The announced size of a body. uvicorn's parser has refused what is no number already."""
     if not value.isdigit():
-        raise ApiError(400, "invalid_argument", "Content-Length is not a number")
+        raise ApiError("invalid_argument", "Content-Length is not a number")
     return int(value)

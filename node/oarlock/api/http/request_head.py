@@ -30,7 +30,7 @@ def head_error(method: bytes, version: str, headers: Headers) -> ApiError | None
     # The parser removes the chunks and nothing else. It rejects a list that does not end with them (RFC 9112, 6.1).
     if codings and codings[-1] == b"chunked" and set(codings[:-1]) - {b"identity", b""}:
         why = "only the transfer coding `chunked` is supported: send the body without any other Transfer-Encoding"
-        return ApiError(501, "unsupported_transfer_encoding", why)
+        return ApiError("unsupported_transfer_encoding", why)
     return None
 
 

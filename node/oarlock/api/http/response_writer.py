@@ -19,25 +19,25 @@ from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCy
 from oarlock import system
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.errors import Headers
-from oarlock.api.http.header_bytes import Lines, lines_of
+from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.logs import log
 
 SCOPE_KEY = "oarlock.answer"
 STREAM_KEY = "oarlock.stream"
-"""Where the application leaves `Answering.stream` for a handler that wants it."""
+"""Where the application leaves `ResponseWriter.stream` for a handler that wants it."""
 
 STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10
 """What a stream keeps for a client that does not read, before it counts as paused; and what the kernel does."""
 
 BURST_BODY_BYTES = 4 << 10
-"""A larger answer goes out at once, so that a `Burst` holds little for each connection (rule 33)."""
+"""A larger answer goes out at once, so that a `ResponseBatch` holds little for each connection (rule 33)."""
 
-AnswerWhole: TypeAlias = Callable[[int, Lines, bytes, bool], bool]
+WriteResponse: TypeAlias = Callable[[int, HeaderBytes, bytes, bool], bool]
 """(status, headers, body, head only) -> written. False: nothing has been done."""
 
 
-class Stream(Protocol):
+class ResponseStream(Protocol):
     """An answer without end. It is written to from anywhere on the loop, and never waits."""
 
     on_drained: Callable[[], None]  # called when a paused client goes on
@@ -52,14 +52,14 @@ class Stream(Protocol):
         """`whole`: the last message was complete; else the client sees that the answer broke off."""
 
 
-class Answering:
+class ResponseWriter:
     """For one request."""
 
     __slots__ = ("_cycle", "_date", "_repeated")
 
     def __init__(self, cycle: RequestResponseCycle) -> None:
         self._cycle = cycle
-        self._date = lines_of(cycle.default_headers)
+        self._date = encode_headers(cycle.default_headers)
         self._repeated = False
 
     @property
@@ -73,10 +73,10 @@ class Answering:
         cycle.response_started = cycle.response_complete = False
         self._repeated = True
         if default_headers is not cycle.default_headers:  # uvicorn makes a new list once a second, with the date
-            cycle.default_headers, self._date = default_headers, lines_of(default_headers)
+            cycle.default_headers, self._date = default_headers, encode_headers(default_headers)
         return cycle
 
-    def __call__(self, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+    def __call__(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
         """Does what `RequestResponseCycle.send` does for a start and a last body."""
         cycle = self._cycle
         if cycle.response_started or cycle.flow.write_paused:
@@ -86,7 +86,7 @@ class Answering:
             self._finish()
         return True
 
-    def _begin(self, status: int, lines: Lines, body: bytes, head: bool) -> bytes:
+    def _begin(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bytes:
         """The answer's bytes. The caller writes them in this turn of the loop, and calls `_finish`."""
         cycle = self._cycle
         cycle.response_started = cycle.response_complete = True
@@ -115,20 +115,20 @@ class Answering:
         cycle.transport.write(b"%x\r\n%s\r\n" % (len(data), data))
         return True
 
-    def stream(self) -> Stream:
+    def stream(self) -> ResponseStream:
         return _Stream(self._cycle)
 
 
-class Burst:
+class ResponseBatch:
     """Small answers of one turn of the loop, to several connections. The next turn writes them back to back.
 
     Python and the kernel push each other out of the processor's caches. So a member serves about a sixth more reads if
     it makes all answers first, and all system calls then. To its connection, a queued answer is still under way."""
 
     def __init__(self) -> None:
-        self._queued: list[tuple[Answering, int, Lines, bytes]] = []
+        self._queued: list[tuple[ResponseWriter, int, HeaderBytes, bytes]] = []
 
-    def add(self, answering: Answering, status: int, lines: Lines, body: bytes, head: bool) -> bool:
+    def add(self, answering: ResponseWriter, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
         """Like calling `answering`, for a request that nothing else answers."""
         if head or len(body) > BURST_BODY_BYTES:
             return answering(status, lines, body, head)
@@ -179,7 +179,7 @@ class _Stream:
         protocol.on_drained = self._drained  # type: ignore[attr-defined]  # of api/http/connection.py
         cycle.response_started = True
         cycle.waiting_for_100_continue = False
-        lines = lines_of([*cycle.default_headers, *headers])
+        lines = encode_headers([*cycle.default_headers, *headers])
         last = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
         cycle.transport.write(b"".join((STATUS_LINE[200], lines, last)))
 

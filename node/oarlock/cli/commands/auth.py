@@ -30,7 +30,7 @@ from oarlock.cli.options import (
     TokenFileOption,
 )
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
-from oarlock.wire.auth import AccessAnswer, TokenName, TokensAnswer
+from oarlock.wire.auth import AuthResponse, TokenName, TokensResponse
 from oarlock.wire.token import draw_client_token
 
 auth = typer.Typer(help="Access rights: off until you enable them.", no_args_is_help=True)
@@ -118,7 +118,7 @@ def disable(
 
 def _switch(admin: Admin, body: dict[str, Any]) -> None:
     url, _ = admin.leader()
-    admin.post(url, "/admin/access", body, AccessAnswer, what="the change of access rights")
+    admin.post(url, "/admin/access", body, AuthResponse, what="the change of access rights")
 
 
 def _wait(admin: Admin, *, on: bool) -> None:
@@ -196,7 +196,7 @@ def list_tokens(
         show(json_text(response.content))
         return
     rows = [("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES")]
-    for one in TokensAnswer.model_validate_json(response.content).tokens:
+    for one in TokensResponse.model_validate_json(response.content).tokens:
         read, write, lock, call = map(words, (one.read, one.write, one.lock, one.call))
         rows.append((one.name, read, write, lock, call, "yes" if one.admin else "", one.expires_at or "never"))
     show(table(rows))

@@ -16,7 +16,7 @@ from oarlock.cli.http import split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, say, show_change
-from oarlock.wire.admin import BootstrapAnswer
+from oarlock.wire.admin import BootstrapResponse
 
 app = typer.Typer(help="Create a cluster, or recover one.", no_args_is_help=True)
 
@@ -83,7 +83,9 @@ def bootstrap(
     admin = Admin.connect([url], token_file, timeout or (30.0 if backup is None else 3600.0))
     body = {"request_id": request, "cluster_id": cluster_id, "min_voters": min_voters}
     if backup is None:
-        answer = admin.post(url, "/admin/bootstrap", body, BootstrapAnswer, what=f"bootstrap (--request-id {request})")
+        answer = admin.post(
+            url, "/admin/bootstrap", body, BootstrapResponse, what=f"bootstrap (--request-id {request})"
+        )
     else:
         with checked(backup, prefix) as source:
             answer = restore(admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens)

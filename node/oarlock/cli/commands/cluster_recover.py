@@ -20,7 +20,7 @@ from oarlock.cli.http import no_answer, no_member, problem_of, unreachable
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, say, show_change
-from oarlock.wire.admin import MemberModel, RecoverAnswer, State, StatusAnswer
+from oarlock.wire.admin import MemberModel, RecoverResponse, State, StatusResponse
 from oarlock.wire.recovery_decision import Judgement, clusters_of, in_force, members_of
 from oarlock.wire.recovery_steps import (
     Call,
@@ -38,7 +38,7 @@ from oarlock.wire.recovery_steps import (
 
 T = TypeVar("T")
 
-Found = Mapping[str, StatusAnswer | Refusal]
+Found = Mapping[str, StatusResponse | Refusal]
 
 
 def recover_cluster(
@@ -97,7 +97,7 @@ def recover_cluster(
                 raise CommandError("nobody can be asked here before the cluster is recovered: add --yes", USAGE)
             done = _recover(admin, lost, gone, start_over=start_over, ask=not yes)
             successor, quarantine = done.cluster_id, done.quarantine
-        elif any(isinstance(one, StatusAnswer) and one.recovered_from for one in found.values()):
+        elif any(isinstance(one, StatusResponse) and one.recovered_from for one in found.values()):
             successor = lost  # by an earlier run of this command, which may not have come to its end
         else:
             why = f"the cluster has a quorum, and {leader} leads: `oarlock member replace` replaces lost members"
@@ -147,7 +147,7 @@ def _call(admin: Admin, call: Call) -> Said:
 
 def _clusters(found: Found) -> tuple[str, str | None]:
     """(the cluster that it is about, and the one that it was recovered as, if it was). Raises CommandError."""
-    statuses = {url: one for url, one in found.items() if isinstance(one, StatusAnswer)}
+    statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     if mixed := _copy_and_original(statuses):
         why = (
             f"{mixed[0]} is a copy and {mixed[1]} is not: give --peer only the addresses of the copy or of the original"
@@ -162,7 +162,7 @@ def _clusters(found: Found) -> tuple[str, str | None]:
     return lost[0], successors.get(lost[0])
 
 
-def _copy_and_original(statuses: Mapping[str, StatusAnswer]) -> tuple[str, str] | None:
+def _copy_and_original(statuses: Mapping[str, StatusResponse]) -> tuple[str, str] | None:
     """Returns the URLs of a copy and of a member that a recovery of this copy must not freeze, if both were named.
 
     A member that has no configuration yet does not know whether it is a copy, so its scope decides.
@@ -191,7 +191,7 @@ def _cancel(
     show_change("", {"cluster_id": lost}, output)
 
 
-def _recover(admin: Admin, lost: str, gone: Collection[str], *, start_over: bool, ask: bool) -> RecoverAnswer:
+def _recover(admin: Admin, lost: str, gone: Collection[str], *, start_over: bool, ask: bool) -> RecoverResponse:
     request_id = str(uuid.uuid4())
     everybody = drive(admin, freeze(request_id, lost, admin.urls))
     if not everybody.frozen:
@@ -253,7 +253,7 @@ def _obstacle(everybody: Everybody, judgement: Judgement) -> str:
 
 def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
     """What is in the way for certain, before anybody is frozen."""
-    here = {url: one for url, one in found.items() if isinstance(one, StatusAnswer)}
+    here = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     of_lost = [one for one in here.values() if one.cluster_id == lost]
     known = {m.id: m for one in of_lost if one.configuration is not None for m in members_of(one.configuration)}
     accounted = {*gone, *(one.node_id for one in of_lost)}
@@ -271,7 +271,7 @@ def _missing(member: MemberModel, why: str | None) -> str:
 def _grow_back(admin: Admin, lost: str, successor: str) -> list[str]:
     """Resets the frozen members, and adds them and all others that are Idle. The voters' ids."""
     found = drive(admin, survey(admin.urls))
-    statuses = {url: one for url, one in found.items() if isinstance(one, StatusAnswer)}
+    statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     frozen = {url: one.node_id for url, one in statuses.items() if one.cluster_id == lost and one.state is State.FROZEN}
     learners = {m.peer_url for one in statuses.values() if one.configuration for m in one.configuration.learners}
     for url, done in drive(admin, reset(frozen, successor)).items():

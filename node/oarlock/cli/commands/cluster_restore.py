@@ -14,19 +14,19 @@ from oarlock.cli.admin_client import Admin
 from oarlock.cli.backup_file import Backup
 from oarlock.cli.http import check_port, error_of, no_answer, problem_of, unreachable
 from oarlock.cli.output import UNKNOWN, CommandError, say
-from oarlock.wire.admin import BootstrapAnswer, RestoreModel, State, StatusAnswer
+from oarlock.wire.admin import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
 def restore(
     admin: Admin, url: str, backup: Backup, body: dict[str, Any], *, prefix: str, keep_tokens: bool
-) -> BootstrapAnswer:
+) -> BootstrapResponse:
     """`body`: of a bootstrap without a backup. Raises CommandError, also where the new cluster holds something else."""
     found = backup.found
     say(f"the backup is whole: {found.survey.keys} keys{f' that begin with {prefix!r}' if prefix else ''}")
     _send(admin, url, backup)
     wanted = RestoreModel(digest=backup.sha256, prefix=prefix, keep_tokens=keep_tokens).model_dump()
     what = f"restoring (--request-id {body['request_id']})"
-    answer = admin.post(url, "/admin/bootstrap", {**body, "restore": wanted}, BootstrapAnswer, what=what)
+    answer = admin.post(url, "/admin/bootstrap", {**body, "restore": wanted}, BootstrapResponse, what=what)
     restored = answer.restored
     if restored is None or (restored.keys, restored.content_hash) != found.survey:
         text = f"{answer.node_id} has begun a cluster, but not with what the backup holds: reset it, and try again"
@@ -57,6 +57,6 @@ def _send(admin: Admin, url: str, backup: Backup) -> None:
             raise error_of(response, write=True, at=url)
 
 
-def _too_old(url: str, status: StatusAnswer) -> CommandError:
+def _too_old(url: str, status: StatusResponse) -> CommandError:
     text = f"{url} runs version {status.version}, which cannot restore a backup: update that member first"
     return CommandError(text, reason="member_outdated")

@@ -35,7 +35,7 @@ from oarlock.cli.process.parent_death import Children
 from oarlock.cli.process.token_reload import read_token
 from oarlock.stdio import printable
 from oarlock.tls import CA_VARIABLE, Mode, TlsFiles
-from oarlock.wire.admin import BootstrapAnswer, State, StatusAnswer
+from oarlock.wire.admin import BootstrapResponse, State, StatusResponse
 
 if TYPE_CHECKING:
     from oarlock.typed import Machine
@@ -250,12 +250,12 @@ class _Cluster:
                 if self._ends == ends:
                     raise
 
-    def _join(self, admin: Admin, statuses: list[StatusAnswer]) -> None:
+    def _join(self, admin: Admin, statuses: list[StatusResponse]) -> None:
         """Bootstraps one member if all are Idle, then adds those that belong to no cluster yet."""
         newcomers = [s for s in statuses if s.state is State.IDLE]
         if len(newcomers) == len(statuses):
             body = {"request_id": secrets.token_hex(8), "cluster_id": "dev", "min_voters": len(statuses)}
-            admin.post(self._processes[0].peer_url, "/admin/bootstrap", body, BootstrapAnswer, what="the bootstrap")
+            admin.post(self._processes[0].peer_url, "/admin/bootstrap", body, BootstrapResponse, what="the bootstrap")
             newcomers = newcomers[1:]
         if newcomers:
             admin.change(adding([member_of(s, promote=True) for s in newcomers]))
@@ -264,7 +264,7 @@ class _Cluster:
         for status in statuses:  # which may be elsewhere than the last time
             admin.change(moving(member_of(status, promote=True)))
 
-    def _wait_for(self, admin: Admin, process: Process) -> StatusAnswer:
+    def _wait_for(self, admin: Admin, process: Process) -> StatusResponse:
         """Until the member has read its log and says what it is. One that refuses to start is not started again."""
         while time.monotonic() < admin.deadline:
             code = process.child.poll() if process.child is not None else None

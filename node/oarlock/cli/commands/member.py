@@ -20,10 +20,10 @@ from oarlock.wire.admin import (
     NODE_ID,
     ConfigurationModel,
     MemberModel,
-    ResetAnswer,
+    ResetResponse,
     State,
-    StatusAnswer,
-    TransferAnswer,
+    StatusResponse,
+    TransferResponse,
 )
 
 app = typer.Typer(help="Show and change the members of a cluster.", no_args_is_help=True)
@@ -83,7 +83,7 @@ def status(
         raise next(answer for answer in answers.values() if isinstance(answer, CommandError))
     if output is Output.JSON:
         statuses = {
-            without_credentials(url): answer.model_dump(mode="json") if isinstance(answer, StatusAnswer) else None
+            without_credentials(url): answer.model_dump(mode="json") if isinstance(answer, StatusResponse) else None
             for url, answer in answers.items()
         }
         show(json.dumps(statuses, separators=(",", ":")))
@@ -98,7 +98,7 @@ def status(
                 say(f"{url}: {remark}")
 
 
-def _remarks(status: StatusAnswer) -> list[str]:
+def _remarks(status: StatusResponse) -> list[str]:
     remarks = [status.reason] if status.reason else []
     if status.copied_from is not None and status.state is not State.COPIED:
         remarks.append(f"its data directory is a copy from {status.copied_from}")
@@ -110,34 +110,34 @@ def _remarks(status: StatusAnswer) -> list[str]:
     return remarks
 
 
-def _status_cells(answer: StatusAnswer | CommandError) -> tuple[object, ...]:
+def _status_cells(answer: StatusResponse | CommandError) -> tuple[object, ...]:
     if isinstance(answer, CommandError):
         return ("", "no answer", *[""] * 6)
     numbers = (answer.term, answer.commit_index, answer.applied_index, answer.revision)
     return (answer.node_id, answer.state, answer.role, *numbers, answer.version)
 
 
-def _ask_everybody(admin: Admin) -> dict[str, StatusAnswer | CommandError]:
+def _ask_everybody(admin: Admin) -> dict[str, StatusResponse | CommandError]:
     """Returns the status, or the error, of the given members and of those that their configurations name.
 
     The members are asked concurrently, so that the timeouts of silent members do not add up.
     """
 
-    def ask(url: str) -> StatusAnswer | CommandError:
+    def ask(url: str) -> StatusResponse | CommandError:
         try:
             return admin.status(url)
         except CommandError as e:
             return e
 
-    answers: dict[str, StatusAnswer | CommandError] = {}
+    answers: dict[str, StatusResponse | CommandError] = {}
     urls = list(admin.urls)
     while new := [url for url in dict.fromkeys(urls) if url not in answers]:
         with ThreadPoolExecutor(len(new)) as threads:
             answers |= zip(new, threads.map(ask, new), strict=True)
-        urls = [url for one in answers.values() if isinstance(one, StatusAnswer) for _, url in one.peer_urls()]
+        urls = [url for one in answers.values() if isinstance(one, StatusResponse) for _, url in one.peer_urls()]
     seen: set[tuple[str, str]] = set()
     for url, said in reversed(list(answers.items())):  # a member that was asked at two addresses is shown once
-        if isinstance(said, StatusAnswer):
+        if isinstance(said, StatusResponse):
             if (said.node_id, said.peer_url) in seen:
                 del answers[url]
             seen.add((said.node_id, said.peer_url))
@@ -174,7 +174,7 @@ def add(
     show_change(member.id, {"node_id": member.id}, output)
 
 
-def _newcomer(admin: Admin, url: str) -> StatusAnswer:
+def _newcomer(admin: Admin, url: str) -> StatusResponse:
     """The member at `url`, fit to join: Idle, or on its way into this very cluster by an earlier try."""
     status = admin.status(single_endpoint(url))
     if status.state in (State.REMOVED, State.STALE, State.CORRUPT):
@@ -302,7 +302,7 @@ def transfer(
     admin = Admin.connect(peer, token_file, timeout)
     check_id(admin.configuration(), node_id)
     url, _ = admin.leader()
-    answer = admin.post(url, "/admin/transfer", {"target": node_id}, TransferAnswer, what="the transfer")
+    answer = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the transfer")
     say(f"{answer.leader} leads in term {answer.term}")
     show_change("", answer.model_dump(), output)
 
@@ -331,6 +331,6 @@ def reset(
         raise CommandError(f"{node_id} is no id: the member at {target} is {admin.status(target).node_id}", USAGE)
     # The same request for the same id: a repeat of one that was done gets its answer.
     body = {"request_id": f"cli.{node_id}", "node_id": node_id}
-    answer = admin.post(target, "/admin/reset", body, ResetAnswer, what="the reset")
+    answer = admin.post(target, "/admin/reset", body, ResetResponse, what="the reset")
     say(f"{node_id} is set aside in {answer.quarantine}")
     show_change(answer.node_id, answer.model_dump(), output)

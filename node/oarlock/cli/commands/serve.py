@@ -334,8 +334,8 @@ async def _run(
     modes: list[Mode],
     certificates: Certificates | None,
 ) -> int:
-    from oarlock.api.http.acceptor import Door
-    from oarlock.api.server import Doors, Listeners, Servers, bind
+    from oarlock.api.http.acceptor import TlsPolicy
+    from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
     from oarlock.logs import log
     from oarlock.peers.client import PeerClient
     from oarlock.runtime.host import Host
@@ -352,15 +352,15 @@ async def _run(
         listeners = Listeners(*[bind(address.host, address.port) for address in listen])
     except OSError as e:
         raise CommandError(str(e)) from None
-    host, doors = Host(), Doors()
+    host, doors = Host(), TlsPolicies()
     if certificates is not None:
         present = certificates
         host = Host(peer_client=lambda tokens: PeerClient(tokens, present.now.to_members))
         to_clients, to_openers = lambda: present.now.to_clients, lambda: present.now.to_openers
         contexts = (to_clients, to_openers, to_clients)
-        doors = Doors(
+        doors = TlsPolicies(
             *[
-                Door(mode, context) if mode is not Mode.OFF else None
+                TlsPolicy(mode, context) if mode is not Mode.OFF else None
                 for mode, context in zip(modes, contexts, strict=True)
             ]
         )

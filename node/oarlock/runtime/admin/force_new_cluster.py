@@ -19,7 +19,7 @@ from oarlock.machine.restore import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.admin.reset import Life, begin_again, cease
-from oarlock.runtime.errors import OUTDATED, Refused, disk_refused, out_of_order, stopping
+from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.node_state import Shared
 from oarlock.runtime.replica.divergence import job_length
@@ -50,16 +50,16 @@ async def recover_cluster(node: Shared, life: Life, request_id: str, cluster_id:
             raise stopping()
         if identity.frozen is None or identity.frozen.request_id != request_id:
             why = f"the request {request_id} has not frozen this member, or another one has since"
-            raise Refused("not_frozen", why, status=409, retryable=False)
+            raise RequestError("not_frozen", why, retryable=False)
         if identity.frozen.survivor != identity.node_id:
             why = "this member was not told that its data shall go on: freeze it once more, with itself as the survivor"
-            raise Refused("not_chosen", why, status=409, retryable=False)
+            raise RequestError("not_chosen", why, retryable=False)
         if node.held is None:
-            raise Refused("replaying", "this member is still reading its log: try again shortly", status=503)
+            raise RequestError("replaying", "this member is still reading its log: try again shortly")
         if node.held.failure is not None:
-            raise Refused("unreadable", node.held.failure, status=409, retryable=False)
+            raise RequestError("unreadable", node.held.failure, retryable=False)
         if node.held.last_index == 0:
-            raise Refused("empty", "this member holds nothing of its cluster", status=409, retryable=False)
+            raise RequestError("empty", "this member holds nothing of its cluster", retryable=False)
         effective = f"{cluster_id}+{node.host.token()}"
         me = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
         configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
@@ -80,31 +80,31 @@ async def recover_cluster(node: Shared, life: Life, request_id: str, cluster_id:
 
 
 async def _prepared(node: Shared, configuration: Configuration) -> int:
-    """See `prepare`. Raises Refused."""
+    """See `prepare`. Raises RequestError."""
     try:
         return await asyncio.to_thread(prepare, node.directory, node.machine, configuration, node.settings, node.host)
     except CannotRestore as e:
-        raise Refused("cannot_recover", str(e), status=409, retryable=False) from e
+        raise RequestError("cannot_recover", str(e), retryable=False) from e
     except (WrongState, Corrupt, *OUTDATED) as e:
-        raise Refused("cannot_recover", out_of_order(e).why, status=409, retryable=False) from e
+        raise RequestError("cannot_recover", disabled_by(e).why, retryable=False) from e
     except (OutOfSpace, storage_errors.OutOfSpace) as e:
-        raise Refused("out_of_space", f"there is no room for the new cluster's state: {e}", status=507) from e
+        raise RequestError("out_of_space", f"there is no room for the new cluster's state: {e}") from e
     except OSError as e:
-        raise disk_refused("the new cluster could not be written", e) from e
+        raise disk_error("the new cluster could not be written", e) from e
 
 
 async def _succeed(node: Shared, life: Life, request_id: str, node_id: NodeId, cluster_id: str, access_at: int) -> None:
     """Where the disk refuses in the middle, the process ends: how much of it is done, the next start finds out. Raises
-    Refused."""
+    RequestError."""
     before = node.directory.identity
     async with node.amending:  # or a note that is being saved would bring the old id back
         try:
             scope = node.settings.effective_scope
             await asyncio.to_thread(node.directory.succeed, request_id, node_id, cluster_id, access_at, scope)
         except OSError as e:
-            refused = disk_refused("the new cluster could not take the place of the old one", e)
+            refused = disk_error("the new cluster could not take the place of the old one", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.why}; the next start goes on with it")
+                node.fatal(f"{refused.message}; the next start goes on with it")
             else:
                 begin_again(node, life)
             raise refused from e

@@ -15,7 +15,7 @@ from oarlock.logs import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime import copy_detection
 from oarlock.runtime.admin.reset import Life, begin_again, cease
-from oarlock.runtime.errors import FROZEN, OUTDATED, Refused, disk_refused, out_of_order, stopping
+from oarlock.runtime.errors import FROZEN, OUTDATED, AdminConflict, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.node_state import Shared
 from oarlock.runtime.startup.crash_recovery import drop_states
 from oarlock.runtime.startup.frozen_log import Held, read_held
@@ -32,19 +32,19 @@ class Frozen(NamedTuple):
 async def freeze(node: Shared, life: Life, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
     """Ends all of this member's work until `unfreeze`, or until its cluster is recovered. Another request takes the
     latch over. Whether this one had it before; only then is it noted who the `survivor` shall be, which no later
-    request makes undone. Raises Refused, for a member of another cluster in particular."""
+    request makes undone. Raises RequestError, for a member of another cluster in particular."""
     async with node.life:
         if node.stopping:
             raise stopping()
         identity = node.directory.identity
         if identity.cluster_id is None:
-            raise Refused("idle", "this member belongs to no cluster: it has no vote", status=409, retryable=False)
+            raise AdminConflict("idle", "this member belongs to no cluster: it has no vote", retryable=False)
         if identity.cluster_id != cluster_id:
             why = f"this member belongs to the cluster {identity.cluster_id}, not to {cluster_id}"
-            raise Refused("wrong_cluster", why, status=409, retryable=False)
+            raise RequestError("wrong_cluster", why, retryable=False)
         if node.removed:
             why = "its cluster has removed this member and goes on without it: it has no vote, and nothing to recover"
-            raise Refused("removed", why, status=409, retryable=False)
+            raise AdminConflict("removed", why, retryable=False)
         record = identity.frozen or FreezeRecord("")
         before = record.request_id == request_id
         await _latch(node, FreezeRecord(request_id, (survivor if before else None) or record.survivor))
@@ -56,12 +56,12 @@ async def freeze(node: Shared, life: Life, request_id: str, cluster_id: str, sur
 
 
 async def frozen_by(node: Shared, request_id: str, *, before: bool) -> Frozen:
-    """What this member holds, once it has read its log. Raises Refused."""
+    """What this member holds, once it has read its log. Raises RequestError."""
     while True:
         record = node.directory.identity.frozen
         if node.stopping or record is None or record.request_id != request_id:
             why = "this request froze the member, but the member is stopping or another request followed: ask again"
-            raise Refused("not_frozen", why, status=409, outcome="unknown")
+            raise RequestError("not_frozen", why, outcome="unknown")
         if node.held is not None:
             return Frozen(before, record.survivor, node.held)
         await node.changed.wait()
@@ -70,7 +70,7 @@ async def frozen_by(node: Shared, request_id: str, *, before: bool) -> Frozen:
 async def _latch(node: Shared, record: FreezeRecord) -> None:
     try:
         await node.amend_identity(frozen=record)
-    except Refused:  # a cluster may have lost its quorum to full disks
+    except RequestError:  # a cluster may have lost its quorum to full disks
         with contextlib.suppress(OSError):
             await asyncio.to_thread(node.directory.ballast.release)
         await node.amend_identity(frozen=record)
@@ -89,7 +89,7 @@ async def hold(node: Shared, with_space: Callable[[Callable[[], Awaitable[Held]]
         try:
             held = await with_space(read)
         except (Corrupt, *OUTDATED) as e:
-            found = out_of_order(e)
+            found = disabled_by(e)
             held = Held(failure=found.why, outdated=found.state == "Outdated")
     await copy_detection.examine(node, held.configurations)
     node.held = copy_detection.presented(node, held)
@@ -97,8 +97,8 @@ async def hold(node: Shared, with_space: Callable[[Callable[[], Awaitable[Held]]
 
 
 async def unfreeze(node: Shared, life: Life, request_id: str) -> None:
-    """Back to work, as what it was. Raises Refused once its cluster was recovered here, and for a request that does not
-    hold the latch."""
+    """Back to work, as what it was. Raises RequestError once its cluster was recovered here, and for a request that
+    does not hold the latch."""
     async with node.life:
         identity = node.directory.identity
         frozen, succession = identity.frozen, identity.succession
@@ -106,19 +106,19 @@ async def unfreeze(node: Shared, life: Life, request_id: str) -> None:
             raise stopping()
         if succession is not None and succession.request_id == request_id:
             why = f"it is too late: the cluster was recovered as {identity.cluster_id}"
-            raise Refused("recovered", why, status=409, retryable=False)
+            raise RequestError("recovered", why, retryable=False)
         if frozen is None:
             return
         if frozen.request_id != request_id:
             why = f"this member was frozen by the request {frozen.request_id}, not by {request_id}"
-            raise Refused("frozen_by_another", why, status=409, retryable=False)
+            raise RequestError("frozen_by_another", why, retryable=False)
         await cease(node, life)
         try:
             # The state is a cache: of one that was not marked as whole nobody knows (rule 21).
             await asyncio.to_thread(drop_states, node.directory)
             await node.amend_identity(frozen=None)
         except OSError as e:
-            raise disk_refused("the member is still frozen", e) from e
+            raise disk_error("the member is still frozen", e) from e
         else:
             log.warning("member_unfrozen", request_id=request_id)
         finally:

@@ -18,19 +18,10 @@ from oarlock.raft.errors import Busy, ConfigurationRefused, NotLeader, TransferR
 from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, NodeId
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import Refused, no_leader, not_leader, overloaded, unknown_outcome
+from oarlock.runtime.errors import AdminConflict, RequestError, no_leader, not_leader, overloaded, unknown_outcome
 from oarlock.runtime.node_state import Shared
 from oarlock.storage.errors import OutOfSpace
 from oarlock.storage.identity import BootstrapRecord
-
-CONFIGURATION_STATUS = {
-    "bad_request": 400,
-    "precondition_failed": 412,
-    "not_caught_up": 425,
-    "tombstoned": 409,
-    "address_taken": 409,
-    "would_lose_quorum": 409,
-}
 
 
 async def bootstrap(node: Shared, request_id: str, cluster_id: str, min_voters: int) -> str:
@@ -46,20 +37,20 @@ async def bootstrap(node: Shared, request_id: str, cluster_id: str, min_voters: 
         plan = identity.bootstrap
         same = (plan.request_id, plan.cluster_id, plan.restored) == (request_id, cluster_id, None)
         if not same or identity.cluster_id is None:
-            raise Refused(
-                "already_bootstrapped", "this member was bootstrapped by another request", status=409, retryable=False
+            raise RequestError(
+                "already_bootstrapped", "this member was bootstrapped by another request", retryable=False
             )
         await finish_bootstrap(node)
         return identity.cluster_id
     if identity.cluster_id is not None:
         why = f"this member belongs to cluster {identity.cluster_id} already: only an Idle member can be bootstrapped"
-        raise Refused("not_idle", why, status=409, retryable=False)
+        raise RequestError("not_idle", why, retryable=False)
     if node.driver is None or node.driver.halted:
-        raise Refused("replaying", "this member is still starting: try again shortly", status=503)
+        raise RequestError("replaying", "this member is still starting: try again shortly")
     try:
         await node.driver.begin_log()
     except OutOfSpace:
-        raise Refused("out_of_space", "the disk is full: there is no room for a log", status=507) from None
+        raise RequestError("out_of_space", "the disk is full: there is no room for a log") from None
     effective = f"{cluster_id}+{node.host.token()}"
     plan = BootstrapRecord(request_id, cluster_id, min_voters)
     if not await node.amend_identity(identity, cluster_id=effective, bootstrap=plan):
@@ -72,14 +63,14 @@ async def bootstrap(node: Shared, request_id: str, cluster_id: str, min_voters: 
 async def finish_bootstrap(node: Shared) -> None:
     """Writes the first entry, a configuration of this member alone. Does nothing without an unfinished request.
 
-    Raises Refused; the request stays, and is finished by its repetition or by the housekeeping.
+    Raises RequestError; the request stays, and is finished by its repetition or by the housekeeping.
     """
     async with node.bootstrapping:
         try:
             await _finish_bootstrap(node)
         except OutOfSpace:
             why = "the disk is full: the bootstrap goes on when there is space"
-            raise Refused("out_of_space", why, status=507, outcome="unknown") from None
+            raise RequestError("out_of_space", why, outcome="unknown") from None
 
 
 async def _finish_bootstrap(node: Shared) -> None:
@@ -104,7 +95,8 @@ async def _finish_bootstrap(node: Shared) -> None:
 async def change_configuration(
     node: Shared, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
 ) -> str:
-    """The id of the final configuration, committed. Raises Refused; `unknown` if the time-out came first (rule 14)."""
+    """The id of the final configuration, committed. Raises RequestError; `unknown` if the time-out came first (rule
+    14)."""
     core = _leading(node)
     known = {m.id for group in _groups(core.placed.configuration) for m in group}
     for newcomer in [m for m in [*voters, *learners] if m.id not in known]:
@@ -117,8 +109,7 @@ async def change_configuration(
     except Busy as e:
         raise overloaded(str(e)) from None
     except ConfigurationRefused as e:
-        status = CONFIGURATION_STATUS[e.code]
-        raise Refused(e.code, str(e), status=status, retryable=status in (412, 425)) from None
+        raise RequestError(e.code, str(e), retryable=e.code in ("precondition_failed", "not_caught_up")) from None
     _driver(node).wake()
 
     def final() -> bool:
@@ -134,12 +125,12 @@ async def change_configuration(
         why = "a snapshot replaced the log before the change's fate was seen here: read the configuration"
         raise unknown_outcome("snapshot_installed", why)
     if known_term != term:
-        raise Refused("superseded", "another leader's entry took the change's place: it was not applied", status=409)
+        raise AdminConflict("superseded", "another leader's entry took the change's place: it was not applied")
     return core.committed_placed.id
 
 
 async def transfer(node: Shared, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
-    """(new leader, its term), once this member has heard of it. Raises Refused."""
+    """(new leader, its term), once this member has heard of it. Raises RequestError."""
     core = _leading(node)
     if target == core.node_id:
         return core.node_id, core.term
@@ -148,7 +139,7 @@ async def transfer(node: Shared, target: NodeId, timeout_seconds: float) -> tupl
     except NotLeader as e:
         raise not_leader(e.leader) from None
     except TransferRefused as e:
-        raise Refused("bad_target", str(e), status=409, retryable=False) from None
+        raise RequestError("bad_target", str(e), retryable=False) from None
     _driver(node).wake()
     term = core.term
 
@@ -157,12 +148,12 @@ async def transfer(node: Shared, target: NodeId, timeout_seconds: float) -> tupl
 
     if not await _until(node, moved, timeout_seconds, poll_seconds=0.02):
         why = f"leadership did not move to {target} in time; it may still"
-        raise Refused("transfer_timeout", why, status=504, outcome="unknown")
+        raise RequestError("transfer_timeout", why, outcome="unknown")
     return core.leader, core.term
 
 
 async def barrier(node: Shared, timeout_seconds: float) -> tuple[int, int]:
-    """(index, term) of an applied state that is at least as new as this call. Raises Refused."""
+    """(index, term) of an applied state that is at least as new as this call. Raises RequestError."""
     try:
         async with asyncio.timeout(timeout_seconds):
             await node.read()
@@ -175,7 +166,7 @@ async def barrier(node: Shared, timeout_seconds: float) -> tuple[int, int]:
 def _driver(node: Shared) -> Driver:
     if node.driver is None or node.broken is not None:
         why = node.broken.why if node.broken is not None else "this member is still reading its log"
-        raise Refused("not_ready", why, status=503)
+        raise RequestError("not_ready", why)
     return node.driver
 
 
@@ -193,10 +184,10 @@ async def _dial(node: Shared, newcomer: Member) -> None:
     except OpeningRefused as e:
         why = f"{newcomer.id} at {newcomer.peer_url} refused: {e}"
         # With 503 the newcomer is starting or busy, and its message asks for a retry.
-        raise Refused("member_refused", why, status=409, retryable=e.status == 503) from None
+        raise RequestError("member_refused", why, retryable=e.status == 503) from None
     except PeerUnreachable as e:
         why = f"{newcomer.id} at {newcomer.peer_url} does not answer: {e}{_certificate_hint(node, newcomer, e)}"
-        raise Refused("member_unreachable", why, status=409) from None
+        raise RequestError("member_unreachable", why) from None
 
 
 def _certificate_hint(node: Shared, newcomer: Member, error: PeerUnreachable) -> str:

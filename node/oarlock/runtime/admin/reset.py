@@ -13,7 +13,7 @@ from typing import Protocol
 from oarlock.logs import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime import auth_gate
-from oarlock.runtime.errors import FROZEN, OutOfOrder, Refused, disk_refused, stopping
+from oarlock.runtime.errors import FROZEN, AdminConflict, Disabled, RequestError, disk_error, stopping
 from oarlock.runtime.node_state import Shared
 from oarlock.storage.quarantine import Why
 
@@ -30,32 +30,32 @@ async def reset(
 ) -> tuple[NodeId, str]:
     """(new node id, quarantine). Sets this member's data aside, and starts as another incarnation, Idle.
 
-    Refused for another id, and for one that is in the latest configuration this member knows or votes in the committed
-    one, unless it is out of order, another cluster's or removed; for a frozen one until somebody says as which cluster
-    its own was recovered. The same request gets the same answer.
+    RequestError for another id, and for one that is in the latest configuration this member knows or votes in the
+    committed one, unless it is out of order, another cluster's or removed; for a frozen one until somebody says as
+    which cluster its own was recovered. The same request gets the same answer.
     """
     async with node.life:
         for done in node.directory.identity.reset_requests:
             if done.request_id == request_id:
                 return done.node_id, done.quarantine
         if node_id != node.node_id:
-            raise Refused("wrong_node", f"this member is {node.node_id}, not {node_id}", status=409, retryable=False)
+            raise RequestError("wrong_node", f"this member is {node.node_id}, not {node_id}", retryable=False)
         if node.stopping:
             raise stopping()
         return await _begin_anew(node, life, request_id, *_why_unneeded(node, recovered_as))
 
 
 def _why_unneeded(node: Shared, recovered_as: str | None) -> tuple[Why, str]:
-    """Where several are true, one that keeps the data comes first. Raises Refused if its cluster may need it."""
+    """Where several are true, one that keeps the data comes first. Raises RequestError if its cluster may need it."""
     if node.broken is FROZEN:
         if recovered_as is None:
             why = "this member is frozen: its data may be the last of its cluster. `oarlock cluster recover` resets it"
-            raise Refused("frozen", why, status=409, retryable=False)
+            raise AdminConflict("frozen", why, retryable=False)
         if recovered_as == node.cluster_id:
             why = (
                 "this member is frozen, and still one of that very cluster: `oarlock cluster recover --cancel` wakes it"
             )
-            raise Refused("frozen", why, status=409, retryable=False)
+            raise AdminConflict("frozen", why, retryable=False)
         return Why.RECOVERED, f"its cluster lost its quorum, and was recovered as {recovered_as}"
     if node.broken is not None and node.broken.state == "Corrupt":
         return Why.CORRUPT, node.broken.why
@@ -68,20 +68,20 @@ def _why_unneeded(node: Shared, recovered_as: str | None) -> tuple[Why, str]:
     if node.driver is None:  # and so nobody knows yet what configuration it is in
         if node.broken is not None:  # its data is sound: only a newer version may say that it is not needed
             raise node.broken.refusal
-        raise Refused("replaying", "this member is still reading its log: try again shortly", status=503)
+        raise RequestError("replaying", "this member is still reading its log: try again shortly")
     if node.driver.participant(node.node_id) is not None:
         why = (
             "this member is in the latest configuration it knows: remove it from the cluster first. If the cluster has"
             " removed it, and nobody whom it knows is left to tell it, delete its data instead"
         )
-        raise Refused("still_a_member", why, status=409, retryable=False)
+        raise RequestError("still_a_member", why, retryable=False)
     committed = node.driver.core.committed_placed.configuration
     if any(voter.id == node.node_id for voter in (*committed.voters, *committed.outgoing)):
         why = (
             "this member's removal is not known to be committed, so its cluster may need its vote: try again shortly."
             " If the cluster has removed it, and nobody whom it knows is left to tell it, delete its data instead"
         )
-        raise Refused("still_a_member", why, status=409, retry_after_seconds=1.0)
+        raise RequestError("still_a_member", why, retry_after_seconds=1.0)
     return Why.NOT_A_MEMBER, "the latest configuration that this member knew does not have it"
 
 
@@ -92,9 +92,9 @@ async def _begin_anew(node: Shared, life: Life, request_id: str, why: Why, detai
         try:
             quarantine = await asyncio.to_thread(node.directory.quarantine, request_id, why, detail)
         except OSError as e:
-            refused = disk_refused("the data could not be set aside", e)
+            refused = disk_error("the data could not be set aside", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.why}; the next start goes on with it")
+                node.fatal(f"{refused.message}; the next start goes on with it")
                 raise refused from e
             verdict = node.broken if node.broken is not None and node.broken.lasting else None
             begin_again(node, life, verdict)  # as what it was
@@ -111,7 +111,7 @@ async def cease(node: Shared, life: Life) -> None:
     node.driver = None
 
 
-def begin_again(node: Shared, life: Life, broken: OutOfOrder | None = None) -> None:
+def begin_again(node: Shared, life: Life, broken: Disabled | None = None) -> None:
     """With what the directory holds now."""
     node.held, node.stale, node.received = None, None, ""
     if node.examined_id != node.node_id:  # The copied data is in a quarantine now.

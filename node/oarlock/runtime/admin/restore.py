@@ -18,7 +18,7 @@ from oarlock.machine.restore import Restored
 from oarlock.raft.types import Configuration, Member
 from oarlock.runtime import auth_gate
 from oarlock.runtime.admin.reset import Life
-from oarlock.runtime.errors import Refused, disk_refused, overloaded, stopping
+from oarlock.runtime.errors import RequestError, disk_error, overloaded, stopping
 from oarlock.runtime.node_state import Shared
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
@@ -37,7 +37,8 @@ class Backup(NamedTuple):
 
 
 async def receive(node: Shared, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
-    """Keeps the file for `bootstrap`, in the place of one that came before. Raises Refused, and what `parts` does."""
+    """Keeps the file for `bootstrap`, in the place of one that came before. Raises RequestError, and what `parts`
+    does."""
     if node.restoring.locked():
         raise overloaded("this member is receiving or restoring a backup already: try again when that has ended")
     async with node.restoring:
@@ -49,11 +50,11 @@ async def receive(node: Shared, digest: str, size_bytes: int, parts: AsyncIterat
             found = await _write(node, parts)
             if found != (digest, size_bytes):
                 why = f"{found[1]} bytes came with the digest {found[0]}, not {size_bytes} with {digest}: send it again"
-                raise Refused("wrong_digest", why, status=400)
+                raise RequestError("wrong_digest", why)
             await asyncio.to_thread(restore_staging.keep, node.directory)
             done, node.received = True, digest
         except OSError as e:
-            raise disk_refused("the backup could not be written", e) from e
+            raise disk_error("the backup could not be written", e) from e
         finally:
             if not done:
                 await _discard(node)
@@ -97,7 +98,7 @@ async def bootstrap(
     node: Shared, life: Life, request_id: str, cluster_id: str, min_voters: int, backup: Backup
 ) -> tuple[str, RestoreRecord]:
     """Makes this Idle member the only voter of a new cluster that begins with the backup: its effective id, and what
-    was restored. The same request gets the same answer. Raises Refused."""
+    was restored. The same request gets the same answer. Raises RequestError."""
     async with node.restoring:
         if node.directory.identity.bootstrap is None:
             await _bootstrap(node, life, request_id, cluster_id, min_voters, backup)
@@ -106,10 +107,10 @@ async def bootstrap(
         done = plan.restored if plan is not None else None
         if plan is None or done is None or identity.cluster_id is None:
             _check_idle(node)
-            raise Refused("not_idle", "another request has changed this member meanwhile", status=409, retryable=False)
+            raise RequestError("not_idle", "another request has changed this member meanwhile", retryable=False)
         if (plan.request_id, plan.cluster_id, done.backup) != (request_id, cluster_id, tuple(backup)):
             why = "this member was bootstrapped by another request"
-            raise Refused("already_bootstrapped", why, status=409, retryable=False)
+            raise RequestError("already_bootstrapped", why, retryable=False)
         while not plan.done and node.directory.identity.bootstrap == plan:
             if node.broken is not None or node.stopping:
                 refused = stopping() if node.broken is None else node.broken.refusal
@@ -127,7 +128,7 @@ async def _bootstrap(
     _check_idle(node)
     if node.received != backup.digest:
         why = f"this member has no backup {backup.digest}: send it first, with PUT /admin/backups/{backup.digest}"
-        raise Refused("no_such_backup", why, status=409)
+        raise RequestError("no_such_backup", why)
     identity, settings = node.directory.identity, node.settings
     me = Member(identity.node_id, settings.peer_url, settings.client_url)
     configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
@@ -147,7 +148,7 @@ async def _bootstrap(
         try:
             await driver.begin_log()
         except storage_errors.OutOfSpace:
-            raise Refused("out_of_space", "the disk is full: there is no room for a log", status=507) from None
+            raise RequestError("out_of_space", "the disk is full: there is no room for a log") from None
         with auth_gate.joining(node):
             if not await node.amend_identity(identity, **changes):
                 return  # a cluster has added this member meanwhile, or somebody has reset or bootstrapped it
@@ -159,7 +160,7 @@ async def _bootstrap(
 
 
 async def _prepare(node: Shared, configuration: Configuration, backup: Backup) -> Restored:
-    """Raises Refused; where the backup itself is at fault, it can be used for another try."""
+    """Raises RequestError; where the backup itself is at fault, it can be used for another try."""
 
     def prepare() -> Restored:
         return restore_staging.prepare(
@@ -172,43 +173,43 @@ async def _prepare(node: Shared, configuration: Configuration, backup: Backup) -
     try:
         made = await asyncio.to_thread(prepare)
     except (WrongState, CannotApply, CannotRestore) as e:
-        raise Refused("bad_backup", f"the backup cannot be restored: {e}", status=422, retryable=False) from None
+        raise RequestError("bad_backup", f"the backup cannot be restored: {e}", retryable=False) from None
     except BaseException as e:
         node.received = ""
         await _discard(node)
         if isinstance(e, OutOfSpace):
             why = f"there was no room for the restored state: {e}. Send the backup again when there is"
-            raise Refused("out_of_space", why, status=507) from e
+            raise RequestError("out_of_space", why) from e
         if isinstance(e, OSError):
-            raise disk_refused("the backup could not be restored", e) from e
+            raise disk_error("the backup could not be restored", e) from e
         raise
     node.received = ""
     return made
 
 
 def _check_idle(node: Shared) -> None:
-    """Raises Refused."""
+    """Raises RequestError."""
     if node.broken is not None:
         raise node.broken.refusal
     if node.cluster_id is not None:
         why = f"this member belongs to cluster {node.cluster_id} already: only an Idle member takes a backup"
-        raise Refused("not_idle", why, status=409, retryable=False)
+        raise RequestError("not_idle", why, retryable=False)
     if node.driver is None or node.driver.halted:
         raise _starting()
 
 
-def _starting() -> Refused:
-    return Refused("replaying", "this member is still starting: try again shortly", status=503)
+def _starting() -> RequestError:
+    return RequestError("replaying", "this member is still starting: try again shortly")
 
 
 async def _check_room(node: Shared, size_bytes: int) -> None:
-    """The backup becomes a snapshot, beside which there is the working state. Raises Refused."""
+    """The backup becomes a snapshot, beside which there is the working state. Raises RequestError."""
     need, free = 2 * size_bytes + node.settings.low_space_bytes, await asyncio.to_thread(node.directory.free_bytes)
     if free < need:
         why = (
             f"restoring this backup takes {need} bytes on the member's disk, and {free} are free: give it a larger one"
         )
-        raise Refused("out_of_space", why, status=507, retryable=False)
+        raise RequestError("out_of_space", why, retryable=False)
 
 
 async def _discard(node: Shared) -> None:

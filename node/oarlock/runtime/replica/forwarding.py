@@ -11,10 +11,11 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from oarlock.error_codes import http_status
 from oarlock.machine.command import Command
 from oarlock.peers.messages import ERROR, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.types import NodeId
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError, WriteInterrupted
 from oarlock.runtime.replica.types import Waiter
 
 COMMAND_OVERHEAD_BYTES = 128  # what a queued command costs beside its payload
@@ -144,16 +145,17 @@ def questions_of(message: Forward) -> list[Pending]:
     return [Pending(command, slot, grows, 0.0, asks) for slot, command, grows, asks in unpack(message)]
 
 
-def to_wire(refused: Refused) -> ForwardResult:
-    e = refused
-    return ForwardResult(ERROR, e.status, 0, b"", e.code, e.outcome, e.why, e.retryable)
+def to_wire(error: RequestError) -> ForwardResult:
+    """Members of earlier releases take the HTTP status from the message."""
+    status = http_status(error.code, error.variant)
+    return ForwardResult(ERROR, status, 0, b"", error.code, error.outcome, error.message, error.retryable)
 
 
-def from_wire(error: ForwardResult) -> Refused:
-    return Refused(
+def from_wire(error: ForwardResult) -> RequestError:
+    kind = WriteInterrupted if error.status == 504 else RequestError
+    return kind(
         error.code,
         error.why,
-        status=error.status,
         outcome="not_applied" if error.outcome == "not_applied" else "unknown",
         retryable=error.retryable,
         retry_after_seconds=1.0 if error.retryable else 0.0,

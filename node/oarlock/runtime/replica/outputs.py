@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from oarlock.machine.command import Result
 from oarlock.peers.messages import RESULT, ForwardResult, PeerMessage
 from oarlock.raft.effects import Ready
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.replica.forwarding import Slot, to_wire
 from oarlock.runtime.replica.types import Turn, Waiter
 
@@ -22,7 +22,7 @@ class Answers:
         self.refused: dict[str, int] = {}  # how often, by code
         self.outbox: list[PeerMessage] = []
         self.results: list[tuple[Waiter, Result]] = []
-        self.refusals: list[tuple[Waiter, Refused]] = []
+        self.refusals: list[tuple[Waiter, RequestError]] = []
         self.readable: list[Waiter] = []
 
     def send(self, message: PeerMessage) -> None:
@@ -36,7 +36,7 @@ class Answers:
         else:
             self.results.append((waiter, result))
 
-    def refuse(self, waiter: Waiter, refused: Refused) -> None:
+    def refuse(self, waiter: Waiter, refused: RequestError) -> None:
         self.refused[refused.code] = self.refused.get(refused.code, 0) + 1
         if isinstance(waiter, Slot):
             reply = waiter.fill(to_wire(refused))

@@ -17,7 +17,7 @@ from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, Entry, NodeId
 from oarlock.runtime.errors import (
-    Refused,
+    RequestError,
     leader_changed,
     no_leader,
     out_of_space,
@@ -68,7 +68,7 @@ class Writes:
     def submit(self, command: Command, waiter: Waiter, now: float, *, grows: bool = True, asks: bool = False) -> None:
         """Queues a command for the next turn. `grows`: it may need disk space, so a full cluster refuses it.
 
-        Raises Refused (`stopping`, `overloaded`) with nothing queued; every other end comes through the waiter.
+        Raises RequestError (`stopping`, `overloaded`) with nothing queued; every other end comes through the waiter.
         """
         if self.draining:
             raise stopping()
@@ -205,7 +205,7 @@ class Writes:
         for pending in batch:
             if missing:
                 why = f"the cluster is not complete yet: writes begin when {missing} voters have joined"
-                self._refuse(pending, Refused("awaiting_members", why, status=503, retry_after_seconds=1.0))
+                self._refuse(pending, RequestError("awaiting_members", why, retry_after_seconds=1.0))
             elif pending.grows:
                 self._refuse(pending, out_of_space(outgrown))
             else:
@@ -241,7 +241,7 @@ class Writes:
                 continue
             try:
                 self.submit(command, slot, now, grows=grows, asks=asks)
-            except Refused as e:
+            except RequestError as e:
                 self._answers.refuse(slot, e)
 
     def answered(self, message: ForwardReply) -> None:
@@ -302,7 +302,7 @@ class Writes:
                     self._answers.answer(pending.waiter, result)
             else:
                 why = "another leader's entry took this write's place in the log: it was not applied, try again"
-                self._refuse_all(handed, Refused("superseded", why, status=503))
+                self._refuse_all(handed, RequestError("superseded", why))
             handed = handed.older
 
     def installed(self, index: int) -> None:
@@ -347,16 +347,16 @@ class Writes:
             self._refuse_chain(first, unknown_outcome("stopping", why))
         self._proposed.clear()
 
-    def _refuse(self, pending: Pending, refused: Refused) -> None:
+    def _refuse(self, pending: Pending, refused: RequestError) -> None:
         self.in_flight_bytes -= pending.size
         self._answers.refuse(pending.waiter, refused)
 
-    def _refuse_all(self, handed: Handed, refused: Refused) -> None:
+    def _refuse_all(self, handed: Handed, refused: RequestError) -> None:
         self.in_flight_bytes -= handed.size
         for pending in handed.pending:
             self._answers.refuse(pending.waiter, refused)
 
-    def _refuse_chain(self, first: Handed, refused: Refused) -> None:
+    def _refuse_chain(self, first: Handed, refused: RequestError) -> None:
         """`first`, and what was proposed at its index before."""
         handed: Handed | None = first
         while handed is not None:

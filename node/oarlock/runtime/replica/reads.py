@@ -15,7 +15,7 @@ from oarlock.peers.messages import Forward
 from oarlock.raft.core import Core
 from oarlock.raft.errors import LocalError
 from oarlock.raft.types import NOBODY, NodeId
-from oarlock.runtime.errors import Refused, overloaded
+from oarlock.runtime.errors import RequestError, overloaded
 from oarlock.runtime.replica.forwarding import Pending
 
 Group = list[tuple[Any, float]]  # (waiter, when it came)
@@ -29,14 +29,14 @@ class Asked:
 
     __slots__ = ("_refuse", "asked")
 
-    def __init__(self, asked: Pending | Forward, refuse: Callable[[Pending | Forward, Refused], None]) -> None:
+    def __init__(self, asked: Pending | Forward, refuse: Callable[[Pending | Forward, RequestError], None]) -> None:
         """`asked`: one of a client of this member, or all that another member has sent at once."""
         self.asked, self._refuse = asked, refuse
 
     def done(self) -> bool:
         return False
 
-    def set_exception(self, refused: Refused) -> None:
+    def set_exception(self, refused: RequestError) -> None:
         self._refuse(self.asked, refused)
 
 
@@ -62,7 +62,7 @@ class Reads:
         return bool(self.queued) and self._core.leader not in (NOBODY, self._refused_by)
 
     def add(self, waiter: Any, now: float) -> None:
-        """Raises Refused (`overloaded`) when too many wait already (rule 33)."""
+        """Raises RequestError (`overloaded`) when too many wait already (rule 33)."""
         if self._count >= self._most + (RESERVED_QUESTIONS if waiter.__class__ is Asked else 0):
             raise overloaded("too many reads wait for confirmation at this member: slow down")
         self._count += 1

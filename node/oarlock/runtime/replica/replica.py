@@ -17,7 +17,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, NotLeader
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, NodeId, SnapshotMeta
-from oarlock.runtime.errors import Refused, no_leader, stopping
+from oarlock.runtime.errors import RequestError, no_leader, stopping
 from oarlock.runtime.replica.forwarding import Pending, unpack
 from oarlock.runtime.replica.outputs import Answers
 from oarlock.runtime.replica.peer_reports import Reports, remember
@@ -45,7 +45,7 @@ class Replica:
         self.answers = Answers()
         self.reports = Reports(core, self.answers, self.limits.report_seconds, now)
         self.writes = Writes(core, self.limits, self.answers, self.reports, first_number, self._ask)
-        self.refuse_question: Callable[[Pending | Forward, Refused], None] = lambda asked, refused: None
+        self.refuse_question: Callable[[Pending | Forward, RequestError], None] = lambda asked, refused: None
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
         self._ticked_at = now
         self._short_pause = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
@@ -86,7 +86,7 @@ class Replica:
     def _ask(self, asked: Pending | Forward, now: float) -> None:
         try:
             self._reads.add(Asked(asked, self.refuse_question), now)
-        except Refused as e:
+        except RequestError as e:
             for waiter in [asked.waiter] if isinstance(asked, Pending) else [slot for slot, *_ in unpack(asked)]:
                 self.answers.refuse(waiter, e)
 
@@ -125,7 +125,7 @@ class Replica:
         self.reports.tick(now)
         return True
 
-    def _give_up_reads(self, now: float, patience_seconds: float, refused: Refused) -> None:
+    def _give_up_reads(self, now: float, patience_seconds: float, refused: RequestError) -> None:
         for waiter in self._reads.give_up(now, patience_seconds):
             self.answers.refuse(waiter, refused)
 

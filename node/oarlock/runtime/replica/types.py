@@ -10,7 +10,7 @@ from msgspec import Struct
 from oarlock.machine.command import Result
 from oarlock.peers.messages import PeerMessage
 from oarlock.raft.effects import Ready
-from oarlock.runtime.errors import Refused
+from oarlock.runtime.errors import RequestError
 
 Waiter: TypeAlias = Any
 """Whatever the driver wants back: a future, a number in a test."""
@@ -21,7 +21,7 @@ class ResultWaiter(Protocol):
 
     def done(self) -> bool: ...
     def set_result(self, result: Result, /) -> None: ...
-    def set_exception(self, error: Refused, /) -> None: ...
+    def set_exception(self, error: RequestError, /) -> None: ...
 
 
 class ReadWaiter(Protocol):
@@ -29,7 +29,7 @@ class ReadWaiter(Protocol):
 
     def done(self) -> bool: ...
     def set_result(self, applied_index: int, /) -> None: ...
-    def set_exception(self, error: Refused, /) -> None: ...
+    def set_exception(self, error: RequestError, /) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,5 +58,5 @@ class Turn(Struct):
     ready: Ready
     messages: list[PeerMessage] = []
     answers: list[tuple[Waiter, Result]] = []
-    refusals: list[tuple[Waiter, Refused]] = []
+    refusals: list[tuple[Waiter, RequestError]] = []
     readable: list[Waiter] = []

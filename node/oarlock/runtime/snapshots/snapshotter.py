@@ -20,7 +20,7 @@ from oarlock.machine.errors import Closed, out_of_space
 from oarlock.raft.core import Core
 from oarlock.raft.types import Configuration, NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.disk_space import SLACK_BYTES, Room, Step, next_step
-from oarlock.runtime.errors import Refused, overloaded, starting_a_thread, stopping
+from oarlock.runtime.errors import RequestError, overloaded, starting_a_thread, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
@@ -174,7 +174,7 @@ class Snapshotter:
         self._not_before = max(self._not_before, self._owner.host.monotonic() + seconds)
 
     async def take(self) -> SnapshotMeta:
-        """One with all that is applied now. Raises Refused if it fails."""
+        """One with all that is applied now. Raises RequestError if it fails."""
         applied = self._owner.environment.applied.index
         self._hurried += 1
         try:
@@ -192,14 +192,14 @@ class Snapshotter:
         task = self._start()
         try:
             return await asyncio.shield(task)
-        except Refused:
+        except RequestError:
             raise
         except asyncio.CancelledError:
             if task.cancelled():
                 raise stopping() from None
             raise
         except Exception as e:
-            raise Refused("snapshot_failed", f"the snapshot failed: {e}", status=500) from e
+            raise RequestError("snapshot_failed", f"the snapshot failed: {e}") from e
 
     def begin(self) -> None:
         """Takes one in the background, unless there is one of the present state."""
@@ -226,7 +226,7 @@ class Snapshotter:
             await self._check_room(path)
             content = await self._copy_state(path)
             if content.applied.index == 0:
-                raise Refused("nothing_applied", "there is nothing to snapshot yet", status=409)
+                raise RequestError("nothing_applied", "there is nothing to snapshot yet")
             digest, size = await self._settle(path)
             await self._until_durable(content.applied.index)
             meta = SnapshotMeta(
@@ -263,7 +263,7 @@ class Snapshotter:
         need = self._owner.environment.pages().copy
         free = await self._in_thread(self._owner.host.files.free_bytes, path.parent)
         if free < need:
-            raise Refused("out_of_space", f"a snapshot takes {need} bytes, and {free} are free", status=507)
+            raise RequestError("out_of_space", f"a snapshot takes {need} bytes, and {free} are free")
 
     async def _copy_state(self, path: Path) -> Content:
         """Of the state that is there when the thread gets to it: a snapshot may be installed until then."""
@@ -290,7 +290,7 @@ class Snapshotter:
         end = self._owner.host.monotonic() + DURABLE_SECONDS
         while self._owner.core.durable_index < index:
             if self._owner.host.monotonic() > end:
-                raise Refused("disk_slow", "the log did not become durable in time for the snapshot", status=503)
+                raise RequestError("disk_slow", "the log did not become durable in time for the snapshot")
             await asyncio.sleep(0.01)
 
     def doubt(self, meta: SnapshotMeta) -> None:
@@ -385,14 +385,14 @@ class Snapshotter:
         return any(to == peer for to, _ in self._pins)
 
     async def finished(self, *, fresh: bool) -> SnapshotMeta:
-        """The newest finished snapshot; one is taken first if there is none, or `fresh`. Raises Refused."""
+        """The newest finished snapshot; one is taken first if there is none, or `fresh`. Raises RequestError."""
         if fresh or self.newest is None or self.compressor.has(self.newest):
             await self.take()
         return self._finished()
 
     def _finished(self) -> SnapshotMeta:
         if self.newest is None or self.compressor.has(self.newest):
-            raise Refused("no_snapshot", "there is no snapshot yet", status=503)
+            raise RequestError("no_snapshot", "there is no snapshot yet")
         return self.newest
 
     @asynccontextmanager
@@ -403,7 +403,7 @@ class Snapshotter:
 
         Nothing is pinned: whoever has a file open reads it to its end, though it is deleted meanwhile, and no log.
         `inspect` is called in a thread with the file's path, at a time when the file cannot be deleted.
-        Raises Refused also if MOST_READERS read already (rule 33)."""
+        Raises RequestError also if MOST_READERS read already (rule 33)."""
         if self.readers >= MOST_READERS:
             raise overloaded(f"{MOST_READERS} clients are copying snapshots from this member: try again later")
         self.readers += 1

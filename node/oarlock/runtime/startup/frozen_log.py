@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
 from oarlock.raft.types import Entry, HardState, PlacedConfiguration, SnapshotMeta
-from oarlock.runtime.errors import out_of_order
+from oarlock.runtime.errors import disabled_by
 from oarlock.runtime.startup import restore_staging
 from oarlock.runtime.startup.crash_recovery import entries_after, open_log
 from oarlock.storage import inspect
@@ -56,7 +56,7 @@ def peek_held(directory: DataDirectory) -> Held:
         if found is None or not found.segments:
             raise Corrupt("this member belongs to a cluster, and its log is gone")
     except (Corrupt, NewerFormat) as e:
-        broken = out_of_order(e)
+        broken = disabled_by(e)
         salvaged = _salvaged(directory, snapshot)
         return Held(configurations=salvaged, failure=broken.why, outdated=broken.state == "Outdated")
     log = found.recovered

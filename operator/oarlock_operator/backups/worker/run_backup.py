@@ -18,7 +18,7 @@ from datetime import datetime
 
 import structlog
 
-from oarlock.wire.admin import Role, State, StatusAnswer
+from oarlock.wire.admin import Role, State, StatusResponse
 
 from ...admin_client import MemberError, Members
 from ...state.observed import Endpoint
@@ -37,7 +37,7 @@ CHUNK_BYTES = 1 << 20
 @dataclass(frozen=True, slots=True)
 class Source:
     endpoint: Endpoint
-    status: StatusAnswer
+    status: StatusResponse
     least_index: int  # what its snapshot must reach
 
 
@@ -183,28 +183,28 @@ async def _verify(store: Store, taken: Taken) -> None:
         raise Failed("NotVerified", f"{store.location}/{taken.file} holds something else than was written")
 
 
-async def _ask(members: Members, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusAnswer]]:
+async def _ask(members: Members, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusResponse]]:
     """Of those that answer. Raises Failed where none does."""
     found = await asyncio.gather(*(members.status(one) for one in endpoints), return_exceptions=True)
-    answers = [(one, said) for one, said in zip(endpoints, found, strict=True) if isinstance(said, StatusAnswer)]
+    answers = [(one, said) for one, said in zip(endpoints, found, strict=True) if isinstance(said, StatusResponse)]
     if not answers:
         why = "; ".join(f"{one.ip}: {said}" for one, said in zip(endpoints, found, strict=True))
         raise Failed("NoMember", f"no member answers: {why or 'there is none'}")
     return answers
 
 
-async def _leader(members: Members, endpoints: Sequence[Endpoint]) -> StatusAnswer:
+async def _leader(members: Members, endpoints: Sequence[Endpoint]) -> StatusResponse:
     return _leading(await _ask(members, endpoints))[1]
 
 
-def _leading(answers: list[tuple[Endpoint, StatusAnswer]]) -> tuple[Endpoint, StatusAnswer]:
+def _leading(answers: list[tuple[Endpoint, StatusResponse]]) -> tuple[Endpoint, StatusResponse]:
     leading = [pair for pair in answers if pair[1].role is Role.LEADER]
     if not leading:
         raise Failed("NoLeader", "no member that answers leads the cluster: it has no quorum, or is electing")
     return max(leading, key=lambda pair: pair[1].term)
 
 
-def _agree(leader: StatusAnswer) -> None:
+def _agree(leader: StatusResponse) -> None:
     """While nobody knows which state is right, none is a backup."""
     others = sorted(node_id for node_id, peer in leader.peers.items() if peer.diverged)
     if others:

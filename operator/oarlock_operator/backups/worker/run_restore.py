@@ -13,7 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from oarlock.wire.admin import BootstrapAnswer
+from oarlock.wire.admin import BootstrapResponse
 
 from ... import names
 from ...admin_client import Members, url_of
@@ -76,7 +76,7 @@ async def restore(order: Order, seed: Endpoint, members: Members, store: Store, 
                 process.kill()
     if process.returncode:
         raise Failed("Refused", _why(said).replace(str(file), f"{store.location}/{taken.file}"))
-    answer = BootstrapAnswer.model_validate(json.loads(told))
+    answer = BootstrapResponse.model_validate(json.loads(told))
     if answer.restored is None:
         raise Failed("Refused", f"{answer.node_id} began a cluster without the backup")
     return Restored.model_validate(answer.restored.model_dump())

@@ -6,7 +6,7 @@ Names that are not ours (`<cluster>-<ordinal>`) are never removed.
 
 from __future__ import annotations
 
-from oarlock.wire.admin import StatusAnswer
+from oarlock.wire.admin import StatusResponse
 
 from ...diagnosis.diagnose import Diagnosis, everybody
 from ...state.observed import World, voters_of
@@ -44,6 +44,6 @@ def shrink(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _most_caught_up(leader: StatusAnswer, staying: frozenset[str]) -> str:
+def _most_caught_up(leader: StatusResponse, staying: frozenset[str]) -> str:
     """Whoever has most of the leader's log; the name decides between equals, so that a plan is a function."""
     return max(sorted(staying), key=lambda id_: leader.peers[id_].match_index if id_ in leader.peers else -1)

@@ -6,7 +6,7 @@ entries, or because a person asked.
 
 from __future__ import annotations
 
-from oarlock.wire.admin import Role, StatusAnswer
+from oarlock.wire.admin import Role, StatusResponse
 
 from ...api.status import LastSnapshot
 from ...diagnosis.diagnose import Diagnosis, answers
@@ -43,7 +43,7 @@ def _asked(request: str, record: LastSnapshot | None, cluster: Cluster) -> bool:
     return record is None or record.request != request or bool(record.failure)
 
 
-def _due(cluster: Cluster, status: StatusAnswer, since: float) -> str:
+def _due(cluster: Cluster, status: StatusResponse, since: float) -> str:
     """Why a snapshot is due by `spec.snapshots`; empty when none is. `since`: seconds since the last."""
     wanted = cluster.spec.snapshots
     new = status.applied_index - (status.snapshot.index if status.snapshot is not None else 0)

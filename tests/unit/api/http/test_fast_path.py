@@ -33,13 +33,13 @@ class Counting(ClientApp):
     def __init__(self, member: RunningMember, limits: Limits | None = None) -> None:
         super().__init__(member.node, limits or member.limits, HttpCounts())
         self.served = 0
-        serve = self.direct
+        serve = self.serve_fast
 
         def counting(scope: Any, body: bytes, answer: Any) -> None:
             self.served += 1
             serve(scope, body, answer)
 
-        self.direct = counting
+        self.serve_fast = counting
 
 
 async def exchange(app: Any, *chunks: bytes, answers: int = 1) -> Transport:

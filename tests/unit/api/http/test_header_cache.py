@@ -16,7 +16,7 @@ from tests.unit.api.test_auth import issued
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.connection import MOST_UNLIKE
 from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.fast_path import DirectAnswer
+from oarlock.api.http.fast_path import FastRequest
 from oarlock.api.http.response_writer import BURST_BODY_BYTES
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -163,7 +163,7 @@ async def test_an_answer_that_comes_twice_is_not_the_next_requests(member: Runni
         told.append(status)
         return True
 
-    waiter = DirectAnswer(ClientApp(member.node, member.limits, HttpCounts())._plain, answer)
+    waiter = FastRequest(ClientApp(member.node, member.limits, HttpCounts())._raw_app, answer)
     waiter.cancel()
     waiter.set_exception(RuntimeError())
     assert told == [504]

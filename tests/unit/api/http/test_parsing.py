@@ -70,12 +70,12 @@ def test_flags() -> None:
 
 
 def test_consistency_is_never_guessed() -> None:
-    assert not parsing.stale_allowed({})
-    assert not parsing.stale_allowed({"consistency": b"linearizable"})
-    assert parsing.stale_allowed({"consistency": b"stale"})
+    assert not parsing.freshness_of({}).stale
+    assert not parsing.freshness_of({"consistency": b"linearizable"}).stale
+    assert parsing.freshness_of({"consistency": b"stale"}).stale
     for value in (b"", b"serializable", b"Stale", b"lease"):
         with pytest.raises(ApiError, match="linearizable"):
-            parsing.stale_allowed({"consistency": value})
+            parsing.freshness_of({"consistency": value})
 
 
 @given(st.binary(min_size=1, max_size=200))

@@ -6,7 +6,7 @@ import pytest
 from tests.unit.api.http.test_connection import Port, Transport
 
 from oarlock.api.http.asgi import Receive, Scope, Send, respond
-from oarlock.api.http.header_bytes import lines_of
+from oarlock.api.http.header_bytes import encode_headers
 from oarlock.api.http.response_writer import SCOPE_KEY
 
 HEADERS = [(b"etag", b'"7"'), (b"content-type", b"application/json")]
@@ -24,7 +24,7 @@ class Answering(Port):
         await receive()
         head = scope["method"] == "HEAD"
         if self.whole:
-            assert scope[SCOPE_KEY](self.status, lines_of(HEADERS), self.body, head)
+            assert scope[SCOPE_KEY](self.status, encode_headers(HEADERS), self.body, head)
         else:
             await respond(send, self.status, list(HEADERS), self.body, head=head)
 

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from oarlock.api.http.deadlines import DeadlineExceeded, Deadlines
-from oarlock.api.http.errors import timed_out
+from oarlock.api.http.errors import to_problem
+from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 
 
 async def test_result_that_is_there_is_returned_without_waiting() -> None:
@@ -68,9 +68,9 @@ async def test_failure_and_cancellation_pass_through() -> None:
 
 def test_timeout_reported_as_unknown() -> None:
     """X1, rule 8: a write that was handed over is never called failed; a read may be repeated."""
-    write = timed_out(write=True, seconds=5)
+    write = to_problem(DeadlineExceeded(5), writes=True)
     assert (write.status, write.outcome, write.retryable) == (504, "unknown", False)
-    read = timed_out(write=False, seconds=5)
+    read = to_problem(DeadlineExceeded(5), writes=False)
     assert (read.status, read.outcome, read.retryable) == (504, "not_applied", True)
 
 

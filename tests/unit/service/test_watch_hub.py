@@ -11,12 +11,16 @@ import msgspec
 import pytest
 from tests.support.in_process_member import RunningMember, install, running_member
 
-from oarlock.api.http.errors import ApiError
-from oarlock.api.kv import watch_encoding, watch_hub
-from oarlock.api.kv.watch_encoding import Form
-from oarlock.api.kv.watch_hub import Watcher, Watching
+from oarlock.api.kv import watch_stream
+from oarlock.api.kv.watch_stream import WatchStream
 from oarlock.kv import encode_put
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
+from oarlock.service import watch_hub
+from oarlock.service.auth import CLUSTER, Caller
+from oarlock.service.context import RequestContext
+from oarlock.service.errors import RevisionCompacted
+from oarlock.service.watch_hub import WatchHub
+from oarlock.service.watchers import Watcher, WatchRequest
 
 
 class Client:
@@ -56,14 +60,26 @@ async def member(tmp_path: Path) -> AsyncIterator[RunningMember]:
         yield running
 
 
+def subscribe(
+    hub: WatchHub,
+    client: Client,
+    request: WatchRequest,
+    *,
+    ndjson: bool = True,
+    previous: bool = False,
+    caller: Caller = CLUSTER,
+) -> Watcher:
+    stream = WatchStream(client, list, ndjson=ndjson)
+    stream.with_previous = previous
+    return hub.watch(RequestContext(caller), request, stream)
+
+
 async def watch(
-    member: RunningMember, hub: Watching, key: bytes = b"", begin: int | None = None, **options: Any
+    member: RunningMember, hub: WatchHub, key: bytes = b"", begin: int | None = None, **options: Any
 ) -> tuple[Client, Watcher]:
-    client = Client()
-    form = options.pop("form", Form(lines=True, before=False))
-    watcher = Watcher(key, prefix=options.pop("prefix", True), form=form, stream=client, **options)
-    hub.begin(watcher, begin, [])
-    return client, watcher
+    client, stream = Client(), {name: options.pop(name) for name in ("ndjson", "previous", "caller") if name in options}
+    request = WatchRequest(key, start_revision=begin, **{"prefix": True, **options})
+    return client, subscribe(hub, client, request, **stream)
 
 
 async def write(member: RunningMember, *payloads: bytes) -> int:
@@ -79,30 +95,30 @@ async def settled() -> None:
 
 
 async def test_history_and_what_is_new_are_one_stream(member: RunningMember) -> None:
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     await write(member, *[encode_put(b"a", b"%d" % n) for n in range(5)])
     client, watcher = await watch(member, hub, begin=2)
     late, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"new"), encode_put(b"b", b"new"))
     assert client.revisions == [2, 3, 4, 5, 6, 7]
     assert late.revisions == [6, 7]
-    hub.leave(watcher)
+    hub.close(watcher)
     await write(member, encode_put(b"a", b"later"))
     assert client.revisions == [2, 3, 4, 5, 6, 7]
 
 
 async def test_a_watch_of_the_future_says_nothing_before_it(member: RunningMember) -> None:
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     client, _ = await watch(member, hub, begin=3)
-    events_client, _ = await watch(member, hub, begin=3, form=Form(lines=False, before=False))
+    events_client, _ = await watch(member, hub, begin=3, ndjson=False)
     await write(member, *[encode_put(b"a", b"%d" % n) for n in range(4)])
     assert client.revisions == [3, 4]
     assert events_client.data.startswith(b"event: progress\n"), "its id would bring the client back too early"
 
 
 async def test_keys_kinds_and_what_was_before(member: RunningMember) -> None:
-    hub = Watching(member.node, member.counts)
-    one, _ = await watch(member, hub, b"a", prefix=False, form=Form(lines=True, before=True))
+    hub = WatchHub(member.node)
+    one, _ = await watch(member, hub, b"a", prefix=False, previous=True)
     gone, _ = await watch(member, hub, b"a", puts=False)
     await write(member, encode_put(b"ab", b"x"), encode_put(b"a", b"1"), encode_put(b"a", b"2"))
     await write(member, encode(Txn((), (DeleteKeys(b"a", prefix=True),))))
@@ -114,7 +130,7 @@ async def test_keys_kinds_and_what_was_before(member: RunningMember) -> None:
 
 
 async def test_who_does_not_read_misses_nothing_and_costs_nothing(member: RunningMember) -> None:
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     client.paused = True
     await write(member, *[encode_put(b"a", b"%d" % n) for n in range(600)])
@@ -128,7 +144,7 @@ async def test_who_reads_too_slowly_is_told_where_to_go_on(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch_hub, "SLOW_SECONDS", 0.1)
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"1"))
     client.paused = True
@@ -138,13 +154,13 @@ async def test_who_reads_too_slowly_is_told_where_to_go_on(
             await asyncio.sleep(0.01)
     last = client.messages[-1]
     assert (last["code"], last["from"], client.ended) == ("too_slow", 2, "whole")
-    assert (member.counts.watchers, member.counts.watchers_cut_off) == (0, 1)
+    assert (member.node.metrics.watchers, member.node.metrics.watchers_cut_off) == (0, 1)
 
 
 async def test_a_long_message_comes_in_pieces_and_whole(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
     """A revision with many changes, and one with a large value: nothing of them waits in memory."""
-    monkeypatch.setattr(watch_encoding, "PIECE_BYTES", 500)
-    hub = Watching(member.node, member.counts)
+    monkeypatch.setattr(watch_stream, "PIECE_BYTES", 500)
+    hub = WatchHub(member.node)
     puts = [PutKey(b"k%04d" % n, b"v") for n in range(400)]
     for at in range(0, 400, 100):
         await write(member, encode(Txn((), tuple(puts[at : at + 100]))))
@@ -163,9 +179,9 @@ async def test_a_long_message_comes_in_pieces_and_whole(member: RunningMember, m
 
 async def test_many_watchers_are_told_in_many_turns(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each hears each revision once, whoever was told of it first."""
-    monkeypatch.setattr(watch_hub, "TURN_BYTES", 3 * watch_hub.WRITE_BYTES)
-    monkeypatch.setattr(watch_hub, "RINGS", 1)
-    hub = Watching(member.node, member.counts)
+    monkeypatch.setattr(watch_hub, "ITERATION_BYTES", 3 * watch_hub.WRITE_COST_BYTES)
+    monkeypatch.setattr(watch_hub, "WHEEL_SLOTS", 1)
+    hub = WatchHub(member.node)
     clients = [(await watch(member, hub, b"a" if n % 2 else b""))[0] for n in range(20)]
 
     def told() -> int:
@@ -187,20 +203,20 @@ async def test_who_comes_after_the_last_has_left_hears_all(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The last one left in the middle of a large revision."""
-    monkeypatch.setattr(watch_hub, "PART", 10)
-    hub = Watching(member.node, member.counts)
+    monkeypatch.setattr(watch_hub, "PART_CHANGES", 10)
+    hub = WatchHub(member.node)
     _, watcher = await watch(member, hub)
     await member.node.propose(encode(Txn((), tuple([PutKey(b"k%04d" % n, b"v") for n in range(100)]))))
-    assert hub._now.large is not None
-    hub.leave(watcher)
+    assert hub._live.large is not None
+    hub.close(watcher)
     client, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"1"))
     assert client.revisions == [2]
-    assert hub._turn is None, "it works on, though there is nothing to tell"
+    assert hub._scheduled is None, "it works on, though there is nothing to tell"
 
 
 async def test_compaction_that_overtakes_a_watcher_is_said(member: RunningMember) -> None:
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     client.paused = True
     await write(member, *[encode_put(b"a", b"%d" % n) for n in range(5)])
@@ -212,7 +228,7 @@ async def test_compaction_that_overtakes_a_watcher_is_said(member: RunningMember
     client.resume()
     await settled()
     assert (client.messages[-1]["code"], client.messages[-1]["compact_revision"]) == ("compacted", 4)
-    with pytest.raises(ApiError, match="compacted"):
+    with pytest.raises(RevisionCompacted):
         await watch(member, hub, begin=4)
     late, _ = await watch(member, hub, begin=5)
     await settled()
@@ -220,7 +236,7 @@ async def test_compaction_that_overtakes_a_watcher_is_said(member: RunningMember
 
 
 async def test_a_snapshot_in_the_states_place_is_gone_on_with(member: RunningMember, tmp_path: Path) -> None:
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"1"))
     install(member.node, tmp_path / "other.mdb", encode_put(b"b", b"2"), encode_put(b"c", b"3"))
@@ -231,7 +247,7 @@ async def test_a_snapshot_in_the_states_place_is_gone_on_with(member: RunningMem
 
 
 async def test_a_member_that_stops_sends_its_watchers_on(member: RunningMember) -> None:
-    hub = Watching(member.node, member.counts)
+    hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     member.node.stopping = True
     async with asyncio.timeout(5):

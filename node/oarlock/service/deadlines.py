@@ -23,7 +23,11 @@ class Cancellable(Protocol):
 
 
 class DeadlineExceeded(Exception):
-    """The future was not done in time; it has been cancelled."""
+    """The cluster did not respond in time. A write may still be applied, so its outcome is unknown."""
+
+    def __init__(self, seconds: float) -> None:
+        super().__init__(f"no response within {seconds:g} s")
+        self.seconds = seconds
 
 
 class Deadlines:
@@ -45,7 +49,7 @@ class Deadlines:
             return await future
         except asyncio.CancelledError as e:
             if e.args and e.args[0] is _EXPIRED:
-                raise DeadlineExceeded from None
+                raise DeadlineExceeded(self.seconds) from None
             raise
         finally:
             self.forget(future)

@@ -1,0 +1,18 @@
+"""How bytes and durations appear in JSON responses. Pure."""
+
+from __future__ import annotations
+
+import base64
+
+
+def text_or_base64(name: str, value: bytes) -> tuple[str, str]:
+    """Returns the name and the value of a JSON field: text if the value is UTF-8, and `NAME_b64` otherwise."""
+    try:
+        return name, value.decode("utf-8")
+    except UnicodeDecodeError:
+        return f"{name}_b64", base64.b64encode(value).decode()
+
+
+def json_seconds(ms: int) -> float:
+    """Returns an integer for whole seconds."""
+    return ms // 1000 if ms % 1000 == 0 else ms / 1000

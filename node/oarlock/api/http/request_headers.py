@@ -1,0 +1,95 @@
+"""The request headers that the applications understand, and the service's context that they describe."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from oarlock.api.http.asgi import Scope
+from oarlock.api.http.errors import ApiError, bad_request
+from oarlock.api.http.parsing import idempotency_key, request_id, unescape
+from oarlock.service.context import RequestContext
+from oarlock.service.types import Fence
+
+ID_LINE: Final = b"x-request-id: %s\r\n"
+
+_CHANGE_A_WRITE: Final = frozenset({b"if-match", b"if-none-match", b"idempotency-key", b"oarlock-fence"})
+_SINGLE: Final = _CHANGE_A_WRITE | {b"last-event-id", b"authorization"}
+_KNOWN: Final = _SINGLE | {
+    b"accept",
+    b"content-encoding",
+    b"content-length",
+    b"host",
+    b"oarlock-heartbeat",
+    b"oarlock-queue-entry",
+    b"origin",
+    b"upgrade",
+    b"x-request-id",
+}
+
+
+class RequestHeaders(dict[bytes, bytes]):
+    """Requests with identical headers may share one object on the fast path, so nothing may keep its `context`."""
+
+    __slots__ = ("accepts_json", "context", "id_line", "unconditional")
+
+    def __init__(self, headers: Mapping[bytes, bytes] | None = None) -> None:
+        super().__init__(headers or ())
+        self.context = RequestContext()
+        self.unconditional = False  # True if no header changes what a write does.
+        self.accepts_json = False
+        self.id_line = b""  # for the response, if the client sent a valid request ID
+
+    def write_context(self, *, fences: bool = True) -> RequestContext:
+        """Returns the context with the idempotency key and the fence. Reads ignore these headers. Raises 400."""
+        if fences:
+            self.context.fence = fence_of(self)
+        if b"idempotency-key" in self:
+            self.context.idempotency_key = idempotency_key(self[b"idempotency-key"])
+        return self.context
+
+
+NO_HEADERS: Final = RequestHeaders()
+
+
+def parse_headers(scope: Scope) -> RequestHeaders:
+    """Raises 400 for a header that is repeated and must not be.
+
+    Raises 415 for a compressed body, because it would be stored as it is, and a reader could not tell.
+    """
+    headers = RequestHeaders()
+    for name, value in scope["headers"]:
+        if name in _KNOWN:
+            if name in headers and name in _SINGLE:
+                raise bad_request(f"the header {name.decode()} is given twice")
+            if name == b"content-encoding" and value.lower() != b"identity":
+                raise ApiError("packed_body", "bodies are taken as they are: send it without Content-Encoding")
+            headers[name] = value
+    headers.unconditional = _CHANGE_A_WRITE.isdisjoint(headers)
+    headers.accepts_json = b"application/json" in headers.get(b"accept", b"")
+    if b"x-request-id" in headers and (given := request_id(headers[b"x-request-id"])):
+        headers.id_line = ID_LINE % given
+    return headers
+
+
+def bearer_token(authorization: bytes) -> bytes | None:
+    scheme, _, secret = authorization.partition(b" ")
+    return secret.strip() if scheme.lower() == b"bearer" else None
+
+
+def fence_of(headers: Mapping[bytes, bytes]) -> Fence | None:
+    """Parses `Oarlock-Fence: name;token`, in which the name is percent-encoded."""
+    value = headers.get(b"oarlock-fence")
+    if value is None:
+        return None
+    name, separator, token = value.rpartition(b";")
+    if not separator or not name.strip() or not token.strip().isdigit() or len(token) > 19:
+        raise bad_request("Oarlock-Fence takes the lock's name and its token: Oarlock-Fence: nightly;42")
+    return Fence(unescape(name.strip(), "Oarlock-Fence"), int(token))
+
+
+def check_origin(headers: RequestHeaders) -> None:
+    """Raises 403 for a request from another site's page, which could send a JSON body with a plain form."""
+    origin = headers.get(b"origin")
+    if origin is not None and origin.partition(b"://")[2] != headers.get(b"host"):
+        raise ApiError("foreign_origin", "a page of another site may not call this member")

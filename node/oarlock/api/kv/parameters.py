@@ -1,0 +1,103 @@
+"""Parses the headers and parameters that several routes of the store share. Pure. Every function may raise 400."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from oarlock.api.http.errors import bad_request, too_large
+from oarlock.api.http.limits import Limits
+from oarlock.api.http.parsing import MAX_REVISION, decimal, parse_etag
+from oarlock.kv.commands import Compare, Operator, Target
+from oarlock.service.types import UNCONDITIONAL, Conditions, LeaseOption
+
+MAX_TTL_SECONDS: Final = 366 * 24 * 3600
+MAX_ETAGS: Final = 128
+HEARTBEAT: Final = b"oarlock-heartbeat"
+MAX_HEARTBEAT_SECONDS: Final = 60
+
+
+def conditions_of(headers: Mapping[bytes, bytes], key: bytes) -> Conditions:
+    """Follows RFC 9110, 13.1: If-Match and If-None-Match take lists, `*`, and weak ETags, which no write matches."""
+    match = headers.get(b"if-match")
+    none_match = headers.get(b"if-none-match")
+    if match is None and none_match is None:
+        return UNCONDITIONAL
+    if match is not None and none_match is not None:
+        raise bad_request("If-Match and If-None-Match exclude each other")
+    if match is not None:
+        wanted = _etags(match, "If-Match")
+        if wanted is None:
+            return Conditions(compares=(Compare(key, Target.VERSION, Operator.GT, 0),))
+        strong = tuple(revision for revision, weak in wanted if not weak)
+        if len(strong) == 1:
+            return Conditions(if_match=strong[0])
+        return Conditions(compares=(Compare(key, Target.MOD_REVISION, Operator.IN, strong),))
+    assert none_match is not None
+    unwanted = _etags(none_match, "If-None-Match")
+    if unwanted is None:
+        return Conditions(create_only=True)
+    return Conditions(
+        compares=tuple(Compare(key, Target.MOD_REVISION, Operator.NE, revision) for revision, _ in unwanted)
+    )
+
+
+def _etags(value: bytes, header: str) -> list[tuple[int, bool]] | None:
+    """Returns the revision of each ETag and whether it is weak, or None for `*`."""
+    if value.strip() == b"*":
+        return None
+    tags = [tag.strip() for tag in value.split(b",") if tag.strip()]
+    if len(tags) > MAX_ETAGS:
+        raise bad_request(f"{header} takes {MAX_ETAGS} ETags at most")
+    if not tags:
+        raise bad_request(f'{header} takes ETags of this store, revisions in quotes: {header}: "42"')
+    return [(parse_etag(tag.removeprefix(b"W/"), header), tag.startswith(b"W/")) for tag in tags]
+
+
+def parse_lease(value: bytes | str, what: str = "this call") -> int:
+    text = value.decode("ascii", "replace") if isinstance(value, bytes) else value
+    try:
+        lease = int(text, 16)
+    except ValueError:
+        lease = 0
+    if not 0 < lease <= MAX_REVISION or text.strip() != text or "_" in text or text[:1] in "+-":
+        raise bad_request(f"{what} takes a lease ID, as POST /v1/leases returns it: 16 hex digits")
+    return lease
+
+
+def parse_ttl_ms(seconds: float) -> int:
+    if not 1 <= seconds <= MAX_TTL_SECONDS:  # This also rejects NaN.
+        raise bad_request(f"ttl_seconds takes a number of seconds from 1 to {MAX_TTL_SECONDS}")
+    return int(seconds * 1000)
+
+
+def lease_option(parameters: Mapping[str, bytes]) -> LeaseOption | None:
+    lease, seconds = parameters.get("lease"), parameters.get("ttl_seconds")
+    if lease is not None and seconds is not None:
+        raise bad_request("lease and ttl_seconds exclude each other")
+    if lease is not None:
+        return LeaseOption(parse_lease(lease, "the query parameter 'lease'"))
+    if seconds is not None:
+        return LeaseOption(ttl_ms=parse_ttl_ms(decimal(parameters, "ttl_seconds")))
+    return None
+
+
+def checked_prefix(prefix: bytes, limits: Limits) -> bytes:
+    """Raises 413."""
+    if len(prefix) > limits.max_key_bytes:
+        raise too_large(f"a prefix has at most {limits.max_key_bytes} bytes")
+    return prefix
+
+
+def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
+    """Returns how many seconds a member may stay silent while the request waits, or None without the header.
+
+    A client cannot tell a frozen member from an idle one unless the idle member sends something, and proxies close
+    silent connections. This is a header because members of older versions reject unknown query parameters.
+    """
+    given = headers.get(HEARTBEAT)
+    if given is None:
+        return None
+    if not given.isdigit() or len(given) > 2 or not 1 <= int(given) <= MAX_HEARTBEAT_SECONDS:
+        raise bad_request(f"Oarlock-Heartbeat takes a whole number of seconds from 1 to {MAX_HEARTBEAT_SECONDS}")
+    return int(given)

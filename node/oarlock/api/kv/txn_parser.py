@@ -1,0 +1,171 @@
+"""Parses the JSON of a transaction into a request for the service. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeAlias
+
+import msgspec
+from msgspec import UNSET, Struct, UnsetType
+
+from oarlock.api.http.errors import bad_request, too_large
+from oarlock.api.http.limits import Limits
+from oarlock.api.http.parsing import MAX_REVISION, checked_key, decode_base64
+from oarlock.api.kv.parameters import parse_lease
+from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target
+from oarlock.service.transactions import GetKey, GetPrefix, TxnRequest, TxnStep
+
+MAX_OPERATIONS: Final = 128
+MAX_PREFIX_KEYS: Final = 1000
+
+Number: TypeAlias = int | dict[str, int]  # equal to it, or by an operator: {"gt": 3}
+Text: TypeAlias = str | dict[str, str]
+
+
+class If(Struct, forbid_unknown_fields=True):
+    key: str | UnsetType = UNSET
+    key_b64: str | UnsetType = UNSET
+    prefix: str | UnsetType = UNSET
+    prefix_b64: str | UnsetType = UNSET
+    exists: bool | UnsetType = UNSET
+    mod_revision: Number | UnsetType = UNSET
+    create_revision: Number | UnsetType = UNSET
+    version: Number | UnsetType = UNSET
+    value: Text | UnsetType = UNSET
+    value_b64: Text | UnsetType = UNSET
+    lease: Text | UnsetType = UNSET
+
+
+class Then(Struct, forbid_unknown_fields=True):
+    put: str | UnsetType = UNSET
+    put_b64: str | UnsetType = UNSET
+    value: str | UnsetType = UNSET
+    value_b64: str | UnsetType = UNSET
+    lease: str | UnsetType = UNSET
+    delete: str | UnsetType = UNSET
+    delete_b64: str | UnsetType = UNSET
+    delete_prefix: str | UnsetType = UNSET
+    delete_prefix_b64: str | UnsetType = UNSET
+    get: str | UnsetType = UNSET
+    get_b64: str | UnsetType = UNSET
+    get_prefix: str | UnsetType = UNSET
+    get_prefix_b64: str | UnsetType = UNSET
+    limit: int | UnsetType = UNSET
+    txn: Body | UnsetType = UNSET
+
+
+class Body(Struct, forbid_unknown_fields=True, rename={"compares": "if", "otherwise": "else"}):
+    compares: list[If] = []
+    then: list[Then] = []
+    otherwise: list[Then] = []
+
+
+def parse(body: Body, limits: Limits) -> TxnRequest:
+    """Raises 400 and 413, with the JSON path of the mistake."""
+    return _Parser(limits).transaction(body, "")
+
+
+class _Parser:
+    def __init__(self, limits: Limits) -> None:
+        self._limits = limits
+        self._operations = self._compares = 0
+
+    def transaction(self, body: Body, at: str) -> TxnRequest:
+        self._compares += len(body.compares)
+        self._operations += len(body.then) + len(body.otherwise)
+        if max(self._compares, self._operations) > MAX_OPERATIONS:
+            raise bad_request(f"a transaction has at most {MAX_OPERATIONS} operations, and as many comparisons")
+        return TxnRequest(
+            tuple([self._compare(one, f"{at}if[{number}]") for number, one in enumerate(body.compares)]),
+            tuple([self._step(one, f"{at}then[{number}]") for number, one in enumerate(body.then)]),
+            tuple([self._step(one, f"{at}else[{number}]") for number, one in enumerate(body.otherwise)]),
+        )
+
+    def _compare(self, one: If, at: str) -> Compare:
+        prefix = one.prefix is not UNSET or one.prefix_b64 is not UNSET
+        if prefix == (one.key is not UNSET or one.key_b64 is not UNSET):
+            raise bad_request(f"{at}: name a key or a prefix")
+        key = self._bytes(one, "prefix" if prefix else "key", at)
+        if not prefix:
+            checked_key(key, self._limits)
+        targets = [name for name in ("exists", *_NUMBERS, "value", "value_b64", "lease") if _given(one, name)]
+        if len(targets) != 1:
+            raise bad_request(f"{at}: compare one of exists, value, lease, {', '.join(_NUMBERS)}")
+        (name,) = targets
+        if name == "exists":
+            return Compare(key, Target.VERSION, Operator.GT if one.exists else Operator.EQ, 0, prefix)
+        operator, wanted = _operator(getattr(one, name), f"{at}.{name}")
+        if name in _NUMBERS:
+            if not 0 <= wanted <= MAX_REVISION:
+                raise bad_request(f"{at}.{name} takes a whole number, up to {MAX_REVISION}")
+            return Compare(key, _NUMBERS[name], operator, wanted, prefix)
+        if name == "lease":
+            return Compare(key, Target.LEASE, operator, parse_lease(wanted) if wanted else 0, prefix)
+        value = decode_base64(wanted.encode(), f"{at}.{name}") if name == "value_b64" else wanted.encode()
+        return Compare(key, Target.VALUE, operator, value, prefix)
+
+    def _step(self, one: Then, at: str) -> TxnStep:
+        kinds = [kind for kind in _KINDS if _given(one, kind) or _given(one, f"{kind}_b64")]
+        if len(kinds) != 1:
+            raise bad_request(f"{at}: one operation of {', '.join(_KINDS)}")
+        (kind,) = kinds
+        for name, of in (("value", "put"), ("value_b64", "put"), ("lease", "put"), ("limit", "get_prefix")):
+            if _given(one, name) and kind != of:
+                raise bad_request(f"{at}: {name} goes with {of}")
+        if kind == "txn":
+            assert isinstance(one.txn, Body)
+            return self.transaction(one.txn, f"{at}.txn.")
+        key = self._bytes(one, kind, at)
+        if kind == "get_prefix":
+            limit = MAX_PREFIX_KEYS if one.limit is UNSET else one.limit
+            if not 0 < limit <= MAX_PREFIX_KEYS:
+                raise bad_request(f"{at}: limit takes a whole number from 1 to {MAX_PREFIX_KEYS}")
+            return GetPrefix(key, limit)
+        if kind == "delete_prefix":
+            if not key:
+                raise bad_request(f"{at}: this would delete every key: name a prefix")
+            return DeleteKeys(key, prefix=True)
+        checked_key(key, self._limits)
+        if kind == "get":
+            return GetKey(key)
+        if kind == "delete":
+            return DeleteKeys(key)
+        if not _given(one, "value") and not _given(one, "value_b64"):
+            raise bad_request(f"{at}: a put needs a value")
+        value = self._bytes(one, "value", at)
+        return PutKey(key, value, 0 if one.lease is UNSET else parse_lease(one.lease, f"{at}.lease"))
+
+    def _bytes(self, one: If | Then, name: str, at: str) -> bytes:
+        text, encoded = getattr(one, name), getattr(one, f"{name}_b64")
+        if (text is UNSET) == (encoded is UNSET):
+            raise bad_request(f"{at}: give {name} or {name}_b64, not both")
+        if text is UNSET:
+            return decode_base64(encoded.encode(), f"{at}.{name}_b64")
+        encoded_text: bytes = text.encode()
+        if name != "value" and len(encoded_text) > self._limits.max_key_bytes:
+            raise too_large(f"{at}: a key has at most {self._limits.max_key_bytes} bytes")
+        return encoded_text
+
+
+_OPERATORS = {"eq": Operator.EQ, "ne": Operator.NE, "gt": Operator.GT, "lt": Operator.LT}
+_KINDS = ("put", "delete", "delete_prefix", "get", "get_prefix", "txn")
+_NUMBERS = {
+    "mod_revision": Target.MOD_REVISION,
+    "create_revision": Target.CREATE_REVISION,
+    "version": Target.VERSION,
+}
+
+
+def _given(one: If | Then, name: str) -> bool:
+    return getattr(one, name, UNSET) is not UNSET
+
+
+def _operator(wanted: Any, at: str) -> tuple[Operator, Any]:
+    if not isinstance(wanted, dict):
+        return Operator.EQ, wanted
+    if len(wanted) != 1 or not wanted.keys() <= _OPERATORS.keys():
+        raise bad_request(f"{at}: one of {', '.join(_OPERATORS)}")
+    ((name, operand),) = wanted.items()
+    return _OPERATORS[name], operand
+
+
+msgspec.json.Decoder(Body)  # the types refer to each other: a mistake shows at the start

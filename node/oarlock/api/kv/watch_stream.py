@@ -1,0 +1,174 @@
+"""Encodes watch events as server-sent events or as lines of JSON.
+
+Each revision is one message. A long message is written in pieces, each of which is encoded when there is room for it,
+so nothing waits in memory for a slow client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from oarlock.api.http.asgi import NO_STORE, UNBUFFERED, Scope
+from oarlock.api.http.base_app import RawApp
+from oarlock.api.http.connection import UNTIL_CLOSED
+from oarlock.api.http.errors import ApiError, Headers, problem_body, to_problem
+from oarlock.api.http.json_values import text_or_base64
+from oarlock.api.http.request_headers import RequestHeaders
+from oarlock.api.http.response_writer import STREAM_KEY, ResponseStream
+from oarlock.api.kv.parameters import HEARTBEAT, heartbeat_of
+from oarlock.api.kv.responses import NDJSON, item_json
+from oarlock.runtime.errors import RequestError
+from oarlock.service.watch_events import Event, EventBatch
+
+PIECE_BYTES: Final = 32 << 10
+
+
+class EventStream:
+    """A response that consists of messages. `headers` is called when the stream starts."""
+
+    def __init__(self, stream: ResponseStream, headers: Callable[[], Headers], *, ndjson: bool) -> None:
+        self._stream, self._headers, self.ndjson = stream, headers, ndjson
+        self._within_message = False
+
+    @property
+    def paused(self) -> bool:
+        return self._stream.paused
+
+    def on_resume(self, callback: Callable[[], None]) -> None:
+        self._stream.on_drained = callback
+
+    def start(self) -> None:
+        self._stream.begin(self._headers())
+
+    def write_message(self, kind: bytes, data: bytes, event_id: int | None) -> None:
+        if self.ndjson:
+            self._stream.write(data + b"\n")
+        else:
+            id_line = b"" if event_id is None else b"id: %d\n" % event_id
+            self._stream.write(b"%sevent: %s\ndata: %s\n\n" % (id_line, kind, data))
+
+    def send_progress(self, revision: int, *, resumable: bool = True) -> None:
+        self.write_message(b"progress", b'{"revision":%d}' % revision, revision if resumable else None)
+
+    def fail(self, error: RequestError) -> None:
+        """Within a message, the error cannot be written, so the client only sees that the response broke off."""
+        if not self._within_message:
+            self.write_message(b"problem", problem_body(to_problem(error)), None)
+        self._stream.end(whole=not self._within_message)
+
+
+class WatchStream(EventStream):
+    """Implements `service.watch_events.Subscriber`."""
+
+    with_previous = False
+    _sent_bytes = 0  # of the event that the last piece ended in
+    _separator = b""
+
+    def send(self, batch: EventBatch) -> int | None:
+        form = self.ndjson, self.with_previous
+        message = batch.encoded.get(form)
+        if message is None:
+            message = batch.encoded[form] = self._short_message(batch)
+        if not message:
+            return None
+        self._stream.write(message)
+        return len(message)
+
+    def _short_message(self, batch: EventBatch) -> bytes:
+        """Returns nothing if the message is longer than a piece. The remaining events are then not encoded yet."""
+        events, size = [], 0
+        for event in batch.events:
+            events.append(self._encode(event))
+            size += len(events[-1])
+            if size > PIECE_BYTES:
+                return b""
+        return b"".join((self._opening(batch.revision), b",".join(events), self._closing()))
+
+    def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
+        parts, size = [], 0
+        if not self._within_message:
+            parts.append(self._opening(revision))
+            self._within_message, self._separator = True, b""
+        for event in events:
+            if size >= PIECE_BYTES:
+                break
+            text = self._encode(event)
+            if not self._sent_bytes:
+                parts.append(self._separator)
+                self._separator = b","
+            parts.append(text[self._sent_bytes : self._sent_bytes + PIECE_BYTES])
+            size += len(parts[-1])
+            self._sent_bytes += len(parts[-1])
+            if self._sent_bytes < len(text):
+                break
+            self._sent_bytes = 0
+        else:
+            if last:
+                parts.append(self._closing())
+                self._within_message = False
+        if piece := b"".join(parts):  # An empty chunk would end the response.
+            self._stream.write(piece)
+        return len(piece)
+
+    def _encode(self, event: Event) -> bytes:
+        text = event.encoded.get(("json", self.with_previous))
+        if text is None:
+            text = event.encoded["json", self.with_previous] = _event_json(event, self.with_previous)
+        return text
+
+    def _opening(self, revision: int) -> bytes:
+        start = b'{"revision":%d,"events":[' % revision
+        return start if self.ndjson else b"id: %d\nevent: change\ndata: %s" % (revision, start)
+
+    def _closing(self) -> bytes:
+        return b"]}\n" if self.ndjson else b"]}\n\n"
+
+
+def _event_json(event: Event, with_previous: bool) -> bytes:
+    body: dict[str, Any]
+    if event.change.deleted:
+        name, text = text_or_base64("key", event.change.key)
+        body = {"type": "delete", name: text, "mod_revision": event.change.revision}
+    else:
+        body = {"type": "put", **item_json(event.item())}
+    if with_previous and (previous := event.previous()) is not None:
+        body["prev"] = item_json(previous)
+    return msgspec.json.encode(body)
+
+
+S = TypeVar("S", bound=EventStream)
+
+
+def open_stream(kind: type[S], app: RawApp, scope: Scope, headers: RequestHeaders) -> S:
+    """Creates the stream for a request. Nothing is written until it is started."""
+    ndjson, heartbeat = NDJSON in headers.get(b"accept", b""), heartbeat_of(headers)
+
+    def response_headers() -> Headers:
+        content_type = b"content-type", NDJSON if ndjson else b"text/event-stream"
+        confirmed = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
+        return [*app.common_with_cluster(headers), content_type, NO_STORE, UNBUFFERED, *confirmed]
+
+    make_stream = scope.pop(STREAM_KEY, None)
+    scope[UNTIL_CLOSED] = True
+    return kind(make_stream() if make_stream is not None else _NoStream(), response_headers, ndjson=ndjson)
+
+
+class _NoStream:
+    """Stands in under a foreign ASGI server. It fails at the start, so the request's other errors come first."""
+
+    paused = False
+
+    def __init__(self) -> None:
+        self.on_drained: Callable[[], None] = self.end
+
+    def begin(self, headers: Headers) -> None:
+        raise ApiError("no_streams", "the ASGI server that hosts this member does not support streams")
+
+    def write(self, data: bytes) -> None:
+        raise AssertionError("the stream has not started")
+
+    def end(self, *, whole: bool = True) -> None:
+        raise AssertionError("the stream has not started")

@@ -1,0 +1,136 @@
+"""Every error code of the HTTP APIs, with its status. The reference in docs/api.md is generated from this table.
+
+Codes are an interface: add rows, but never rename a code or change its status. A user's state machine may return codes
+of its own. This module imports nothing else of the project.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+Variant = Literal["", "interrupted", "conflict"]
+"""Selects between the rows of a code that has two statuses."""
+
+
+class ErrorCode(NamedTuple):
+    status: int
+    code: str
+    meaning: str
+    variant: Variant = ""
+
+
+CLIENT_ERRORS: Final = (
+    ErrorCode(307, "redirect", "With `?redirect=true`, a follower sends the client to the leader."),
+    ErrorCode(400, "invalid_argument", "A parameter, a header or the body is not valid."),
+    ErrorCode(400, "empty_key", "The key is empty, or a delete names neither a prefix nor `all=true`."),
+    ErrorCode(400, "duplicate_key", "A transaction writes one key twice."),
+    ErrorCode(400, "unknown_parameter", "The route does not have this query parameter."),
+    ErrorCode(400, "future_revision", "The revision does not exist yet. Reads add `current_revision`."),
+    ErrorCode(400, "malformed_request", "The request is not valid HTTP/1.1."),
+    ErrorCode(400, "tls_required", "The port accepts only [TLS](tls.md)."),
+    ErrorCode(401, "unauthenticated", "The token is missing, unknown, expired or revoked."),
+    ErrorCode(403, "forbidden", "The token lacks a [permission](access.md)."),
+    ErrorCode(403, "foreign_origin", "A web page of another site sent the request."),
+    ErrorCode(404, "key_not_found", "The key does not exist."),
+    ErrorCode(404, "lease_not_found", "The lease has expired, was revoked, or never existed."),
+    ErrorCode(404, "not_elected", "The election has no leader."),
+    ErrorCode(404, "token_not_found", "There is no token of this name."),
+    ErrorCode(404, "no_such_route", "The path is not a route of this port or this state machine."),
+    ErrorCode(404, "no_such_command", "The user's state machine has no command of this name."),
+    ErrorCode(404, "no_such_query", "The user's state machine has no query of this name."),
+    ErrorCode(405, "method_not_allowed", "The route does not support the method. See the `Allow` header."),
+    ErrorCode(408, "request_timeout", "The client sent the request too slowly."),
+    ErrorCode(409, "held", "Another client holds the lock. The error names it in `token` and `owner` or `value`."),
+    ErrorCode(409, "place_lost", "The queue entry of a waiting client has expired. The outcome is `unknown`."),
+    ErrorCode(409, "idempotency_expired", "The `Idempotency-Key` is too old to be checked. See `key_age_seconds`."),
+    ErrorCode(409, "token_exists", "A token of this name exists."),
+    ErrorCode(409, "access_rights_off", "Tokens cannot be managed on this port while authentication is disabled."),
+    ErrorCode(409, "rejected", "A [user's state machine](machines.md) rejected the call. It may set another code."),
+    ErrorCode(409, "nothing_applied", "A snapshot was requested before any entry had been applied."),
+    ErrorCode(410, "compacted", "The revision has been compacted. Reads and watches add `compact_revision`."),
+    ErrorCode(412, "precondition_failed", "A condition does not hold. For a key, see `current_mod_revision`."),
+    ErrorCode(412, "stale_fence", "The fencing token does not hold the lock."),
+    ErrorCode(413, "request_too_large", "The key or the body exceeds a [limit](#limits)."),
+    ErrorCode(415, "packed_body", "The request has a `Content-Encoding`, which members do not decode."),
+    ErrorCode(422, "idempotency_key_reused", "The `Idempotency-Key` was used for a different request."),
+    ErrorCode(429, "overloaded", "The member has too much work in progress. See `Retry-After`."),
+    ErrorCode(429, "idempotency_full", "The cluster remembers too many idempotency keys. See `Retry-After`."),
+    ErrorCode(429, "too_many_leases", "The cluster has the maximum number of leases."),
+    ErrorCode(429, "too_many_tokens", "The cluster has the maximum number of tokens."),
+    ErrorCode(431, "headers_too_large", "The request line and the headers exceed their limit."),
+    ErrorCode(500, "internal", "The member failed unexpectedly. Its log has the cause."),
+    ErrorCode(500, "unknown_status", "A newer member returned a result that this member does not understand."),
+    ErrorCode(500, "machine_error", "A command or query of a user's state machine raised an exception."),
+    ErrorCode(500, "disk_failed", "The member could not write to its disk."),
+    ErrorCode(500, "snapshot_failed", "The member could not take a snapshot."),
+    ErrorCode(501, "unsupported_transfer_encoding", "The `Transfer-Encoding` is not `chunked`."),
+    ErrorCode(501, "no_streams", "The ASGI server that hosts this member does not support watches."),
+    ErrorCode(503, "no_leader", "The member knows no leader."),
+    ErrorCode(503, "not_ready", "The member is starting or stopping."),
+    ErrorCode(503, "replaying", "The member is still reading its log."),
+    ErrorCode(503, "idle", "The member does not belong to a cluster yet."),
+    ErrorCode(503, "awaiting_members", "The new cluster accepts writes once `min_voters` members have joined."),
+    ErrorCode(503, "superseded", "Another leader's entry replaced the write, which was not applied."),
+    ErrorCode(503, "stopping", "The member is stopping."),
+    ErrorCode(503, "removed", "The member was removed from the cluster."),
+    ErrorCode(503, "corrupt", "The member's data is damaged or has diverged."),
+    ErrorCode(503, "outdated", "The member's data needs a newer version of Oarlock or of the state machine."),
+    ErrorCode(503, "frozen", "The member is frozen for a quorum recovery."),
+    ErrorCode(503, "copied", "The member runs on a [copy](copies.md) of another member's data."),
+    ErrorCode(503, "too_many_connections", "The port has its maximum number of connections, and none is idle."),
+    ErrorCode(503, "too_slow", "The client did not read its watch. It can resume at the revision in `from`."),
+    ErrorCode(503, "rights_changed", "The token's permissions changed while the request was in progress."),
+    ErrorCode(503, "version_not_in_force", "A member still runs a version that does not support this call."),
+    ErrorCode(503, "lease_exists", "The randomly generated lease ID is in use."),
+    ErrorCode(503, "no_snapshot", "The member has no snapshot yet."),
+    ErrorCode(503, "disk_slow", "The log was not synced in time for a snapshot."),
+    ErrorCode(504, "timeout", "The cluster did not respond in time. For a write, the outcome is `unknown`."),
+    ErrorCode(504, "forward_broken", "The connection to the leader broke after the write was forwarded."),
+    ErrorCode(504, "leadership_lost", "The member lost its leadership before the write was committed."),
+    ErrorCode(504, "snapshot_installed", "A snapshot replaced the log before the write's result was known."),
+    ErrorCode(504, "stopping", "The member stopped before the write's result was known.", "interrupted"),
+    ErrorCode(507, "out_of_space", "A majority is low on disk space. Reads and deletes still work."),
+)
+
+ADMIN_ERRORS: Final = (
+    ErrorCode(400, "bad_request", "The configuration has no voter, an invalid node ID, or a member twice."),
+    ErrorCode(400, "wrong_digest", "The uploaded backup does not have the SHA-256 in the path."),
+    ErrorCode(401, "unauthorized", "The cluster token is missing or wrong."),
+    ErrorCode(403, "wrong_certificate", "A peer's certificate does not match its URL."),
+    ErrorCode(409, "already_bootstrapped", "A different request has bootstrapped this member."),
+    ErrorCode(409, "not_idle", "The member already belongs to a cluster."),
+    ErrorCode(409, "no_such_backup", "The backup has not been uploaded to this member."),
+    ErrorCode(409, "tombstoned", "The node ID was removed earlier, and can never return."),
+    ErrorCode(409, "would_lose_quorum", "Less than a majority of the new voters is reachable."),
+    ErrorCode(409, "address_taken", "A new voter would have the peer URL of another member."),
+    ErrorCode(409, "member_unreachable", "The leader cannot reach the new member."),
+    ErrorCode(409, "member_refused", "The new member rejected the leader's handshake."),
+    ErrorCode(409, "superseded", "Another leader's entry replaced the membership change.", "conflict"),
+    ErrorCode(409, "bad_target", "The target of the transfer is unknown, a learner, or the leader."),
+    ErrorCode(409, "still_a_member", "The member cannot be reset before its removal is committed."),
+    ErrorCode(409, "wrong_node", "The reset names a different node ID."),
+    ErrorCode(409, "frozen", "A frozen member can be reset only after its cluster has been recovered.", "conflict"),
+    ErrorCode(409, "idle", "A member without a cluster cannot be frozen.", "conflict"),
+    ErrorCode(409, "removed", "A removed member cannot be frozen.", "conflict"),
+    ErrorCode(409, "wrong_cluster", "The freeze names a different cluster ID."),
+    ErrorCode(409, "frozen_by_another", "A different request has frozen the member since."),
+    ErrorCode(409, "not_frozen", "This request has not frozen the member."),
+    ErrorCode(409, "not_chosen", "The recovery has chosen a different member."),
+    ErrorCode(409, "recovered", "The recovery has been carried out, and cannot be cancelled."),
+    ErrorCode(409, "unreadable", "The frozen member cannot read its data."),
+    ErrorCode(409, "empty", "The frozen member has no data of its cluster."),
+    ErrorCode(409, "cannot_recover", "The member's data cannot be turned into a new cluster."),
+    ErrorCode(411, "length_required", "The upload of a backup has no `Content-Length`."),
+    ErrorCode(421, "not_leader", "Only the leader serves this call. The error names it in `leader`."),
+    ErrorCode(422, "bad_backup", "The backup is damaged, or cannot be restored as requested."),
+    ErrorCode(425, "not_caught_up", "The new voter is not a learner that has caught up."),
+    ErrorCode(504, "transfer_timeout", "The target did not become the leader in time."),
+)
+
+_STATUSES: Final = {(row.code, row.variant): row.status for row in (*CLIENT_ERRORS, *ADMIN_ERRORS)}
+
+
+def http_status(code: str, variant: Variant = "") -> int:
+    """A code that is not in the table comes from a leader with a newer version."""
+    unknown = 504 if variant == "interrupted" else 503
+    return _STATUSES.get((code, variant)) or _STATUSES.get((code, ""), unknown)

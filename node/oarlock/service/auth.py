@@ -1,0 +1,144 @@
+"""Authenticates callers and checks their permissions. While authentication is disabled, everyone may do everything.
+
+A token is looked up when a request arrives, and its permissions are checked then. The token is checked again when a
+command is applied, and before a read returns data, because it may have expired or been revoked in the meantime.
+
+An error names the missing permission. It never distinguishes an unknown token from a wrong secret.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from oarlock.logs import log
+from oarlock.machine.command import ANYBODY, MEMBER, Status
+from oarlock.machine.permissions import Permissions
+from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN, settled
+from oarlock.runtime.errors import no_leader
+from oarlock.runtime.node import Node
+from oarlock.runtime.status import contact_age
+from oarlock.service.errors import PERMISSIONS_CHANGED, UNKNOWN_TOKEN, ServiceError
+
+CACHE_SECONDS: Final = 1.0
+MAX_CACHED: Final = 10_000
+
+
+class Caller(NamedTuple):
+    """`number` identifies the token. `permissions` is None for a caller that may do everything.
+
+    The checks raise `forbidden`. A permission for a key also covers all keys that start with it.
+    """
+
+    number: int
+    permissions: Permissions | None
+
+    def check_read(self, key: bytes) -> None:
+        if self.permissions is not None and not self.permissions.may_read(key):
+            raise _missing_permission("read", key)
+
+    def check_write(self, key: bytes) -> None:
+        if self.permissions is not None and not self.permissions.may_write(key):
+            raise _missing_permission("write", key)
+
+    def check_lock(self, name: bytes) -> None:
+        if self.permissions is not None and not self.permissions.may_lock(name):
+            raise _missing_permission("lock", name)
+
+    def check_view_lock(self, name: bytes) -> None:
+        if self.permissions is not None and not self.permissions.may_read(name + b"/"):
+            self.check_lock(name)
+
+    def check_call(self, name: str) -> None:
+        if self.permissions is not None and not self.permissions.may_call(name):
+            raise _forbidden(f"this token may not call {name}: an administrator can allow that with --call {name}")
+
+    def check_grant_lease(self) -> None:
+        allowed = self.permissions
+        if allowed is not None and not (allowed.admin or allowed.write or allowed.lock):
+            raise _forbidden("this token may write and lock nothing, and so it has no use for a lease")
+
+    def check_admin(self) -> None:
+        if self.permissions is not None and not self.permissions.admin:
+            raise _forbidden("this is for administrators: it takes a token that was made with --admin")
+
+
+ANONYMOUS: Final = Caller(ANYBODY, None)
+"""Every client while authentication is disabled."""
+
+CLUSTER: Final = Caller(MEMBER, None)
+"""The member itself, or someone who has the cluster token."""
+
+
+class Authenticator:
+    """Finds the caller for a request's credentials. `secret_of` extracts the token from a protocol's credentials.
+
+    Results are cached, so a token is hashed once a second. A dictionary compares secrets only if their keyed hashes are
+    equal, so the timing of a lookup reveals nothing about them.
+    """
+
+    def __init__(self, node: Node, secret_of: Callable[[bytes], bytes | None]) -> None:
+        self._node, self._secret_of = node, secret_of
+        self._auth, self._until = node.access, 0.0
+        self._known: dict[bytes, Caller] = {}
+
+    def find(self, credentials: bytes | None) -> Caller | None:
+        """Returns None for unknown credentials. Raises RequestError while this member cannot decide."""
+        now = self._node.loop.time()
+        if self._auth is not self._node.access or now > self._until:
+            self._known.clear()
+            self._auth, self._until = self._node.access, now + CACHE_SECONDS
+        if credentials is None or credentials not in self._known:
+            caller = self._look_up(credentials)
+            if caller is None or credentials is None or len(self._known) >= MAX_CACHED:
+                return caller
+            self._known[credentials] = caller
+            token = self._node.access.numbers.get(caller.number)
+            if token is not None and token.expires_ms:  # The cache must not outlive a token in it.
+                self._until = min(self._until, now + (token.expires_ms - self._node.host.wall_ms()) / 1000)
+        return self._known[credentials]
+
+    def _look_up(self, credentials: bytes | None) -> Caller | None:
+        node = self._node
+        auth = settled(node)
+        if not auth.on:
+            return ANONYMOUS
+        age = contact_age(node, node.host.monotonic())
+        if age is None or age > ALONE_SECONDS:
+            raise no_leader("this member has had no leader for too long to check tokens: use another member")
+        secret = self._secret_of(credentials) if credentials is not None else None
+        token = auth.find(secret, node.host.wall_ms()) if secret is not None else None
+        return Caller(token.number, token.rights) if token is not None else None
+
+
+def check_still_valid(node: Node, caller: Caller) -> None:
+    """Raises an error if the caller's token has expired, been revoked or changed since the request arrived."""
+    if is_invalidated(node, caller):
+        raise invalidation_error(node, caller)
+
+
+def is_invalidated(node: Node, caller: Caller) -> bool:
+    """Returns False while this member cannot decide, because it knew the caller a moment ago."""
+    return node.access is not UNKNOWN and node.access.refuses(caller.number, node.host.wall_ms())
+
+
+def invalidation_error(node: Node, caller: Caller) -> ServiceError:
+    if node.access.refusal(caller.number) is Status.REPLACED:
+        return ServiceError("rights_changed", PERMISSIONS_CHANGED, retryable=True)
+    return ServiceError("unauthenticated", UNKNOWN_TOKEN)
+
+
+def audit(node: Node, caller: Caller, action: str, **what: object) -> None:
+    """Writes an administrator's action to the log output of the member that received the request."""
+    token = node.access.numbers.get(caller.number)
+    by = token.name if token is not None else "the cluster's token" if caller is CLUSTER else "anybody"
+    log.info("administrative_action", action=action, by=by, **what)
+
+
+def _missing_permission(verb: str, key: bytes) -> ServiceError:
+    shown = key[:64].decode("utf-8", "backslashreplace")
+    return _forbidden(f"this token may not {verb} {shown!r}: an administrator can allow that with --{verb} PREFIX")
+
+
+def _forbidden(message: str) -> ServiceError:
+    return ServiceError("forbidden", message)

@@ -1,0 +1,162 @@
+"""The service's access to the cluster: proposals, requests to the leader and read barriers, each with a deadline."""
+
+from __future__ import annotations
+
+import asyncio
+from hashlib import blake2b
+from typing import Any, Final, Protocol, TypeVar
+
+from oarlock.kv.commands import Fenced, encode
+from oarlock.kv.lessor import LeaseRequest, encode_lease_request
+from oarlock.machine import Result, Status
+from oarlock.machine.command import ANYBODY, MEMBER, Command
+from oarlock.runtime.node import Node
+from oarlock.service.auth import ANONYMOUS, check_still_valid
+from oarlock.service.context import RequestContext
+from oarlock.service.deadlines import DeadlineExceeded, Deadlines
+from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
+from oarlock.service.types import LINEARIZABLE, Freshness, Prepared, PreparedKeepalive, PreparedRead, PreparedWrite
+
+T = TypeVar("T")
+
+CATCH_UP_SECONDS: Final = 0.01  # between two checks whether a revision has been applied
+
+
+class Callback(Protocol):
+    """Takes the place of a future. `set_result` must pass its argument to the operation's `finish`."""
+
+    def done(self) -> bool: ...
+    def set_result(self, result: Any) -> None: ...
+    def set_exception(self, error: Exception) -> None: ...
+    def cancel(self, msg: object = None) -> object: ...
+
+
+class Consensus:
+    """Every method that waits raises DeadlineExceeded after `timeout_seconds`."""
+
+    def __init__(self, node: Node, timeout_seconds: float) -> None:
+        self.node = node
+        self.deadlines = Deadlines(timeout_seconds)
+
+    # -- prepared operations ----------------------------------------------------------------------------------------
+
+    def start(self, operation: Prepared[Any], callback: Callback) -> None:
+        """Starts an operation without a task. A read is linearizable.
+
+        The callback is cancelled at the deadline, unless it has called `deadlines.forget`. If this method raises
+        RequestError, the callback gets no result.
+        """
+        node = self.node
+        self.deadlines.watch(callback)
+        if type(operation) is PreparedWrite:
+            by = operation.token_number if node.access.on else ANYBODY
+            command = Command(operation.payload, operation.idempotency_key, operation.fingerprint, by)
+            node.submit(command, callback, grows=True)
+        elif type(operation) is PreparedKeepalive:
+            node.ask_for(operation.request, callback, operation.token_number)
+        else:
+            node.read_for(callback)
+
+    async def run(self, context: RequestContext, operation: Prepared[T], freshness: Freshness = LINEARIZABLE) -> T:
+        """Runs an operation in the calling task. `freshness` applies to reads."""
+        if isinstance(operation, PreparedRead):
+            await self.wait_until_fresh(context, freshness)
+            return operation.finish(0)
+        if isinstance(operation, PreparedKeepalive):
+            return operation.finish(await self.keep_alive(context, operation.request))
+        proposed = self.node.propose(
+            operation.payload, operation.idempotency_key, operation.fingerprint, by=operation.token_number
+        )
+        return operation.finish(await self.deadlines.wait(proposed))
+
+    # -- writes -----------------------------------------------------------------------------------------------------
+
+    async def propose(
+        self, context: RequestContext, payload: bytes, *, grows: bool, identity: bytes | None = None
+    ) -> Result:
+        """Proposes a client's command with the request's fence and idempotency key.
+
+        `identity` is the command without its random parts, by which a retry is recognized. A success sets
+        `context.took_effect`. A caller that knows that the command changed nothing, or that has undone it, resets that.
+        """
+        if context.fence is not None:
+            check_version(self.node)
+        payload = fenced(context, payload)
+        key, digest = idempotency_of(context, payload if identity is None else fenced(context, identity))
+        proposed = self.node.propose(payload, key, digest, grows=grows, by=context.caller.number)
+        result = await self.deadlines.wait(proposed)
+        if result.status in (Status.OK, Status.CREATED):
+            context.took_effect = True
+        return result
+
+    def new_lease_id(self) -> int:
+        """Returns a random ID that has 16 hex digits and is positive as a signed 64-bit number."""
+        return self.node.host.rng.randrange(1 << 60, 1 << 63)
+
+    # -- requests to the leader, which are not logged ---------------------------------------------------------------
+
+    async def ask_leader(self, request: LeaseRequest) -> Result:
+        """Sends a request on the member's own behalf."""
+        return await self.deadlines.wait(self.node.ask(encode_lease_request(request), MEMBER))
+
+    async def keep_alive(self, context: RequestContext, request: bytes) -> Result:
+        """Sends a client's keepalive. One that times out may still renew the lease."""
+        try:
+            result = await self.deadlines.wait(self.node.ask(request, context.caller.number))
+        except DeadlineExceeded:
+            context.took_effect = True
+            raise
+        context.took_effect = result.status == Status.OK
+        return result
+
+    # -- reads ------------------------------------------------------------------------------------------------------
+
+    async def read_barrier(self) -> None:
+        """Waits until this member has applied everything that was committed before the call."""
+        await self.deadlines.wait(self.node.read())
+
+    async def wait_until_fresh(self, context: RequestContext, freshness: Freshness) -> None:
+        """Waits until this member may serve the read, and then checks the caller's token again."""
+        auth = self.node.access
+        if freshness.stale:
+            self.node.apply_now()
+        else:
+            await self.read_barrier()
+        if freshness.min_revision is not None:
+            await self.wait_for_revision(freshness.min_revision)
+        if context.caller is not ANONYMOUS or auth is not self.node.access:
+            check_still_valid(self.node, context.caller)
+
+    async def wait_for_revision(self, revision: int) -> None:
+        node = self.node
+        deadline = node.loop.time() + self.deadlines.seconds
+        while node.revision < revision:
+            if node.loop.time() > deadline:
+                message = f"this member is at revision {node.revision}, and has not reached {revision} in time"
+                raise ServiceError("timeout", message, retryable=True)
+            node.apply_now()
+            if node.revision < revision:
+                await asyncio.sleep(CATCH_UP_SECONDS)
+
+
+def check_version(node: Node) -> None:
+    """Raises an error while a member runs a version without leases, locks and tokens (rule 34, formats)."""
+    if node.environment.cluster_version < 2:
+        message = "every member must run version 0.2 first: update the others, and try again"
+        raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
+
+
+def fenced(context: RequestContext, payload: bytes) -> bytes:
+    """Wraps a command in the request's fence, if it has one."""
+    fence = context.fence
+    if fence is None:
+        return payload
+    context.caller.check_view_lock(fence.name)
+    return encode(Fenced(fence.name, fence.token, payload))
+
+
+def idempotency_of(context: RequestContext, payload: bytes) -> tuple[str, bytes]:
+    """Returns the idempotency key and the fingerprint of its request. Both are empty for a request without a key."""
+    if not context.idempotency_key:
+        return "", b""
+    return context.idempotency_key, blake2b(payload, digest_size=16).digest()

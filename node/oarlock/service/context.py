@@ -1,0 +1,22 @@
+"""What the service knows about a request besides its arguments."""
+
+from __future__ import annotations
+
+from oarlock.service.auth import ANONYMOUS, Caller
+from oarlock.service.types import Fence
+
+
+class RequestContext:
+    """The protocol sets the caller, and for a write the idempotency key and the fence.
+
+    The service sets `took_effect` once the request may have changed something. The protocol must then report every
+    later error with the outcome `unknown` (rule 8, truthful outcomes).
+    """
+
+    __slots__ = ("caller", "fence", "idempotency_key", "took_effect")
+
+    def __init__(self, caller: Caller = ANONYMOUS, idempotency_key: str = "", fence: Fence | None = None) -> None:
+        self.caller = caller
+        self.idempotency_key = idempotency_key
+        self.fence = fence
+        self.took_effect = False

@@ -1,0 +1,99 @@
+"""Elections. An election is a lock whose holder, the leader, publishes a value.
+
+A candidate campaigns with `Locks.acquire`, and resigns with `Locks.release`.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from oarlock.kv.commands import Hold, encode, result_number
+from oarlock.runtime.errors import RequestError, no_leader
+from oarlock.service.auth import check_still_valid
+from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.context import RequestContext
+from oarlock.service.deadlines import DeadlineExceeded
+from oarlock.service.errors import ServiceError, check_ok
+from oarlock.service.locks import Locks
+from oarlock.service.types import Contender, Freshness, LockResult
+from oarlock.service.waiting import Disconnected, WaitForDisconnect, WaitingClient
+from oarlock.service.watch_hub import WatchHub
+
+PROGRESS_SECONDS: Final = 8.0
+
+
+class Observer(Protocol):
+    """A protocol's stream of an election's leaders. None of its methods waits."""
+
+    @property
+    def paused(self) -> bool:
+        """The client is not reading."""
+
+    def start(self) -> None: ...
+    def send_leader(self, revision: int, leader: Contender | None) -> None: ...
+    def send_progress(self, revision: int) -> None: ...
+    def fail(self, error: RequestError) -> None: ...
+
+
+class Elections:
+    def __init__(self, consensus: Consensus, watches: WatchHub, locks: Locks) -> None:
+        self._consensus, self._node, self._watches, self._locks = consensus, consensus.node, watches, locks
+
+    async def leader(self, context: RequestContext, name: bytes, freshness: Freshness) -> Contender:
+        queue = await self._locks.queue(context, name, freshness, limit=1)
+        if not queue:
+            raise ServiceError("not_elected", "nobody leads this election now")
+        return queue[0]
+
+    async def proclaim(self, context: RequestContext, name: bytes, token: int, value: bytes) -> LockResult:
+        """Changes the leader's value. It remains the leader."""
+        context.caller.check_lock(name)
+        check_version(self._node)
+        result = check_ok(await self._consensus.propose(context, encode(Hold(name, token, 0, value)), grows=True))
+        return LockResult(True, token, result_number(result.body), result.revision)
+
+    async def observe(
+        self,
+        context: RequestContext,
+        name: bytes,
+        observer: Observer,
+        disconnect: WaitForDisconnect,
+        heartbeat_seconds: float | None = None,
+    ) -> None:
+        """Reports the current leader and its successors. A slow client misses some, but never the latest one.
+
+        After `observer.start`, errors go to the observer.
+        """
+        context.caller.check_view_lock(name)
+        check_version(self._node)
+        await self._consensus.read_barrier()
+        observer.start()
+        interval = min(heartbeat_seconds or PROGRESS_SECONDS, PROGRESS_SECONDS)
+        with WaitingClient(disconnect) as client:
+            try:
+                await self._report(context, name, observer, client, interval)
+            except Disconnected:
+                return
+            except DeadlineExceeded:
+                observer.fail(no_leader())
+            except RequestError as error:
+                observer.fail(error)
+
+    async def _report(
+        self, context: RequestContext, name: bytes, observer: Observer, client: WaitingClient, interval: float
+    ) -> None:
+        node, reported, progress_at = self._node, None, 0.0
+        while True:
+            with self._watches.next_change(name + b"/", prefix=True) as changed:
+                leader, now = self._locks.holder(name), node.loop.time()
+                is_news = leader != reported or not progress_at
+                if (is_news or now >= progress_at) and not observer.paused:
+                    if is_news:
+                        observer.send_leader(node.revision, leader)
+                    else:
+                        observer.send_progress(node.revision)
+                    reported, progress_at = leader, now + interval
+                has_changed = await client.wait(changed, progress_at if progress_at > now else now + interval)
+            if not has_changed:  # The silence may mean that this member is cut off from the leader.
+                await self._consensus.read_barrier()
+            check_still_valid(node, context.caller)

@@ -1,0 +1,190 @@
+"""Puts, gets and deletes of single keys, deletes of prefixes, and compaction.
+
+Conditions are evaluated when the command is applied, not here. A write that cluster version 1 can express stays a plain
+Put or Delete, and any other becomes a transaction (rule 34, formats).
+
+A read opens and closes its transaction within one iteration of the event loop (rule 25, short reads). After an `await`,
+a snapshot may have replaced the state.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from oarlock import kv
+from oarlock.kv import KeyValue, encode_compact, encode_delete, encode_put, result_number
+from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, SeeKey, Target, Txn, encode, numbers_of
+from oarlock.kv.history import last_change, oldest_complete_revision
+from oarlock.kv.query import version_from
+from oarlock.machine import Result, Status
+from oarlock.machine.auth import AuthState
+from oarlock.service.auth import Caller, audit, check_still_valid
+from oarlock.service.consensus import Consensus, check_version, fenced, idempotency_of
+from oarlock.service.context import RequestContext
+from oarlock.service.errors import PreconditionFailed, ServiceError, check_ok, error_for, revision_error
+from oarlock.service.types import (
+    UNCONDITIONAL,
+    Conditions,
+    DeleteResult,
+    Freshness,
+    LeaseOption,
+    PreparedRead,
+    PreparedWrite,
+    PutResult,
+)
+from oarlock.service.waiting import WaitForDisconnect, WaitingClient
+from oarlock.service.watch_hub import WatchHub
+
+_OK, _CREATED = int(Status.OK), int(Status.CREATED)
+
+
+class Keys:
+    def __init__(self, consensus: Consensus, watches: WatchHub) -> None:
+        self._consensus, self._node, self._watches = consensus, consensus.node, watches
+
+    def prepare_put(
+        self,
+        context: RequestContext,
+        key: bytes,
+        value: bytes,
+        conditions: Conditions = UNCONDITIONAL,
+        lease: LeaseOption | None = None,
+    ) -> PreparedWrite[PutResult]:
+        caller = context.caller
+        if caller.permissions is not None:
+            caller.check_write(key)
+        if lease is None and not conditions.compares and context.fence is None:
+            payload = encode_put(key, value, conditions.if_match, conditions.create_only)
+            retry_key, digest = idempotency_of(context, payload) if context.idempotency_key else ("", b"")
+            return PreparedWrite(payload, retry_key, digest, caller.number, partial(put_result, key))
+        check_version(self._node)
+        lease = lease or LeaseOption()
+
+        def command(lease_id: int) -> bytes:
+            return fenced(context, encode(_transaction(conditions, PutKey(key, value, lease_id, lease.ttl_ms))))
+
+        # A retry generates a different lease ID, and must still be recognized as the same request.
+        identity = command(lease.lease)
+        payload = command(self._consensus.new_lease_id()) if lease.ttl_ms else identity
+        retry_key, digest = idempotency_of(context, identity)
+        return PreparedWrite(payload, retry_key, digest, caller.number, partial(_txn_put_result, key, lease.lease))
+
+    def prepare_get(
+        self, context: RequestContext, key: bytes, revision: int | None = None
+    ) -> PreparedRead[KeyValue | None]:
+        """The result is None if the key does not exist now, or did not exist at `revision`."""
+        caller = context.caller
+        if caller.permissions is not None:
+            caller.check_read(key)
+        return PreparedRead(partial(self._read, key, revision, caller, self._node.access))
+
+    def _read(self, key: bytes, revision: int | None, caller: Caller, auth: AuthState, _: int) -> KeyValue | None:
+        if auth is not self._node.access:
+            check_still_valid(self._node, caller)
+        environment = self._node.working().environment
+        if revision is None and environment.shared is not None:  # The reads of one round share a transaction.
+            return version_from(environment.shared, key, b"")
+        with environment.reader() as trees:
+            try:
+                return kv.get(trees, key, revision)
+            except kv.RevisionUnavailable as error:
+                raise revision_error(error) from None
+
+    async def wait_for_change(
+        self,
+        context: RequestContext,
+        key: bytes,
+        *,
+        seen_revision: int,
+        seconds: float,
+        freshness: Freshness,
+        disconnect: WaitForDisconnect,
+    ) -> bool:
+        """Returns True as soon as the key has changed after `seen_revision`, or False when the time is up."""
+        context.caller.check_read(key)
+        await self._consensus.wait_until_fresh(context, freshness)
+        deadline = self._node.loop.time() + seconds
+        with WaitingClient(disconnect) as client:
+            while not self._has_changed(key, seen_revision):
+                with self._watches.next_change(key) as changed:
+                    if await client.wait(changed, deadline):
+                        continue
+                if not freshness.stale:  # This member may have been cut off from the leader while it waited.
+                    await self._consensus.read_barrier()
+                return self._has_changed(key, seen_revision)
+        return True
+
+    def _has_changed(self, key: bytes, seen_revision: int) -> bool:
+        """With the revision 0, returns whether the key exists.
+
+        Returns True if the key is absent and its history has been compacted, because a change cannot be ruled out.
+        """
+        with self._node.environment.reader() as trees:
+            revision, deleted = last_change(trees, key)
+            if revision and not deleted:
+                return revision > seen_revision
+            compacted = seen_revision < oldest_complete_revision(trees) - 1
+            return seen_revision > 0 and (revision > seen_revision or compacted)
+
+    async def delete(
+        self, context: RequestContext, key: bytes, conditions: Conditions = UNCONDITIONAL, *, missing_ok: bool = False
+    ) -> DeleteResult:
+        context.caller.check_write(key)
+        if not conditions.compares:
+            result = await self._consensus.propose(context, encode_delete(key, conditions.if_match), grows=False)
+            if missing_ok and result.status == Status.NOT_FOUND:
+                return DeleteResult(0, result.revision)
+            return DeleteResult(1, check_ok(result).revision)
+        check_version(self._node)
+        command = encode(_transaction(conditions, DeleteKeys(key)))
+        result = check_ok(await self._consensus.propose(context, command, grows=False))
+        succeeded, number = numbers_of(result.body)
+        if not succeeded:
+            context.took_effect = False
+            raise PreconditionFailed(number, result.revision)
+        return DeleteResult(number, result.revision)
+
+    async def delete_prefix(self, context: RequestContext, prefix: bytes) -> DeleteResult:
+        context.caller.check_write(prefix)
+        check_version(self._node)
+        command = encode(Txn((), (DeleteKeys(prefix, prefix=True),)))
+        result = check_ok(await self._consensus.propose(context, command, grows=False))
+        _, count = numbers_of(result.body)
+        return DeleteResult(count, result.revision)
+
+    async def compact(self, context: RequestContext, revision: int) -> int:
+        """Discards the history before `revision`. Returns the store's revision."""
+        context.caller.check_admin()
+        result = await self._consensus.propose(context, encode_compact(revision), grows=False)
+        if result.status == Status.COMPACTED:
+            raise ServiceError("compacted", f"history before revision {revision} is gone already")
+        if result.status == Status.FUTURE:
+            raise ServiceError("future_revision", f"the store is at revision {result.revision}")
+        check_ok(result)
+        audit(self._node, context.caller, "compacted", revision=revision)
+        return result.revision
+
+
+def put_result(key: bytes, result: Result) -> PutResult:
+    """Interprets the result of a plain Put."""
+    status = result.status
+    if status != _CREATED and status != _OK:
+        raise error_for(result)
+    return PutResult(key, status == _CREATED, result.revision, result_number(result.body))
+
+
+def _txn_put_result(key: bytes, lease: int, result: Result) -> PutResult:
+    succeeded, number, *new_lease = numbers_of(check_ok(result).body)
+    if not succeeded:
+        raise PreconditionFailed(number, result.revision)
+    return PutResult(key, number == 1, result.revision, number, new_lease[0] if new_lease else lease)
+
+
+def _transaction(conditions: Conditions, write: PutKey | DeleteKeys) -> Txn:
+    """Performs the write if its conditions hold. Otherwise, its result is the key's current revision."""
+    compares = conditions.compares
+    if conditions.if_match is not None:
+        compares = (Compare(write.key, Target.MOD_REVISION, Operator.EQ, conditions.if_match),)
+    elif conditions.create_only:
+        compares = (Compare(write.key, Target.VERSION, Operator.EQ, 0),)
+    return Txn(compares, (write,), (SeeKey(write.key),))

@@ -1,0 +1,65 @@
+"""Grants, renews, revokes and describes leases. The leader counts their time (rule 29, leases)."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from oarlock.kv import result_number
+from oarlock.kv.commands import GrantLease, RevokeLease, encode, numbers_of
+from oarlock.kv.leases import belongs_to, keys_of, list_leases
+from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
+from oarlock.machine import Result, Status
+from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.context import RequestContext
+from oarlock.service.errors import check_ok, error_for
+from oarlock.service.types import LINEARIZABLE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
+
+PAGE_SIZE: Final = 1000  # of a list of leases, and of a lease's keys
+
+
+class Leases:
+    def __init__(self, consensus: Consensus) -> None:
+        self._consensus, self._node = consensus, consensus.node
+
+    async def grant(self, context: RequestContext, ttl_ms: int) -> LeaseGrant:
+        context.caller.check_grant_lease()
+        check_version(self._node)
+        command, identity = encode(GrantLease(self._consensus.new_lease_id(), ttl_ms)), encode(GrantLease(0, ttl_ms))
+        result = await self._consensus.propose(context, command, grows=True, identity=identity)
+        if result.status != Status.CREATED:
+            raise error_for(result)
+        return LeaseGrant(result_number(result.body), ttl_ms, result.revision)
+
+    def prepare_keepalive(self, context: RequestContext, lease: int) -> PreparedKeepalive[LeaseGrant]:
+        """The leader checks that the lease exists and belongs to the caller, because this member may lag behind."""
+        check_version(self._node)
+        return PreparedKeepalive(encode_lease_request(Renew(lease)), context.caller.number, partial(_renewed, lease))
+
+    async def revoke(self, context: RequestContext, lease: int) -> int:
+        """Deletes the lease and its keys. Returns the store's revision."""
+        check_version(self._node)
+        return check_ok(await self._consensus.propose(context, encode(RevokeLease(lease)), grows=False)).revision
+
+    async def describe(self, context: RequestContext, lease: int) -> LeaseDetails:
+        check_version(self._node)
+        ttl_ms, remaining_ms = numbers_of(check_ok(await self._consensus.ask_leader(TimeLeft(lease))).body)
+        await self._consensus.wait_until_fresh(context, LINEARIZABLE)
+        with self._node.environment.reader() as trees:
+            if not belongs_to(trees, lease, context.caller.permissions):
+                raise error_for(Result(int(Status.FORBIDDEN), 0))
+            keys = keys_of(trees, lease, PAGE_SIZE + 1)
+        return LeaseDetails(lease, ttl_ms, remaining_ms, keys[:PAGE_SIZE], more_keys=len(keys) > PAGE_SIZE)
+
+    async def page(self, context: RequestContext, after: int, freshness: Freshness) -> tuple[list[LeaseGrant], bool]:
+        """Returns the leases whose IDs follow `after`, and whether there are more."""
+        context.caller.check_admin()
+        await self._consensus.wait_until_fresh(context, freshness)
+        with self._node.environment.reader() as trees:
+            found = list_leases(trees, after, PAGE_SIZE + 1)
+        return [LeaseGrant(lease, record.ttl_ms) for lease, record in found[:PAGE_SIZE]], len(found) > PAGE_SIZE
+
+
+def _renewed(lease: int, result: Result) -> LeaseGrant:
+    (ttl_ms,) = numbers_of(check_ok(result).body)
+    return LeaseGrant(lease, ttl_ms)

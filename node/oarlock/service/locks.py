@@ -1,0 +1,259 @@
+"""Locks. A lock is a queue of keys `name/lease`, and the first entry holds it (`kv/leases.py`).
+
+* A waiter gets the lock only through a command that finds its entry first in the queue. That proves that the entry has
+  not expired while it waited.
+* While a request waits, this member keeps its queue entry alive. If the client disconnects, the entry is removed
+  immediately. With an idempotency key the client may retry, so the entry stays until it expires.
+* Several requests may wait on one entry. One of them must not remove an entry with which another holds the lock.
+* A request may return while it is still queued. The client then resumes on any member, which renews the entry and
+  writes nothing to the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from enum import Enum, auto
+from math import inf
+from typing import Final
+
+from oarlock.kv import get
+from oarlock.kv.commands import Enter, Fenced, Hold, Leave, encode, numbers_of, queue_key
+from oarlock.kv.encoding import MAX_KEY_BYTES
+from oarlock.kv.leases import QueueEntry, entry_before, queue_of
+from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
+from oarlock.logs import log
+from oarlock.machine import Result, Status
+from oarlock.machine.command import MEMBER
+from oarlock.runtime.errors import RequestError
+from oarlock.service.auth import Caller
+from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.context import RequestContext
+from oarlock.service.deadlines import DeadlineExceeded
+from oarlock.service.errors import LockHeld, ServiceError, check_ok, error_for
+from oarlock.service.types import Contender, Freshness, LeaseGrant, LockRequest, LockResult
+from oarlock.service.waiting import Disconnected, WaitForDisconnect, WaitingClient
+from oarlock.service.watch_hub import WatchHub
+
+ENTRY_TTL_SECONDS: Final = 10.0  # how long a queue entry outlives the member that renews it
+RENEW_SECONDS: Final = 3.0
+RETRY_SECONDS: Final = 1.0  # after a failed renewal
+GIVE_UP_SECONDS: Final = 7.0  # A member whose renewals fail for this long sends the client to another member.
+MAX_LISTED: Final = 1000
+MAX_LISTED_BYTES: Final = 1 << 20
+MAX_NAME_BYTES: Final = MAX_KEY_BYTES - len(queue_key(b"", 1 << 60))  # The key is the name, a slash and the lease.
+_NOT_HELD: Final = Result(int(Status.STALE_FENCE), 0)
+
+
+class _NotAcquired(Enum):
+    """Why a request stopped waiting without the lock."""
+
+    TIMED_OUT = auto()  # The queue entry has been removed.
+    STILL_QUEUED = auto()
+
+
+class Locks:
+    def __init__(self, consensus: Consensus, watches: WatchHub) -> None:
+        self._consensus, self._node, self._watches = consensus, consensus.node, watches
+
+    async def acquire(
+        self,
+        context: RequestContext,
+        request: LockRequest,
+        disconnect: WaitForDisconnect,
+        *,
+        return_after_seconds: float | None = None,
+        resume: QueueEntry | None = None,
+    ) -> LockResult:
+        """Raises LockHeld if the lock is not acquired within `request.wait_seconds`.
+
+        With `return_after_seconds`, the call may return earlier and leave the caller queued. `resume` then continues.
+        """
+        context.caller.check_lock(request.name)
+        check_version(self._node)
+        now = self._node.loop.time()
+        deadline, return_at = now + request.wait_seconds, now + (return_after_seconds or inf)
+        entry, entered, first = (resume, 0, False) if resume else await self._enqueue(context, request)
+        may_come_back = resume is not None or bool(context.idempotency_key)
+        with WaitingClient(disconnect) as client:
+            try:
+                if first and not may_come_back:
+                    await client.yield_to_others()
+                    return LockResult(True, entry.token, entry.lease, entered)
+                if resume:
+                    context.took_effect = True  # The queue entry of the earlier request may still get the lock.
+                    await self._resume(request, entry)
+                held_at = await self._wait(request, entry, entered, client, deadline, return_at, context.caller)
+            except (Disconnected, RequestError, DeadlineExceeded) as error:
+                if not may_come_back:
+                    await self._abandon(Leave(request.name, entry.token, entered))
+                if isinstance(error, RequestError) and not isinstance(error, ServiceError):
+                    raise error.with_unknown_outcome() from None  # The command that queued it has been applied.
+                raise
+        if held_at is _NotAcquired.TIMED_OUT:
+            context.took_effect = False
+            raise LockHeld(self.holder(request.name))
+        if held_at is _NotAcquired.STILL_QUEUED:
+            return LockResult(False, entry.token, entry.lease, entered)
+        return LockResult(True, entry.token, entry.lease, held_at)
+
+    async def _enqueue(self, context: RequestContext, request: LockRequest) -> tuple[QueueEntry, int, bool]:
+        """Returns the queue entry, the revision at which it was written, and whether it is the first one."""
+
+        def enter(lease: int) -> bytes:
+            entry_ttl_ms = int(ENTRY_TTL_SECONDS * 1000) if request.ttl_ms else 0
+            waits = request.wait_seconds > 0
+            return encode(Enter(request.name, request.value, lease, waits, request.ttl_ms, entry_ttl_ms))
+
+        command = enter(request.lease or self._consensus.new_lease_id())
+        result = await self._consensus.propose(context, command, grows=True, identity=enter(request.lease))
+        if result.status == Status.HELD:
+            await self._consensus.wait_for_revision(result.revision)
+            raise LockHeld(self.holder(request.name))
+        if result.status not in (Status.CREATED, Status.OK):
+            raise error_for(result)
+        return QueueEntry(*numbers_of(result.body)), result.revision, result.status == Status.CREATED
+
+    async def _resume(self, request: LockRequest, entry: QueueEntry) -> None:
+        result = await self._consensus.ask_leader(_keepalive(request, entry.lease))
+        if result.status != Status.OK:
+            raise _entry_lost()
+        await self._consensus.wait_for_revision(entry.token)
+        with self._node.environment.reader() as trees:
+            if queue_of(trees, request.name, 1, entry.token) != [entry]:
+                raise _entry_lost()
+
+    async def _wait(
+        self,
+        request: LockRequest,
+        entry: QueueEntry,
+        entered: int,
+        client: WaitingClient,
+        deadline: float,
+        return_at: float,
+        caller: Caller,
+    ) -> int | _NotAcquired:
+        """Returns the revision at which the queue entry holds the lock, or the reason why it does not."""
+        loop = self._node.loop
+        renewed_at = loop.time()
+        renew_at = renewed_at + RENEW_SECONDS
+        await self._consensus.wait_for_revision(entry.token)
+        while True:
+            with self._node.environment.reader() as trees:
+                predecessor = entry_before(trees, request.name, entry)
+            if predecessor is None:  # The entry is the first one, or it no longer exists.
+                return await self._hold(request, entry, client, caller)
+            with self._watches.next_change(queue_key(request.name, predecessor.lease)) as changed:
+                while not changed.done():
+                    now = loop.time()
+                    if now >= deadline:
+                        result = await self._propose(Leave(request.name, entry.token, entered, waits=True))
+                        if result.status != Status.HELD:
+                            return _NotAcquired.TIMED_OUT
+                        await self._consensus.wait_for_revision(result.revision)  # It has just become the first.
+                        break
+                    if now >= return_at:
+                        return _NotAcquired.STILL_QUEUED
+                    if now >= renew_at:
+                        renewal = await self._renew_entry(request, entry.lease)
+                        if renewal is not None:
+                            renewed_at, renew_at = now, now + RENEW_SECONDS
+                            if renewal.status != Status.OK:
+                                break  # The lease has expired, and the entry with it.
+                        elif loop.time() > renewed_at + GIVE_UP_SECONDS:
+                            message = "this member cannot renew your entry in the queue: ask another one"
+                            raise ServiceError("no_leader", message, retryable=True, outcome="unknown")
+                        else:
+                            renew_at = now + RETRY_SECONDS
+                    await client.wait(changed, min(deadline, renew_at, return_at))
+
+    async def _hold(self, request: LockRequest, entry: QueueEntry, client: WaitingClient, caller: Caller) -> int:
+        await client.yield_to_others()
+        result = await self._propose(Hold(request.name, entry.token, request.ttl_ms), caller.number)
+        if result.status in (Status.UNAUTHORIZED, Status.REPLACED):
+            raise error_for(result)
+        if result.status == Status.STALE_FENCE:
+            raise _entry_lost()
+        await client.yield_to_others()
+        return result.revision
+
+    async def _propose(self, command: Hold | Leave, by: int = MEMBER) -> Result:
+        return await self._consensus.deadlines.wait(self._node.propose(encode(command), grows=False, by=by))
+
+    async def _renew_entry(self, request: LockRequest, lease: int) -> Result | None:
+        """Returns None if the leader could not be reached."""
+        try:
+            async with asyncio.timeout(RENEW_SECONDS - RETRY_SECONDS):
+                return await self._consensus.ask_leader(_keepalive(request, lease))
+        except (RequestError, DeadlineExceeded, TimeoutError) as error:
+            log.debug("place_not_kept", why=repr(error))
+            return None
+
+    async def _abandon(self, leave: Leave) -> None:
+        """An entry that cannot be removed now expires later."""
+        try:
+            await asyncio.shield(self._propose(leave))
+        except (RequestError, DeadlineExceeded) as error:
+            log.debug("place_not_given_up", why=repr(error))
+
+    # -- holders ----------------------------------------------------------------------------------------------------
+
+    async def keep_alive(self, context: RequestContext, name: bytes, token: int) -> LeaseGrant:
+        """The leader looks the holder up, because a read on this member would wait for every committed entry."""
+        context.caller.check_lock(name)
+        check_version(self._node)
+        if not 0 < token < 1 << 63 or len(name) > MAX_KEY_BYTES:
+            raise error_for(_NOT_HELD)
+        result = await self._consensus.keep_alive(context, encode_lease_request(Renew(0, name, token)))
+        if result.status == Status.OK:
+            ttl_ms, lease = numbers_of(result.body)
+            return LeaseGrant(lease, ttl_ms)
+        if result.status == Status.LEASE_NOT_FOUND:  # The leader runs an older version, which needs the lease.
+            await self._consensus.read_barrier()
+            holder = self.holder(name)
+            if holder is not None and holder.token == token:
+                result = await self._consensus.keep_alive(context, encode_lease_request(Renew(holder.lease)))
+                if result.status == Status.OK:
+                    return LeaseGrant(holder.lease, numbers_of(result.body)[0])
+        raise error_for(_NOT_HELD)
+
+    async def release(self, context: RequestContext, name: bytes, token: int) -> int:
+        """Returns the store's revision."""
+        context.caller.check_lock(name)
+        check_version(self._node)
+        command = encode(Fenced(name, token, encode(Leave(name, token))))
+        return check_ok(await self._consensus.propose(context, command, grows=False)).revision
+
+    # -- reads ------------------------------------------------------------------------------------------------------
+
+    async def queue(
+        self, context: RequestContext, name: bytes, freshness: Freshness, limit: int = MAX_LISTED
+    ) -> list[Contender]:
+        """Returns the holder, followed by the waiters."""
+        context.caller.check_view_lock(name)
+        await self._consensus.wait_until_fresh(context, freshness)
+        return self._contenders(name, limit)
+
+    def holder(self, name: bytes) -> Contender | None:
+        """Reads this member's current state. The caller has checked permissions and freshness."""
+        return next(iter(self._contenders(name, 1)), None)
+
+    def _contenders(self, name: bytes, limit: int) -> list[Contender]:
+        found, size = [], 0
+        with self._node.environment.reader() as trees:
+            for entry in queue_of(trees, name, limit):
+                item = get(trees, queue_key(name, entry.lease))
+                found.append(Contender(entry.token, entry.lease, item.value if item else b""))
+                size += len(found[-1].value)
+                if size > MAX_LISTED_BYTES:
+                    break
+        return found
+
+
+def _keepalive(request: LockRequest, lease: int) -> Renew | TimeLeft:
+    """The member renews a lease that it created for the queue entry. A client's own lease is only checked."""
+    return Renew(lease) if request.ttl_ms else TimeLeft(lease)
+
+
+def _entry_lost() -> ServiceError:
+    why = "the queue entry has expired or been removed; send a new request, with a new Idempotency-Key if you use one"
+    return ServiceError("place_lost", why, outcome="unknown")

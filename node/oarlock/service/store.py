@@ -1,0 +1,26 @@
+"""The entry point of the service."""
+
+from __future__ import annotations
+
+from oarlock.service.consensus import Consensus
+from oarlock.service.elections import Elections
+from oarlock.service.keys import Keys
+from oarlock.service.leases import Leases
+from oarlock.service.locks import Locks
+from oarlock.service.ranges import Ranges
+from oarlock.service.transactions import Transactions
+from oarlock.service.watch_hub import WatchHub
+
+
+class Store:
+    """All operations of the key-value store on one member. The protocols of a member share one Store."""
+
+    def __init__(self, consensus: Consensus) -> None:
+        self.consensus = consensus
+        self.watches = WatchHub(consensus.node)
+        self.keys = Keys(consensus, self.watches)
+        self.ranges = Ranges(consensus)
+        self.transactions = Transactions(consensus)
+        self.leases = Leases(consensus)
+        self.locks = Locks(consensus, self.watches)
+        self.elections = Elections(consensus, self.watches, self.locks)

@@ -1,0 +1,247 @@
+"""Transactions, and batches of independent writes.
+
+The log holds only a transaction's comparisons and writes. Its reads are served from history afterwards, each at its
+position among the writes. That also works for a retry, as long as the history has not been compacted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from typing import Generic, TypeAlias, TypeVar
+
+from oarlock import kv
+from oarlock.kv import KeyValue, encode_delete, encode_put
+from oarlock.kv.commands import Compare, DeleteKeys, PutKey, Txn, encode, numbers_of
+from oarlock.machine import Status
+from oarlock.machine.idempotency import uuid7_ms
+from oarlock.runtime.errors import RequestError
+from oarlock.service.auth import Caller
+from oarlock.service.consensus import Consensus, check_version
+from oarlock.service.context import RequestContext
+from oarlock.service.deadlines import DeadlineExceeded
+from oarlock.service.errors import check_ok, invalid_argument, revision_error
+from oarlock.service.keys import put_result
+from oarlock.service.types import LINEARIZABLE, DeleteResult, PutResult
+from oarlock.service.waiting import FairQueue, WaitForDisconnect, WaitingClient
+
+Item = TypeVar("Item")
+
+
+@dataclass(frozen=True, slots=True)
+class GetKey:
+    key: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class GetPrefix:
+    key: bytes
+    limit: int
+
+
+@dataclass(frozen=True, slots=True)
+class TxnRequest:
+    compares: tuple[Compare, ...]
+    then: tuple[TxnStep, ...]
+    otherwise: tuple[TxnStep, ...]
+
+
+TxnStep: TypeAlias = PutKey | DeleteKeys | GetKey | GetPrefix | TxnRequest
+
+
+@dataclass(slots=True)
+class ReadResult(Generic[Item]):
+    """The items are filled in after the transaction has been applied."""
+
+    step: GetKey | GetPrefix
+    earlier_changes: int  # the number of the transaction's own changes that this read sees
+    items: list[Item] = field(default_factory=list)
+    more: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class TxnResult(Generic[Item]):
+    """`results` has one entry for each step of the branch that was taken."""
+
+    succeeded: bool
+    results: list[PutResult | DeleteResult | ReadResult[Item] | TxnResult[Item]]
+    revision: int
+
+
+class Transactions:
+    def __init__(self, consensus: Consensus) -> None:
+        self._consensus, self._node, self._queue = consensus, consensus.node, FairQueue()
+
+    async def run(
+        self,
+        context: RequestContext,
+        request: TxnRequest,
+        convert: Callable[[KeyValue], Item],
+        disconnect: WaitForDisconnect,
+    ) -> TxnResult[Item]:
+        """`convert` is applied to each item when it is read, which spreads the protocol's work over the event loop."""
+        check_single_writes(request)
+        _check_permissions(request, context.caller)
+        check_version(self._node)
+        if _only_reads(request) and not context.idempotency_key and context.fence is None:
+            await self._consensus.wait_until_fresh(context, LINEARIZABLE)
+            decoder = _ResultDecoder[Item]((True,), self._node.revision)
+        else:
+            applied = check_ok(await self._consensus.propose(context, encode(to_command(request)), grows=True))
+            decoder = _ResultDecoder[Item](numbers_of(applied.body), applied.revision)
+        result = decoder.decode(request)
+        context.took_effect = decoder.changes > 0
+        if decoder.reads:
+            await self._consensus.wait_for_revision(result.revision)
+        with WaitingClient(disconnect, self._queue) as client:
+            for read in decoder.reads:
+                if isinstance(read.step, GetPrefix):  # All transactions together read one page per loop iteration.
+                    await client.yield_to_others()
+                else:
+                    await asyncio.sleep(0)
+                self._fill(read, result.revision, convert, has_changes=decoder.changes > 0)
+        return result
+
+    def _fill(
+        self, read: ReadResult[Item], revision: int, convert: Callable[[KeyValue], Item], *, has_changes: bool
+    ) -> None:
+        step, changes = read.step, read.earlier_changes if has_changes else None
+        try:
+            with self._node.environment.reader() as trees:
+                if isinstance(step, GetKey):
+                    item = kv.get(trees, step.key, revision, changes)
+                    read.items = [] if item is None else [convert(item)]
+                else:
+                    page = kv.list_page(trees, step.key, limit=step.limit, revision=revision, changes=changes)
+                    read.items, read.more = [convert(item) for item in page.items], page.more
+        except kv.RevisionUnavailable as error:
+            raise revision_error(error) from None
+
+    async def batch(
+        self, context: RequestContext, steps: Sequence[TxnStep]
+    ) -> list[PutResult | DeleteResult | RequestError | DeadlineExceeded]:
+        """Proposes plain puts and deletes together. Each succeeds or fails independently of the others."""
+        _check_permissions(TxnRequest((), tuple(steps), ()), context.caller)
+        writes: list[PutKey | DeleteKeys] = []
+        for position, step in enumerate(steps):
+            if not (
+                (isinstance(step, PutKey) and not step.lease) or (isinstance(step, DeleteKeys) and not step.prefix)
+            ):
+                raise invalid_argument(
+                    f"operations[{position}]: a batch takes put and delete; the rest goes into a txn"
+                )
+            writes.append(step)
+        return await asyncio.gather(*(self._write(context, position, one) for position, one in enumerate(writes)))
+
+    async def _write(
+        self, batch: RequestContext, position: int, write: PutKey | DeleteKeys
+    ) -> PutResult | DeleteResult | RequestError | DeadlineExceeded:
+        key = batch.idempotency_key and _key_within_batch(batch.idempotency_key, position)
+        context, propose = RequestContext(batch.caller, key, batch.fence), self._consensus.propose
+        try:
+            if isinstance(write, PutKey):
+                return put_result(write.key, await propose(context, encode_put(write.key, write.value), grows=True))
+            result = await propose(context, encode_delete(write.key), grows=False)
+            if result.status == Status.NOT_FOUND:
+                return DeleteResult(0, result.revision)
+            return DeleteResult(1, check_ok(result).revision)
+        except (RequestError, DeadlineExceeded) as error:
+            return error.with_traceback(None)
+
+
+class _ResultDecoder(Generic[Item]):
+    """Matches the numbers in a command's result with the steps of its request."""
+
+    def __init__(self, numbers: Sequence[int], revision: int) -> None:
+        self._numbers: Iterator[int] = iter(numbers)
+        self._revision = revision
+        self.reads: list[ReadResult[Item]] = []
+        self.changes = 0
+
+    def decode(self, request: TxnRequest) -> TxnResult[Item]:
+        succeeded = bool(next(self._numbers))
+        steps = request.then if succeeded else request.otherwise
+        return TxnResult(succeeded, [self._step(step) for step in steps], self._revision)
+
+    def _step(self, step: TxnStep) -> PutResult | DeleteResult | ReadResult[Item] | TxnResult[Item]:
+        if isinstance(step, TxnRequest):
+            return self.decode(step)
+        if isinstance(step, PutKey):
+            version = next(self._numbers)
+            self.changes += 1
+            return PutResult(step.key, version == 1, self._revision, version, step.lease)
+        if isinstance(step, DeleteKeys):
+            deleted = next(self._numbers)
+            self.changes += deleted
+            return DeleteResult(deleted, self._revision)
+        self.reads.append(ReadResult(step, self.changes))
+        return self.reads[-1]
+
+
+def to_command(request: TxnRequest) -> Txn:
+    def writes(steps: Sequence[TxnStep]) -> tuple[PutKey | DeleteKeys | Txn, ...]:
+        kept = (step for step in steps if not isinstance(step, (GetKey, GetPrefix)))
+        return tuple(to_command(step) if isinstance(step, TxnRequest) else step for step in kept)
+
+    return Txn(request.compares, writes(request.then), writes(request.otherwise))
+
+
+def _only_reads(request: TxnRequest) -> bool:
+    """Such a transaction, if it also compares nothing, needs no log entry."""
+    steps = (*request.then, *request.otherwise)
+    return not request.compares and all(isinstance(step, (GetKey, GetPrefix)) for step in steps)
+
+
+def _check_permissions(request: TxnRequest, caller: Caller) -> None:
+    """Checks both branches, because the outcome of the comparisons is not known yet."""
+    for compare in request.compares:
+        caller.check_read(compare.key)
+    for step in (*request.then, *request.otherwise):
+        if isinstance(step, TxnRequest):
+            _check_permissions(step, caller)
+        elif isinstance(step, (PutKey, DeleteKeys)):
+            caller.check_write(step.key)
+        else:
+            caller.check_read(step.key)
+
+
+def check_single_writes(request: TxnRequest) -> None:
+    """Raises an error if any path through the transaction writes a key twice. Two deletes may overlap."""
+    for branch in (request.then, request.otherwise):
+        _written(branch)
+
+
+def _written(branch: Sequence[TxnStep]) -> tuple[set[bytes], set[DeleteKeys]]:
+    puts: set[bytes] = set()
+    deletes: set[DeleteKeys] = set()
+    for step in branch:
+        if isinstance(step, PutKey):
+            more: tuple[set[bytes], set[DeleteKeys]] = {step.key}, set()
+        elif isinstance(step, DeleteKeys):
+            more = set(), {step}
+        elif isinstance(step, TxnRequest):
+            then, otherwise = _written(step.then), _written(step.otherwise)
+            more = then[0] | otherwise[0], then[1] | otherwise[1]
+        else:
+            continue
+        twice = puts & more[0] or _deleted(puts, more[1]) or _deleted(more[0], deletes)
+        if twice:
+            shown = min(twice)[:100].decode("utf-8", "backslashreplace")
+            raise invalid_argument(f"the transaction writes a key twice: key {shown!r}", "duplicate_key")
+        puts |= more[0]
+        deletes |= more[1]
+    return puts, deletes
+
+
+def _deleted(keys: set[bytes], deletes: set[DeleteKeys]) -> set[bytes]:
+    return {key for key in keys for gone in deletes if key == gone.key or (gone.prefix and key.startswith(gone.key))}
+
+
+def _key_within_batch(key: str, position: int) -> str:
+    """Derives the idempotency key of one write in a batch. A UUIDv7 keeps its timestamp."""
+    digest = blake2b(f"{key}/{position}".encode(), digest_size=16).hexdigest()
+    if uuid7_ms(key) is None:
+        return digest
+    return f"{key[:15]}{digest[:3]}-8{digest[3:6]}-{digest[6:18]}"

@@ -1,0 +1,132 @@
+"""The values that the service takes and returns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Generic, TypeAlias, TypeVar
+
+from msgspec import Struct
+
+from oarlock.kv.commands import Compare
+from oarlock.machine import Result
+
+T = TypeVar("T")
+
+
+class Freshness(Struct, frozen=True):
+    """How recent the state that a read sees must be. The default is a linearizable read."""
+
+    stale: bool = False
+    min_revision: int | None = None
+
+
+LINEARIZABLE: Final = Freshness()
+STALE: Final = Freshness(stale=True)
+
+
+class Fence(Struct, frozen=True):
+    """A write with a fence is applied only while this token holds the lock."""
+
+    name: bytes
+    token: int
+
+
+class Conditions(Struct, frozen=True):
+    """The conditions of a write to one key. `compares` holds those that the other two fields cannot express."""
+
+    if_match: int | None = None  # the revision that the key must have
+    create_only: bool = False
+    compares: tuple[Compare, ...] = ()
+
+
+UNCONDITIONAL: Final = Conditions()
+
+
+class LeaseOption(Struct, frozen=True):
+    """The lease of a put: either an existing lease ID, or the TTL of a new lease."""
+
+    lease: int = 0
+    ttl_ms: int = 0
+
+
+class PutResult(Struct, frozen=True, gc=False):
+    key: bytes
+    created: bool
+    revision: int
+    version: int
+    lease: int = 0
+
+
+class DeleteResult(Struct, frozen=True, gc=False):
+    deleted: int
+    revision: int
+
+
+class LeaseGrant(Struct, frozen=True, gc=False):
+    """A lease that was granted or renewed. `revision` is 0 for a renewal, which writes nothing."""
+
+    lease: int
+    ttl_ms: int
+    revision: int = 0
+
+
+class LeaseDetails(Struct, frozen=True):
+    lease: int
+    ttl_ms: int
+    remaining_ms: int
+    keys: list[bytes]
+    more_keys: bool
+
+
+class LockRequest(Struct, frozen=True):
+    """A request for a lock. It names either an existing `lease`, or the `ttl_ms` of a lease that is created for it."""
+
+    name: bytes
+    value: bytes
+    lease: int
+    ttl_ms: int
+    wait_seconds: float
+
+
+class Contender(Struct, frozen=True):
+    """The holder of a lock or one of its waiters. `value` is the owner of a lock, or the value of a candidate."""
+
+    token: int
+    lease: int
+    value: bytes
+
+
+class LockResult(Struct, frozen=True):
+    """If `held` is False, the caller is still queued, and can resume waiting with the token and the lease."""
+
+    held: bool
+    token: int
+    lease: int
+    revision: int
+
+
+# The frequent operations are prepared as values, so that a protocol can run them with or without a task of their own
+# (`Consensus.run` and `Consensus.start`). `finish` turns the cluster's reply into the result, or raises the error.
+
+
+class PreparedWrite(Struct, Generic[T], frozen=True):
+    payload: bytes
+    idempotency_key: str
+    fingerprint: bytes
+    token_number: int
+    finish: Callable[[Result], T]
+
+
+class PreparedRead(Struct, Generic[T], frozen=True):
+    """`finish` takes the applied index, and reads the state in that same iteration of the event loop."""
+
+    finish: Callable[[int], T]
+
+
+class PreparedKeepalive(Struct, Generic[T], frozen=True):
+    request: bytes
+    token_number: int
+    finish: Callable[[Result], T]
+
+
+Prepared: TypeAlias = PreparedWrite[T] | PreparedRead[T] | PreparedKeepalive[T]

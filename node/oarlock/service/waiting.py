@@ -1,0 +1,84 @@
+"""Lets long operations share the event loop, and stop when their client disconnects."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeAlias
+
+WaitForDisconnect: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
+"""Supplied by the protocol. It returns when the client has disconnected."""
+
+
+class Disconnected(Exception):
+    """The client disconnected, so nobody is waiting for a response."""
+
+
+class FairQueue:
+    """Runs one step of one long operation per iteration of the event loop.
+
+    Otherwise, every short request would wait for a step of each long operation.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: deque[asyncio.Future[None]] = deque()
+        self._handle: asyncio.Handle | None = None
+
+    @property
+    def busy(self) -> bool:
+        return self._handle is not None
+
+    async def next(self) -> None:
+        loop = asyncio.get_running_loop()
+        if self._handle is None:
+            self._handle = loop.call_soon(self._grant)
+            await asyncio.sleep(0)
+            return
+        future: asyncio.Future[None] = loop.create_future()
+        self._waiting.append(future)
+        await future
+
+    def _grant(self) -> None:
+        self._handle = None
+        while self._waiting:
+            future = self._waiting.popleft()
+            if not future.done():  # It is cancelled if its client has disconnected.
+                future.set_result(None)
+                self._handle = asyncio.get_running_loop().call_soon(self._grant)
+                return
+
+
+class WaitingClient:
+    """The client of a long operation, as a context manager. Its methods raise Disconnected."""
+
+    def __init__(self, disconnect: WaitForDisconnect, queue: FairQueue | None = None) -> None:
+        self._disconnect, self._queue = disconnect, queue or FairQueue()
+        self._disconnected: asyncio.Task[None] | None = None
+
+    def __enter__(self) -> WaitingClient:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._disconnected is not None:
+            self._disconnected.cancel()
+
+    async def yield_to_others(self) -> None:
+        disconnected = self._watch_connection()
+        await self._queue.next()
+        if disconnected.done():
+            raise Disconnected
+
+    async def wait(self, future: asyncio.Future[None], deadline: float) -> bool:
+        """Returns whether the future was done before the deadline, which is a time of the event loop."""
+        disconnected = self._watch_connection()
+        seconds = max(0.0, deadline - asyncio.get_running_loop().time())
+        await asyncio.wait((future, disconnected), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        if disconnected.done():
+            raise Disconnected
+        return future.done()
+
+    def _watch_connection(self) -> asyncio.Task[None]:
+        if self._disconnected is None:
+            self._disconnected = asyncio.create_task(self._disconnect())
+        return self._disconnected

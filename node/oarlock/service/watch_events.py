@@ -1,0 +1,150 @@
+"""What the watch hub delivers, and the interface through which a protocol receives it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from typing import Final, Protocol
+
+from oarlock.kv import KeyValue, history
+from oarlock.kv.encoding import LAST_SUB
+from oarlock.kv.history import KeyChange
+from oarlock.machine import Trees
+from oarlock.runtime.errors import RequestError
+
+SLICE_CHANGES: Final = 256
+
+
+class HistoryReader:
+    """Holds the read transaction of the current loop iteration. An event may outlive it, and then uses the next one."""
+
+    trees: Trees
+
+
+class Event:
+    """One change of one key. Its values are read on demand, and only during a call to a subscriber.
+
+    All subscribers get the same object, so a protocol can keep its encoded forms in `encoded` and share them.
+    """
+
+    __slots__ = ("_reader", "change", "encoded")
+
+    def __init__(self, change: KeyChange, reader: HistoryReader) -> None:
+        self.change, self._reader = change, reader
+        self.encoded: dict[Hashable, bytes] = {}
+
+    def item(self) -> KeyValue:
+        """Returns the version that a put created."""
+        return history.item_of(self._reader.trees, self.change)
+
+    def previous(self) -> KeyValue | None:
+        """Returns the version that the change replaced, or None if there was none or it has been compacted."""
+        return history.before(self._reader.trees, self.change)
+
+
+class EventBatch:
+    """The events of one revision that a subscriber wants. Subscribers that want the same events share one batch."""
+
+    __slots__ = ("encoded", "events", "revision")
+
+    def __init__(self, revision: int, events: Sequence[Event]) -> None:
+        self.revision, self.events = revision, events
+        self.encoded: dict[Hashable, bytes] = {}
+
+
+class Subscriber(Protocol):
+    """A protocol's end of one watch. None of its methods waits."""
+
+    @property
+    def paused(self) -> bool:
+        """The client is not reading. The hub then sends nothing but an error."""
+
+    def on_resume(self, callback: Callable[[], None]) -> None:
+        """Registers the function to call when a paused client reads again."""
+
+    def start(self) -> None:
+        """The watch has been accepted. This is called first."""
+
+    def send(self, batch: EventBatch) -> int | None:
+        """Sends a revision, and returns the bytes written. Returns None, without writing, to get it in pieces."""
+
+    def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
+        """Sends as many events of a large revision as fit into one piece, and returns the bytes written.
+
+        If the subscriber stops iterating, the event that it took last is delivered again in the next call. `last`
+        means that the revision is complete once `events` is exhausted.
+        """
+
+    def send_progress(self, revision: int, *, resumable: bool) -> None:
+        """Everything up to `revision` has been sent. `resumable` is False if the watch starts at a later revision."""
+
+    def fail(self, error: RequestError) -> None:
+        """The watch has ended. This may be called between two pieces."""
+
+
+class ChangeSignal:
+    """A subscriber that only completes a future, at the first event or error."""
+
+    paused = False
+
+    def __init__(self, future: asyncio.Future[None]) -> None:
+        self._future = future
+
+    def on_resume(self, callback: Callable[[], None]) -> None:
+        """It never pauses."""
+
+    def start(self) -> None:
+        """It has nothing to prepare."""
+
+    def send(self, batch: EventBatch) -> int:
+        self._signal()
+        return 0
+
+    def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
+        deque(events, maxlen=0)
+        self._signal()
+        return 0
+
+    def send_progress(self, revision: int, *, resumable: bool) -> None:
+        """Progress is not a change."""
+
+    def fail(self, error: RequestError) -> None:
+        self._signal()
+
+    def _signal(self) -> None:
+        if not self._future.done():
+            self._future.set_result(None)
+
+
+class RevisionSlice:
+    """The changes of a large revision that follow the one numbered `after`, which is -1 at the start."""
+
+    def __init__(self, reader: HistoryReader, revision: int, after: int) -> None:
+        start = (revision, after) if after >= 0 else (revision - 1, LAST_SUB)
+        changes, self.more = history.changes(reader.trees, *start, revision, SLICE_CHANGES)
+        self.start = revision, after
+        self.events = [Event(change, reader) for change in changes]
+
+
+class RevisionCursor:
+    """How far one watcher has come within a large revision."""
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
+        self.after = -1  # identifies the current slice
+        self._index = 0  # of the next event within that slice
+
+    def remaining(self, current: RevisionSlice, wants: Callable[[KeyChange], bool]) -> Iterator[Event]:
+        while self._index < len(current.events):
+            if wants(current.events[self._index].change):
+                yield current.events[self._index]
+            self._index += 1
+
+    def advance(self, current: RevisionSlice) -> bool:
+        """Moves to the next slice if this one is exhausted. Returns True if the revision is complete."""
+        if self._index < len(current.events):
+            return False
+        if current.more:
+            self.after, self._index = current.events[-1].change.sub, 0
+        return not current.more

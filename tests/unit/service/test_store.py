@@ -1,0 +1,159 @@
+"""The service is usable without HTTP: typed results, typed errors, and its own permission checks."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.support.in_process_member import running_member
+
+from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target
+from oarlock.machine.permissions import Permissions
+from oarlock.service.auth import Caller
+from oarlock.service.consensus import Consensus
+from oarlock.service.context import RequestContext
+from oarlock.service.errors import LockHeld, PreconditionFailed, RevisionCompacted, ServiceError
+from oarlock.service.ranges import RangeRequest
+from oarlock.service.store import Store
+from oarlock.service.transactions import GetKey, TxnRequest
+from oarlock.service.types import LINEARIZABLE, Conditions, Contender, DeleteResult, LockRequest, PutResult
+from oarlock.service.watchers import WatcherState, WatchRequest
+
+
+@pytest.fixture
+async def store(tmp_path):
+    async with running_member(tmp_path / "data") as member:
+        yield Store(Consensus(member.node, 20))
+
+
+async def stays_connected() -> None:
+    await asyncio.Event().wait()
+
+
+async def put(store, key, value=b"v", *options, context=None):
+    context = context or RequestContext()
+    return await store.consensus.run(context, store.keys.prepare_put(context, key, value, *options))
+
+
+async def get(store, key, revision=None, context=None):
+    context = context or RequestContext()
+    return await store.consensus.run(context, store.keys.prepare_get(context, key, revision))
+
+
+async def first_page(store, prefix, context):
+    async with store.ranges.scan(context, RangeRequest(prefix), stays_connected) as scan:
+        return await scan.first_page()
+
+
+class Collector:
+    """A subscriber that encodes nothing."""
+
+    paused = False
+
+    def __init__(self):
+        self.events, self.resume = [], None
+
+    def on_resume(self, callback):
+        self.resume = callback
+
+    def start(self):
+        pass
+
+    def send(self, batch):
+        self.events += [(batch.revision, event.change.key, event.item().value) for event in batch.events]
+        return 0
+
+    def send_progress(self, revision, *, resumable):
+        pass
+
+
+async def test_results_and_errors_are_typed(store):
+    assert await put(store, b"a", b"1") == PutResult(b"a", created=True, revision=1, version=1)
+    assert await put(store, b"a", b"2", Conditions(if_match=1)) == PutResult(b"a", created=False, revision=2, version=2)
+    with pytest.raises(PreconditionFailed) as failed:
+        await put(store, b"a", b"3", Conditions(if_match=1))
+    assert (failed.value.current_revision, failed.value.outcome) == (2, "not_applied")
+    assert [item.value for item in (await first_page(store, b"", RequestContext())).items] == [b"2"]
+    await store.keys.compact(RequestContext(), 2)
+    with pytest.raises(RevisionCompacted) as compacted:
+        await get(store, b"a", 1)
+    assert compacted.value.compact_revision == 2
+    assert await store.keys.delete(RequestContext(), b"a") == DeleteResult(1, 3)
+    assert await get(store, b"a") is None
+
+
+async def test_a_transaction_reads_between_its_writes(store):
+    absent = Compare(b"a", Target.VERSION, Operator.EQ, 0)
+    request, context = TxnRequest((absent,), (GetKey(b"a"), PutKey(b"a", b"1"), GetKey(b"a")), ()), RequestContext()
+    result = await store.transactions.run(context, request, lambda item: item.value, stays_connected)
+    before, written, after = result.results
+    assert (result.succeeded, before.items, written.version, after.items) == (True, [], 1, [b"1"])
+    assert context.took_effect
+
+
+async def test_a_held_lock_names_its_holder(store):
+    request = LockRequest(b"job", b"first", lease=0, ttl_ms=60_000, wait_seconds=0)
+    held = await store.locks.acquire(RequestContext(), request, stays_connected)
+    with pytest.raises(LockHeld) as error:
+        await store.locks.acquire(RequestContext(), request, stays_connected)
+    assert error.value.holder == Contender(held.token, held.lease, b"first")
+
+
+async def test_a_watcher_passes_through_its_states(store):
+    await put(store, b"a", b"1")
+    collector = Collector()
+    watcher = store.watches.watch(RequestContext(), WatchRequest(b"a", start_revision=1), collector)
+    states = [watcher.state]
+    await put(store, b"b")
+    states.append(watcher.state)
+    collector.paused = True
+    await put(store, b"a", b"2")
+    await asyncio.sleep(0)
+    states.append(watcher.state)
+    collector.paused = False
+    collector.resume()
+    await put(store, b"b")
+    store.watches.close(watcher)
+    assert [*states, watcher.state] == [WatcherState[name] for name in ("QUEUED", "LIVE", "STALLED", "CLOSED")]
+    assert collector.events == [(1, b"a", b"1"), (3, b"a", b"2")]
+
+
+LOCK = LockRequest(b"k", b"", lease=0, ttl_ms=1000, wait_seconds=0)
+POLL = {"seen_revision": 0, "seconds": 0, "freshness": LINEARIZABLE, "disconnect": stays_connected}
+
+
+async def watch(store, context):
+    store.watches.watch(context, WatchRequest(b"k"), Collector())
+
+
+OPERATIONS = {
+    "put": lambda store, context: put(store, b"k", context=context),
+    "get": lambda store, context: get(store, b"k", context=context),
+    "poll": lambda store, context: store.keys.wait_for_change(context, b"k", **POLL),
+    "delete": lambda store, context: store.keys.delete(context, b"k"),
+    "delete prefix": lambda store, context: store.keys.delete_prefix(context, b"k"),
+    "compact": lambda store, context: store.keys.compact(context, 1),
+    "range": lambda store, context: first_page(store, b"k", context),
+    "txn": lambda store, context: store.transactions.run(
+        context, TxnRequest((), (), (GetKey(b"k"),)), bytes, stays_connected
+    ),
+    "batch": lambda store, context: store.transactions.batch(context, [DeleteKeys(b"k")]),
+    "grant": lambda store, context: store.leases.grant(context, 1000),
+    "list leases": lambda store, context: store.leases.page(context, 0, LINEARIZABLE),
+    "lock": lambda store, context: store.locks.acquire(context, LOCK, stays_connected),
+    "renew lock": lambda store, context: store.locks.keep_alive(context, b"k", 1),
+    "release": lambda store, context: store.locks.release(context, b"k", 1),
+    "queue": lambda store, context: store.locks.queue(context, b"k", LINEARIZABLE),
+    "leader": lambda store, context: store.elections.leader(context, b"k", LINEARIZABLE),
+    "proclaim": lambda store, context: store.elections.proclaim(context, b"k", 1, b""),
+    "observe": lambda store, context: store.elections.observe(context, b"k", Collector(), stays_connected),
+    "watch": watch,
+}
+
+
+async def test_every_operation_checks_permissions(store):
+    for name, operation in OPERATIONS.items():
+        with pytest.raises(ServiceError) as error:
+            await operation(store, RequestContext(Caller(7, Permissions(read=(b"other/",)))))
+        assert error.value.code == "forbidden", name
+    assert store.consensus.node.revision == 0
