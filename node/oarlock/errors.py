@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import Literal, TypeAlias
+from collections.abc import Mapping
+from typing import Any, Literal, TypeAlias
 
 Outcome: TypeAlias = Literal["not_applied", "unknown"]
 
@@ -81,3 +82,23 @@ class Compacted(Error):
 
     code = "compacted"
     status = 410
+
+
+class CallError(Exception):
+    """A failed call of the admin client or of the commands' client. It is not part of the public API.
+
+    `reason` names the error in snake case. `problem` is the member's response, which has a code of its own. `unknown`
+    is True if the call may have changed something.
+    """
+
+    def __init__(
+        self, message: str, *, reason: str = "failed", problem: Mapping[str, Any] | None = None, unknown: bool = False
+    ) -> None:
+        super().__init__(message)
+        self.reason = reason
+        self.problem = problem or {}
+        self.unknown = unknown
+
+
+class WrongEndpoint(CallError):
+    """A URL, a certificate or the cluster token is wrong, so a retry cannot help."""

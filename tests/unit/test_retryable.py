@@ -14,9 +14,8 @@ from types import SimpleNamespace
 import pytest
 
 import oarlock
-from oarlock.cli.output import CommandError
 from oarlock.embedded import member as embedded
-from oarlock.errors import Error
+from oarlock.errors import CallError, Error
 from oarlock.peers import asgi, handshake
 from oarlock.peers.client import OpeningRefused
 from oarlock.raft.types import Member
@@ -31,7 +30,9 @@ ASKS_FOR_RETRY = re.compile(
 DEFAULTS = {
     **dict.fromkeys(("RequestError", "AdminConflict", "no_leader", "overloaded"), True),
     **dict.fromkeys(("ApiError", "BodyRejected", "Error", "Held", "Lost", "Conflict", "Compacted"), False),
-    **dict.fromkeys(("CommandError", "Mistake", "bad_request", "too_large", "unknown_outcome"), False),
+    **dict.fromkeys(
+        ("CommandError", "CallError", "WrongEndpoint", "bad_request", "too_large", "unknown_outcome"), False
+    ),
     **dict.fromkeys(("ServiceError", "invalid_argument"), False),
 }
 """The classes and functions that make errors, with the value that `retryable` has unless the call sets it."""
@@ -127,13 +128,13 @@ async def test_member_refused_is_retryable_if_the_new_members_error_is(status: i
 @pytest.mark.parametrize(
     ("error", "retryable"),
     [
-        (CommandError("", problem={"code": "overloaded", "retryable": True}), True),
-        (CommandError("", problem={"code": "tombstoned", "retryable": False}), False),
-        (CommandError("", reason="no_leader"), True),
-        (CommandError("", reason="unauthorized"), False),
+        (CallError("", problem={"code": "overloaded", "retryable": True}), True),
+        (CallError("", problem={"code": "tombstoned", "retryable": False}), False),
+        (CallError("", reason="no_leader"), True),
+        (CallError("", reason="unauthorized"), False),
     ],
 )
-async def test_an_embedded_membership_change_keeps_the_flag(error: CommandError, retryable: bool) -> None:
+async def test_an_embedded_membership_change_keeps_the_flag(error: CallError, retryable: bool) -> None:
     def fail(_: object) -> None:
         raise error
 

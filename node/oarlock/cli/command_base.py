@@ -18,6 +18,7 @@ from typer.core import TyperArgument, TyperCommand, TyperGroup
 
 from oarlock.cli.output import USAGE, CommandError, Output, fail
 from oarlock.cli.redaction import redacted_usage
+from oarlock.errors import CallError
 
 _NO_OPTION = re.compile(r"-[^-A-Za-z]|--[^A-Za-z]|-h.", re.DOTALL)
 _GUARD = "\0"  # hides the dash from the parser; no argument of a process can have it
@@ -89,7 +90,7 @@ class Command(TyperCommand):
         try:
             _check_numbers(ctx.params)
             return super().invoke(ctx)
-        except CommandError as e:
+        except CallError as e:
             fail(e, ctx.params["output"])
 
 

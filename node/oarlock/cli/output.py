@@ -17,6 +17,7 @@ from typing import Any, NoReturn
 import typer
 
 from oarlock.cli.redaction import redacted
+from oarlock.errors import CallError
 from oarlock.stdio import printable
 
 FAILED = 1
@@ -29,10 +30,9 @@ class Output(StrEnum):
     JSON = "json"
 
 
-class CommandError(Exception):
-    """Ends the command with a sentence on stderr. `code` is the exit code.
+class CommandError(CallError):
+    """Ends the command with a message on stderr and the exit code `code`.
 
-    `reason` names the error for a program, in snake case; `problem` is what a member answered, and has its own.
     `unknown` marks the outcome as unknown for an error whose exit code is not UNKNOWN.
     """
 
@@ -45,19 +45,22 @@ class CommandError(Exception):
         problem: Mapping[str, Any] | None = None,
         unknown: bool = False,
     ) -> None:
-        super().__init__(message)
+        reason = reason or ("usage" if code == USAGE else "failed")
+        super().__init__(message, reason=reason, problem=problem, unknown=unknown or code == UNKNOWN)
         self.code = code
-        self.reason = reason or ("usage" if code == USAGE else "failed")
-        self.problem = problem or {}
-        self.unknown = unknown or code == UNKNOWN
 
-    def as_json(self) -> str:
-        """In the shape of a member's problems, on one line."""
-        from oarlock.wire.problem import Outcome  # loaded where it is needed: `serve` has to start quickly
 
-        outcome = Outcome.UNKNOWN if self.unknown else Outcome.NOT_APPLIED
-        body = {"code": self.reason, **self.problem, "outcome": outcome, "detail": str(self)}
-        return json.dumps({name: redacted(one) if isinstance(one, str) else one for name, one in body.items()})
+def exit_code(error: CallError) -> int:
+    if isinstance(error, CommandError):
+        return error.code
+    return UNKNOWN if error.unknown else USAGE if error.reason == "usage" else FAILED
+
+
+def error_json(error: CallError) -> str:
+    """Returns the error on one line, in the form of a member's problems."""
+    outcome = "unknown" if error.unknown else "not_applied"
+    body = {"code": error.reason, **error.problem, "outcome": outcome, "detail": str(error)}
+    return json.dumps({name: redacted(one) if isinstance(one, str) else one for name, one in body.items()})
 
 
 def say(text: str) -> None:
@@ -117,10 +120,10 @@ def show_change(text: str, data: Mapping[str, Any], output: Output) -> None:
         show(printable(text), changed=True)
 
 
-def fail(error: CommandError, output: Output = Output.TEXT) -> NoReturn:
+def fail(error: CallError, output: Output = Output.TEXT) -> NoReturn:
     if output is Output.JSON:
-        _to_stderr(error.as_json())
+        _to_stderr(error_json(error))
     else:
         label = "error:" if os.environ.get("NO_COLOR") else typer.style("error:", fg="red", bold=True)
         _to_stderr(f"{label} {printable(redacted(str(error)))}")
-    raise typer.Exit(error.code)
+    raise typer.Exit(exit_code(error))

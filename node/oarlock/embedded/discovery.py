@@ -9,14 +9,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Sequence
-from functools import partial
 from threading import Event
 
 import httpx
 
-from oarlock.cli.admin_client import Admin, adding, member_of, moving
-from oarlock.cli.http import make_client
-from oarlock.cli.output import CommandError
+from oarlock.admin.client import AdminClient, http_client
+from oarlock.admin.membership_edits import adding, member_of, moving
+from oarlock.errors import CallError
 from oarlock.logs import log
 from oarlock.runtime.node import Node
 from oarlock.wire.admin import State, StatusResponse
@@ -31,27 +30,28 @@ class Stopped(Exception):
     """The member ends: nobody waits for this any more."""
 
 
-def admin_of(urls: Sequence[str], client: httpx.Client, over: Event | None = None) -> Admin:
+def admin_of(urls: Sequence[str], client: httpx.Client, over: Event | None = None) -> AdminClient:
     """Its calls block, so make them in a thread. They end soon after `over`."""
 
-    def meanwhile() -> None:
+    def check_stopped() -> None:
         if over is not None and over.is_set():
             raise Stopped
 
     seconds = CHANGE_SECONDS if over is None else JOIN_SECONDS
-    tell = partial(log.info, "leader_awaited")
-    return Admin(urls, client, seconds, meanwhile=meanwhile, tell=lambda said: tell(why=said))
+    return AdminClient(
+        urls, client, seconds, on_pause=check_stopped, on_waiting=lambda why: log.info("leader_awaited", why=why)
+    )
 
 
-def administer(urls: Sequence[str], token: str, call: Callable[[Admin], object]) -> None:
+def administer(urls: Sequence[str], token: str, call: Callable[[AdminClient], object]) -> None:
     """Blocks until the change is made: call it in a thread."""
-    with make_client(token, CHANGE_SECONDS) as client:
+    with http_client(token, CHANGE_SECONDS) as client:
         call(admin_of(urls, client))
 
 
 async def join(node: Node, urls: Sequence[str], token: str, over: Event) -> None:
     """Returns once this member belongs to a cluster."""
-    client = await asyncio.to_thread(make_client, token, JOIN_SECONDS)  # it reads the certificates: that takes a while
+    client = await asyncio.to_thread(http_client, token, JOIN_SECONDS)  # it reads the certificates: that takes a while
     with client:
         await _join(node, urls, client, over)
 
@@ -64,7 +64,7 @@ async def _join(node: Node, urls: Sequence[str], client: httpx.Client, over: Eve
         try:
             if await _step(node, url, others, client, over, first=not urls or urls[0] == url):
                 return
-        except CommandError as error:
+        except CallError as error:
             if str(error) != said:
                 said = str(error)
                 log.warning("join_delayed", why=said)
@@ -89,7 +89,7 @@ async def _step(node: Node, url: str, others: Sequence[str], client: httpx.Clien
     if first and len(there) == len(others):
         await node.bootstrap(secrets.token_hex(8), node.machine.name.lower(), 1)
         return True
-    refused = next((one for one in found if isinstance(one, CommandError)), None)
+    refused = next((one for one in found if isinstance(one, CallError)), None)
     if refused is not None:
         raise refused
     return False

@@ -19,17 +19,17 @@ from pathlib import Path
 from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
+from oarlock.admin.client import AdminClient
+from oarlock.admin.membership_edits import removing
 from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.peer_port import PeerApp
-from oarlock.cli.admin_client import Admin, removing
-from oarlock.cli.output import UNKNOWN, CommandError
 from oarlock.embedded.discovery import administer, join
 from oarlock.embedded.events import Event, changes
 from oarlock.embedded.state_view import Reading
 from oarlock.error_codes import http_status
-from oarlock.errors import Error, Outcome
+from oarlock.errors import CallError, Error, Outcome
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
 from oarlock.runtime.errors import RequestError
@@ -311,7 +311,7 @@ class Member(Generic[M]):
         """Hands the leadership to the member with this id, or to the best one. Raises Error."""
         leader = next((peer.url for peer in self.members if peer.leader), self._url)
 
-        def call(admin: Admin) -> object:
+        def call(admin: AdminClient) -> object:
             others = [peer.id for peer in self.members if peer.voter and not peer.leader]
             body = {"target": target or (others[0] if others else "")}
             return admin.post(leader, "/admin/transfer", body, TransferResponse, what="the transfer of leadership")
@@ -328,11 +328,11 @@ class Member(Generic[M]):
     def _urls(self) -> list[str]:
         return [peer.url for peer in self.members] or [self._url]
 
-    async def _changing(self, urls: Sequence[str], call: Callable[[Admin], object]) -> None:
+    async def _changing(self, urls: Sequence[str], call: Callable[[AdminClient], object]) -> None:
         try:
             await asyncio.to_thread(administer, urls, self._token, call)
-        except CommandError as error:
-            outcome: Outcome = "unknown" if error.code == UNKNOWN else "not_applied"
+        except CallError as error:
+            outcome: Outcome = "unknown" if error.unknown else "not_applied"
             retryable = error.problem.get("retryable") is True or error.reason in ("no_leader", "unreachable")
             raise Error(str(error), code=error.reason, outcome=outcome, retryable=retryable, status=503) from None
 

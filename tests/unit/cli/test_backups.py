@@ -11,7 +11,7 @@ import pytest
 from tests.unit.machine.test_restore import OLD
 from typer.testing import CliRunner, Result
 
-from oarlock.cli import admin_client
+from oarlock.admin import client
 from oarlock.cli.app import make
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 
@@ -76,7 +76,7 @@ def test_bootstrap_compares_what_the_cluster_begins_with(
 
     (tmp_path / "token").write_text("secret")
     transport = httpx.MockTransport(answer)
-    monkeypatch.setattr(admin_client, "make_client", lambda *_: httpx.Client(transport=transport))
+    monkeypatch.setattr(client, "http_client", lambda *_: httpx.Client(transport=transport))
     done = run("cluster", "bootstrap", "--from", backup, "--token-file", str(tmp_path / "token"))
     assert done.exit_code == code, done.stderr
     assert says in done.stderr

@@ -133,7 +133,7 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
 def test_what_makes_no_sense_is_refused_with_a_sentence(
     arguments: list[str], code: int, sentence: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("oarlock.cli.http.PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr("oarlock.client.command_client.PAUSE_SECONDS", 0.0)
     (tmp_path / "token").write_text("secret")
     for name in ("m1", "m2", "m3"):
         (tmp_path / "dev" / name).mkdir(parents=True)
@@ -157,7 +157,9 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
         problem = {"status": 404, "code": "key_not_found", "detail": "there is no such key", "outcome": "not_applied"}
         return httpx.Response(404, headers=headers, json={**problem, "title": "Not Found", "retryable": False})
 
-    monkeypatch.setattr("oarlock.cli.http.make_client", lambda _: httpx.Client(transport=httpx.MockTransport(answer)))
+    monkeypatch.setattr(
+        "oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=httpx.MockTransport(answer))
+    )
     return seen
 
 
@@ -205,8 +207,10 @@ def test_unknown_outcome_is_in_the_json_too(monkeypatch: pytest.MonkeyPatch) -> 
     def breaks(request: httpx.Request) -> httpx.Response:
         raise httpx.ReadError("broken", request=request)
 
-    monkeypatch.setattr("oarlock.cli.http.make_client", lambda _: httpx.Client(transport=httpx.MockTransport(breaks)))
-    monkeypatch.setattr("oarlock.cli.http.speaks_tls", lambda url: False)
+    monkeypatch.setattr(
+        "oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=httpx.MockTransport(breaks))
+    )
+    monkeypatch.setattr("oarlock.client.diagnostics.speaks_tls", lambda url: False)
     result = CliRunner().invoke(make(), ["put", "a", "b", "-o", "json"])
     assert result.exit_code == UNKNOWN
     assert json.loads(result.stderr)["outcome"] == "unknown"

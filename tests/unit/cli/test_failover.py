@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import httpx
 import pytest
-from tests.unit.cli.test_http import URLS, Members, done, problem
+from tests.unit.cli.test_http import URLS, Members, done, mocked, problem
 from tests.unit.cli.test_membership import says
 
-from oarlock.cli import http
-from oarlock.cli.admin_client import Admin
-from oarlock.cli.http import Mistake, responsive_first
-from oarlock.cli.output import UNKNOWN, CommandError
+from oarlock.admin.client import AdminClient
+from oarlock.cli.output import UNKNOWN, exit_code
+from oarlock.client import command_client
+from oarlock.errors import CallError, WrongEndpoint
 
 KEYED = {"idempotency-key": "k"}
 
 
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(command_client, "PAUSE_SECONDS", 0.0)
 
 
 class SilentFirst:
@@ -26,9 +26,9 @@ class SilentFirst:
     def __init__(self, response: httpx.Response) -> None:
         self.waited: list[float] = []
         self._response = response
-        self.client = httpx.Client(transport=httpx.MockTransport(self._handle))
+        self.client = httpx.Client(transport=httpx.MockTransport(self.handle))
 
-    def _handle(self, request: httpx.Request) -> httpx.Response:
+    def handle(self, request: httpx.Request) -> httpx.Response:
         if request.url.host != "a":
             return self._response
         self.waited.append(request.extensions["timeout"]["read"])
@@ -37,19 +37,19 @@ class SilentFirst:
 
 def test_silent_endpoint_costs_one_short_probe() -> None:
     members = SilentFirst(done())
-    assert responsive_first(URLS, members.client) == ["http://b", "http://a"]
+    assert mocked(URLS, members.handle).ordered_urls() == ["http://b", "http://a"]
     assert members.waited == [1.0]
 
 
 def test_single_endpoint_is_not_probed() -> None:
     members = SilentFirst(done())
-    assert (responsive_first(["http://a"], members.client), members.waited) == (["http://a"], [])
+    assert (mocked(["http://a"], members.handle).ordered_urls(), members.waited) == (["http://a"], [])
 
 
 @pytest.mark.parametrize("seconds", [1.0, 3.0, 30.0])
 def test_silent_peer_is_waited_for_once_and_briefly(seconds: float) -> None:
     members = SilentFirst(says("Participating", "leader"))
-    admin = Admin(URLS, members.client, seconds)
+    admin = AdminClient(URLS, members.client, seconds)
     assert [admin.leader()[0] for _ in range(3)] == ["http://b"] * 3
     assert members.waited == [min(1.0, seconds / 3)]
 
@@ -63,7 +63,7 @@ def test_error_page_of_a_proxy_leads_to_the_next_member(status: int) -> None:
 
 def test_json_error_of_a_gateway_is_not_taken_for_a_member() -> None:
     members = Members(lambda request: httpx.Response(404, json={"code": "not_found", "message": "no route"}))
-    with pytest.raises(Mistake, match="does not answer like a member"):
+    with pytest.raises(WrongEndpoint, match="does not answer like a member"):
         members.endpoints.read("/v1/kv/a")
 
 
@@ -71,6 +71,6 @@ def test_json_error_of_a_gateway_is_not_taken_for_a_member() -> None:
 def test_rejected_retry_does_not_prove_that_nothing_was_changed(status: int, code: str) -> None:
     """Rule 8 (unknown outcomes): the member rejects the retry before it looks for the result of the first attempt."""
     responses = {"a": problem(504, "timeout", "unknown"), "b": problem(status, code, "not_applied", retryable=False)}
-    with pytest.raises(CommandError) as error:
+    with pytest.raises(CallError) as error:
         Members(lambda request: responses[request.url.host]).endpoints.write("PUT", "/v1/kv/a", headers=KEYED)
-    assert error.value.code == UNKNOWN
+    assert exit_code(error.value) == UNKNOWN

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from oarlock.cli.connections import split_endpoints
 from oarlock.cli.formats import json_text, number, table, text_field, words
-from oarlock.cli.http import split_endpoints
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.redaction import redacted, redacted_usage
 from oarlock.wire.token import draw_client_token

@@ -11,10 +11,13 @@ from pathlib import Path
 import httpx
 import pytest
 
-from oarlock.cli import http
-from oarlock.cli.http import Endpoints, Mistake, error_of, make_client, split_endpoints
-from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
+from oarlock.cli.connections import split_endpoints
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, exit_code
 from oarlock.cli.process.token_reload import read_token
+from oarlock.client import command_client, diagnostics
+from oarlock.client.command_client import CommandClient
+from oarlock.client.diagnostics import call_error
+from oarlock.errors import CallError, WrongEndpoint
 from oarlock.stdio import printable
 
 URLS = ["http://a", "http://b"]
@@ -23,8 +26,14 @@ Handler = Callable[[httpx.Request], httpx.Response]
 
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "PAUSE_SECONDS", 0.0)
-    monkeypatch.setattr(http, "speaks_tls", lambda url: False)  # the hosts here have no address to ask
+    monkeypatch.setattr(command_client, "PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(diagnostics, "speaks_tls", lambda url: False)  # the hosts here have no address to ask
+
+
+def mocked(urls: list[str], handler: Handler) -> CommandClient:
+    client = CommandClient(*urls)
+    client._pools.create = lambda: httpx.Client(transport=httpx.MockTransport(handler))
+    return client
 
 
 class Members:
@@ -33,7 +42,8 @@ class Members:
     def __init__(self, handler: Handler) -> None:
         self.seen: list[str] = []
         self._handler = handler
-        self.endpoints = Endpoints(URLS, httpx.Client(transport=httpx.MockTransport(self._handle)))
+        self.endpoints = mocked(URLS, self._handle)
+        self.endpoints._ordered = URLS  # These tests count the requests after the probe.
 
     def _handle(self, request: httpx.Request) -> httpx.Response:
         self.seen.append(f"{request.method} {request.url.host}")
@@ -70,9 +80,9 @@ def test_request_that_never_left_goes_to_the_next_member() -> None:
 def test_write_without_a_key_is_sent_once_and_its_outcome_unknown() -> None:
     """X1, rule 8: never repeated by itself, and the error says that it may have happened."""
     members = Members(breaks)
-    with pytest.raises(CommandError, match="may have been applied") as error:
+    with pytest.raises(CallError, match="may have been applied") as error:
         members.endpoints.write("PUT", "/v1/kv/a")
-    assert error.value.code == UNKNOWN
+    assert exit_code(error.value) == UNKNOWN
     assert members.seen == ["PUT a"]
 
 
@@ -92,17 +102,17 @@ def test_write_with_a_key_is_repeated_until_it_is_answered() -> None:
 
 def test_write_with_a_key_that_nobody_answers_ends_as_unknown() -> None:
     members = Members(breaks)
-    with pytest.raises(CommandError) as error:
+    with pytest.raises(CallError) as error:
         members.endpoints.write("PUT", "/v1/kv/a", headers={"idempotency-key": "k"})
-    assert error.value.code == UNKNOWN
-    assert len(members.seen) == http.ATTEMPTS * len(URLS)
+    assert exit_code(error.value) == UNKNOWN
+    assert len(members.seen) == command_client.ROUNDS * len(URLS)
 
 
 def test_read_is_repeated() -> None:
     members = Members(lambda request: problem(503, "no_leader", "not_applied"))
-    with pytest.raises(CommandError, match="no_leader"):
+    with pytest.raises(CallError, match="no_leader"):
         members.endpoints.read("/v1/kv/a")
-    assert len(members.seen) == http.ATTEMPTS * len(URLS)
+    assert len(members.seen) == command_client.ROUNDS * len(URLS)
 
 
 @pytest.mark.parametrize("code", ["removed", "idle", "not_ready", "stopping", "no_leader"])
@@ -115,9 +125,9 @@ def test_write_that_was_certainly_not_applied_goes_on_to_the_next_member(code: s
 
 def test_write_that_every_member_refuses_goes_around_once() -> None:
     members = Members(lambda request: problem(503, "no_leader", "not_applied"))
-    with pytest.raises(CommandError, match=r"no_leader.*Nothing was changed") as error:
+    with pytest.raises(CallError, match=r"no_leader.*Nothing was changed") as error:
         members.endpoints.write("PUT", "/v1/kv/a")
-    assert error.value.code == FAILED
+    assert exit_code(error.value) == FAILED
     assert members.seen == ["PUT a", "PUT b"]
 
 
@@ -149,9 +159,9 @@ def test_refusal_after_an_unknown_outcome_does_not_make_it_certain(first: httpx.
             raise answer
         return answer
 
-    with pytest.raises(CommandError, match="may have been applied") as error:
+    with pytest.raises(CallError, match="may have been applied") as error:
         Members(handler).endpoints.write("PUT", "/v1/kv/a", headers={"idempotency-key": "k"})
-    assert error.value.code == UNKNOWN
+    assert exit_code(error.value) == UNKNOWN
 
 
 OTHER_PORT = [
@@ -172,18 +182,18 @@ NO_MEMBER = [
 def test_wrong_port_is_named_at_once(answer: httpx.Response, code: int, sentence: str) -> None:
     for ask in (lambda m: m.endpoints.read("/v1/kv/a"), lambda m: m.endpoints.write("PUT", "/v1/kv/a")):
         members = Members(lambda request: answer)
-        with pytest.raises(CommandError, match=sentence) as error:
+        with pytest.raises(CallError, match=sentence) as error:
             ask(members)
-        assert (error.value.code, len(members.seen)) == (code, 1)
+        assert (exit_code(error.value), len(members.seen)) == (code, 1)
 
 
 @pytest.mark.parametrize(("answer", "sentence"), NO_MEMBER)
 def test_foreign_server_is_named_and_no_write_there_is_called_certain(answer: httpx.Response, sentence: str) -> None:
     """Rule 8: what stands before a member, and hides its answer, may have passed the write on."""
     members = Members(lambda request: answer)
-    with pytest.raises(CommandError, match=f"http://a does not answer like a member.*{sentence}") as error:
+    with pytest.raises(CallError, match=f"http://a does not answer like a member.*{sentence}") as error:
         members.endpoints.write("PUT", "/v1/kv/a")
-    assert (error.value.code, members.seen) == (UNKNOWN, ["PUT a"])
+    assert (exit_code(error.value), members.seen) == (UNKNOWN, ["PUT a"])
 
 
 def test_https_is_named_at_once() -> None:
@@ -199,15 +209,15 @@ def test_https_is_named_at_once() -> None:
         thread = threading.Thread(target=answer)
         thread.start()
         url = f"https://127.0.0.1:{server.getsockname()[1]}"
-        with pytest.raises(Mistake, match=f"{url} cannot be reached.*This member speaks http://"):
-            Endpoints([url], make_client()).read("/v1/kv/a")
+        with pytest.raises(WrongEndpoint, match=f"{url} cannot be reached.*This member speaks http://"):
+            CommandClient(url).read("/v1/kv/a")
         thread.join(20)
 
 
 def test_server_for_https_is_told_by_its_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "speaks_tls", lambda url: url == "http://a")
+    monkeypatch.setattr(diagnostics, "speaks_tls", lambda url: url == "http://a")
     members = Members(breaks)
-    with pytest.raises(Mistake, match=r"http://a did not answer: broken\. It speaks https://"):
+    with pytest.raises(WrongEndpoint, match=r"http://a did not answer: broken\. It speaks https://"):
         members.endpoints.read("/v1/kv/a")
     assert members.seen == ["GET a"]
 
@@ -216,28 +226,28 @@ def test_mistake_does_not_make_an_earlier_attempt_certain() -> None:
     """Rule 8."""
     answers = {"a": problem(504, "timeout", "unknown"), "b": OTHER_PORT[0][0]}
     members = Members(lambda request: answers[request.url.host])
-    with pytest.raises(CommandError, match="may have been applied") as error:
+    with pytest.raises(CallError, match="may have been applied") as error:
         members.endpoints.write("PUT", "/v1/kv/a", headers={"idempotency-key": "k"})
-    assert error.value.code == UNKNOWN
+    assert exit_code(error.value) == UNKNOWN
 
 
 def test_error_says_whether_the_write_may_have_happened() -> None:
-    certain = error_of(problem(412, "precondition_failed", "not_applied"), write=True)
-    assert (certain.code, str(certain).endswith("Nothing was changed.")) == (FAILED, True)
-    unknown = error_of(problem(504, "timeout", "unknown"), write=True)
-    assert (unknown.code, "may have been applied" in str(unknown)) == (UNKNOWN, True)
-    strange = error_of(httpx.Response(502, text="<html>"), write=True)
-    assert strange.code == UNKNOWN
-    read = error_of(problem(504, "timeout", "not_applied"), write=False)
+    certain = call_error(problem(412, "precondition_failed", "not_applied"), write=True)
+    assert (exit_code(certain), str(certain).endswith("Nothing was changed.")) == (FAILED, True)
+    unknown = call_error(problem(504, "timeout", "unknown"), write=True)
+    assert (exit_code(unknown), "may have been applied" in str(unknown)) == (UNKNOWN, True)
+    strange = call_error(httpx.Response(502, text="<html>"), write=True)
+    assert exit_code(strange) == UNKNOWN
+    read = call_error(problem(504, "timeout", "not_applied"), write=False)
     assert "applied" not in str(read)
 
 
 def test_endpoints_may_be_separated_by_commas() -> None:
     assert split_endpoints(["http://a/, http://b", "https://c"]) == ["http://a", "http://b", "https://c"]
     for wrong in (["a:2379"], ["http://"], ["http://a:port"], ["http://:2379"], [""], []):
-        with pytest.raises(CommandError) as error:
+        with pytest.raises(CallError) as error:
             split_endpoints(wrong)
-        assert error.value.code == USAGE
+        assert exit_code(error.value) == USAGE
 
 
 @pytest.mark.parametrize(
@@ -261,11 +271,11 @@ def test_file_without_one_token_is_refused_and_named(tmp_path: Path) -> None:
     path = tmp_path / "token"
     for content in (b"", b" \n", b"\xef\xbb\xbf", b"two words", b"two\nlines", b"\xff", "schlüssel".encode()):
         path.write_bytes(content)
-        with pytest.raises(CommandError, match=f"token file {path}"):
+        with pytest.raises(CallError, match=f"token file {path}"):
             read_token(path)
-    with pytest.raises(CommandError, match="absent cannot be read: No such file"):
+    with pytest.raises(CallError, match="absent cannot be read: No such file"):
         read_token(tmp_path / "absent")
-    with pytest.raises(CommandError, match="cannot be read: Is a directory"):
+    with pytest.raises(CallError, match="cannot be read: Is a directory"):
         read_token(tmp_path)
 
 

@@ -9,9 +9,12 @@ from typing import Any
 import httpx
 import pytest
 
-from oarlock.cli import admin_client, http
-from oarlock.cli.admin_client import Admin, adding, after, promoting, removing, swapping
-from oarlock.cli.output import UNKNOWN, CommandError
+from oarlock.admin import client as admin_client
+from oarlock.admin.client import AdminClient, after_change
+from oarlock.admin.membership_edits import adding, promoting, removing, swapping
+from oarlock.cli.output import UNKNOWN, CommandError, exit_code
+from oarlock.client import diagnostics
+from oarlock.errors import CallError
 from oarlock.wire.admin import ConfigurationModel, MemberModel
 
 
@@ -40,7 +43,7 @@ def test_promotion_is_an_intent_on_the_learner() -> None:
     assert edit(now([ONE], [FOUR])) == ([ONE], [member(4, promote=True)])
     assert edit(now([ONE], [member(4, promote=True)])) is None
     assert edit(now([ONE, FOUR])) is None
-    with pytest.raises(CommandError, match="no learner"):
+    with pytest.raises(CallError, match="no learner"):
         edit(now([ONE]))
 
 
@@ -48,16 +51,16 @@ def test_removal_of_voters_and_learners() -> None:
     assert removing(TWO.id)(now([ONE, TWO], [THREE])) == ([ONE], [THREE])
     assert removing(THREE.id)(now([ONE, TWO], [THREE])) == ([ONE, TWO], [])
     assert removing(TWO.id)(now([ONE], tombstones=[TWO.id])) is None
-    with pytest.raises(CommandError, match="no member"):
+    with pytest.raises(CallError, match="no member"):
         removing(FOUR.id)(now([ONE]))
-    with pytest.raises(CommandError, match="last voter"):
+    with pytest.raises(CallError, match="last voter"):
         removing(ONE.id)(now([ONE], [TWO]))
 
 
 @pytest.mark.parametrize("given", ["m2", "http://m2", "http://c2/"])
 def test_name_or_url_in_the_place_of_an_id_is_told_the_id(given: str) -> None:
     for edit in (removing(given), promoting(given)):
-        with pytest.raises(CommandError, match=f"{given} is no id: that member's id is {TWO.id}"):
+        with pytest.raises(CallError, match=f"{given} is no id: that member's id is {TWO.id}"):
             edit(now([ONE], [TWO]))
 
 
@@ -92,7 +95,7 @@ def _status(configuration: ConfigurationModel, **changes: Any) -> str:
     return json.dumps(body | changes)
 
 
-def asking(answers: dict[str, httpx.Response | type[Exception]]) -> Admin:
+def asking(answers: dict[str, httpx.Response | type[Exception]]) -> AdminClient:
     """Members by their host's names. Without any that may still find a leader, nothing is waited for."""
 
     def answer(request: httpx.Request) -> httpx.Response:
@@ -102,7 +105,9 @@ def asking(answers: dict[str, httpx.Response | type[Exception]]) -> Admin:
         raise found("refused")
 
     client = httpx.Client(transport=httpx.MockTransport(answer))
-    return Admin([f"http://{name}" for name in answers], client, timeout_seconds=1e6, token_file=Path("/etc/token"))
+    return AdminClient(
+        [f"http://{name}" for name in answers], client, timeout_seconds=1e6, token_file=Path("/etc/token")
+    )
 
 
 def says(state: str, role: str = "follower") -> httpx.Response:
@@ -128,8 +133,8 @@ NO_ROUTE = httpx.Response(404, json={"code": "no_such_route", "detail": "a sente
 def test_what_no_waiting_mends_is_said_at_once(
     answers: dict[str, httpx.Response | type[Exception]], sentence: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Admin, "pause", lambda self: pytest.fail("it waits"))
-    with pytest.raises(CommandError, match=sentence):
+    monkeypatch.setattr(AdminClient, "pause", lambda self: pytest.fail("it waits"))
+    with pytest.raises(CallError, match=sentence):
         asking(answers).leader()
 
 
@@ -148,22 +153,22 @@ def test_leader_that_may_still_come_is_waited_for(
     monkeypatch.setattr(admin_client, "SILENT_SECONDS", -1.0)
     admin = asking(answers)
 
-    def pause(self: Admin) -> bool:
+    def pause(self: AdminClient) -> bool:
         answers["a"] = says("Participating", "leader")
         return True
 
-    monkeypatch.setattr(Admin, "pause", pause)
+    monkeypatch.setattr(AdminClient, "pause", pause)
     assert admin.leader()[0] == "http://a"
     assert "waiting for a leader: " in capsys.readouterr().err
 
 
 def test_failure_after_a_change_does_not_say_that_nothing_was_changed() -> None:
     with (
-        pytest.raises(CommandError, match=r"no leader\. Before that, m4 became a learner") as error,
-        after("m4 became a learner"),
+        pytest.raises(CallError, match=r"no leader\. Before that, m4 became a learner") as error,
+        after_change("m4 became a learner"),
     ):
         raise CommandError("no leader")
-    assert error.value.code == UNKNOWN
+    assert exit_code(error.value) == UNKNOWN
 
 
 class Cluster:
@@ -174,7 +179,7 @@ class Cluster:
         self.requests: list[dict[str, Any]] = []
         self.configuration = now([ONE])
         client = httpx.Client(transport=httpx.MockTransport(self._handle))
-        self.admin = Admin(["http://m1"], client, timeout_seconds=5.0)
+        self.admin = AdminClient(["http://m1"], client, timeout_seconds=5.0)
 
     def _handle(self, request: httpx.Request) -> httpx.Response:
         if request.method == "GET":
@@ -193,7 +198,7 @@ def refusal(code: str, outcome: str = "not_applied") -> dict[str, Any]:
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin_client, "POLL_SECONDS", 0.0)
-    monkeypatch.setattr(http, "speaks_tls", lambda url: False)  # the hosts here have no address to ask
+    monkeypatch.setattr(diagnostics, "speaks_tls", lambda url: False)  # the hosts here have no address to ask
 
 
 def test_change_names_the_configuration_it_was_made_from() -> None:
@@ -212,7 +217,7 @@ def test_refused_precondition_is_read_anew_and_tried_again() -> None:
 
 def test_other_refusals_end_the_command() -> None:
     cluster = Cluster((409, refusal("would_lose_quorum")))
-    with pytest.raises(CommandError, match="would_lose_quorum"):
+    with pytest.raises(CallError, match="would_lose_quorum"):
         cluster.admin.change(adding([FOUR]))
     assert len(cluster.requests) == 1
 
@@ -220,7 +225,7 @@ def test_other_refusals_end_the_command() -> None:
 def test_member_not_caught_up_is_waited_for_only_where_asked() -> None:
     answers = [(425, refusal("not_caught_up")), (200, {"id": "2.9"})]
     assert Cluster(*answers).admin.change(adding([FOUR]), wait_on=("not_caught_up",))
-    with pytest.raises(CommandError, match="not_caught_up"):
+    with pytest.raises(CallError, match="not_caught_up"):
         Cluster(*answers).admin.change(adding([FOUR]))
 
 
@@ -228,7 +233,7 @@ def test_unknown_change_is_never_sent_again() -> None:
     """Rule 8."""
     for answer in ((504, refusal("timeout", "unknown")), (0, {})):
         cluster = Cluster(answer)
-        with pytest.raises(CommandError) as error:
+        with pytest.raises(CallError) as error:
             cluster.admin.change(adding([FOUR]))
-        assert error.value.code == UNKNOWN
+        assert exit_code(error.value) == UNKNOWN
         assert len(cluster.requests) == 1

@@ -10,16 +10,16 @@ import pytest
 from tests.property.test_recovery_decision import member
 from tests.property.test_recovery_steps import CLUSTER, Model, three
 
-from oarlock.cli.admin_client import Admin
+from oarlock.admin.client import AdminClient
 from oarlock.cli.commands import cluster_recover
-from oarlock.cli.output import CommandError
+from oarlock.errors import CallError
 from oarlock.wire.admin import FreezeRequest, RecoverRequest, UnfreezeRequest
 from oarlock.wire.recovery_steps import Call, Refusal
 
 BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": RecoverRequest}
 
 
-def admin_of(models: dict[str, Model], *, old: str = "") -> Admin:
+def admin_of(models: dict[str, Model], *, old: str = "") -> AdminClient:
     """`old`: the name of a member of a version that cannot be frozen."""
 
     def answer(request: httpx.Request) -> httpx.Response:
@@ -34,19 +34,19 @@ def admin_of(models: dict[str, Model], *, old: str = "") -> Admin:
             return httpx.Response(409, json={"code": said.code, "detail": said.why, "outcome": "not_applied"})
         return httpx.Response(204) if said is None else httpx.Response(200, text=said.model_dump_json())
 
-    return Admin([*models], httpx.Client(transport=httpx.MockTransport(answer)), 5.0)
+    return AdminClient([*models], httpx.Client(transport=httpx.MockTransport(answer)), 5.0)
 
 
 def test_a_member_that_is_missing_is_named_with_what_helps() -> None:
     models = three()
     models[member("b").peer_url].up = False
-    with pytest.raises(CommandError, match=f"start it, or if its data is lost for good, add --gone {member('b').id}"):
+    with pytest.raises(CallError, match=f"start it, or if its data is lost for good, add --gone {member('b').id}"):
         cluster_recover._recover(admin_of(models), CLUSTER, [], start_over=False, ask=False)
-    with pytest.raises(CommandError, match=f"{member('c').id} answers, and is not gone"):
+    with pytest.raises(CallError, match=f"{member('c').id} answers, and is not gone"):
         cluster_recover._recover(
             admin_of(models), CLUSTER, [member("b").id, member("c").id], start_over=False, ask=False
         )
-    with pytest.raises(CommandError, match="stop it for good, and name it with --gone"):
+    with pytest.raises(CallError, match="stop it for good, and name it with --gone"):
         cluster_recover._recover(admin_of(models, old="c"), CLUSTER, [member("b").id], start_over=False, ask=False)
     assert {model.cluster for model in models.values()} == {CLUSTER}
 
@@ -56,7 +56,7 @@ def test_the_newest_data_goes_on_after_a_question(monkeypatch: pytest.MonkeyPatc
     models[member("a").peer_url].up = False
     admin, gone = admin_of(models), [member("a").id]
     monkeypatch.setattr("typer.confirm", lambda question, err: member("b").id not in question)
-    with pytest.raises(CommandError, match="nothing was recovered"):
+    with pytest.raises(CallError, match="nothing was recovered"):
         cluster_recover._recover(admin, CLUSTER, gone, start_over=False, ask=True)
     done = cluster_recover._recover(admin, CLUSTER, gone, start_over=False, ask=False)
     assert done.node_id == "b-new"

@@ -12,16 +12,16 @@ import pytest
 from tests.unit.test_tls import listening
 
 from oarlock.cli.commands.dev_ca import Authority
-from oarlock.cli.http import unreachable
-from oarlock.cli.output import CommandError
+from oarlock.client.diagnostics import connect_failed
+from oarlock.errors import CallError
 from oarlock.tls import Mode, trusting
 
 
-def failure(port: int, context: ssl.SSLContext) -> CommandError:
+def failure(port: int, context: ssl.SSLContext) -> CallError:
     url = f"https://127.0.0.1:{port}"
     with pytest.raises(httpx.ConnectError) as caught:
         httpx.get(url, verify=context, trust_env=False, timeout=30)
-    return unreachable(url, caught.value)
+    return connect_failed(url, caught.value)
 
 
 @pytest.mark.parametrize(

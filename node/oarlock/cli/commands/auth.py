@@ -14,10 +14,10 @@ from typing import Annotated, Any
 import typer
 from pydantic import TypeAdapter, ValidationError
 
-from oarlock.cli.admin_client import Admin, after
+from oarlock.admin.client import AdminClient, after_change
 from oarlock.cli.command_base import Command
+from oarlock.cli.connections import connect, connect_admin
 from oarlock.cli.formats import json_text, table, words
-from oarlock.cli.http import connect, error_of
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import (
     DEFAULT_ENDPOINTS,
@@ -30,6 +30,7 @@ from oarlock.cli.options import (
     TokenFileOption,
 )
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
+from oarlock.client.diagnostics import call_error
 from oarlock.wire.auth import AuthResponse, TokenName, TokensResponse
 from oarlock.wire.token import draw_client_token
 
@@ -87,10 +88,10 @@ def enable(
       export OARLOCK_CLIENT_TOKEN=$(oarlock auth enable --token-file token)
     """
     made, digest = drawn(name)
-    admin = Admin.connect(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout)
     _switch(admin, {"enabled": True, "name": name, "sha256": digest})
     show_change(made, {"name": name, "token": made}, output)
-    with after("access rights have been enabled, and the token above is valid"):
+    with after_change("access rights have been enabled, and the token above is valid"):
         _wait(admin, on=True)
     say("access rights are on: clients need a token from now on")
 
@@ -108,20 +109,20 @@ def disable(
 
       oarlock auth disable --token-file token
     """
-    admin = Admin.connect(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout)
     _switch(admin, {"enabled": False})
-    with after("access rights have been disabled"):
+    with after_change("access rights have been disabled"):
         _wait(admin, on=False)
     say("access rights are off: everybody who reaches a member may read and write")
     show_change("", {"enabled": False}, output)
 
 
-def _switch(admin: Admin, body: dict[str, Any]) -> None:
+def _switch(admin: AdminClient, body: dict[str, Any]) -> None:
     url, _ = admin.leader()
     admin.post(url, "/admin/access", body, AuthResponse, what="the change of access rights")
 
 
-def _wait(admin: Admin, *, on: bool) -> None:
+def _wait(admin: AdminClient, *, on: bool) -> None:
     """Until every member has it on its disk. Raises CommandError, and names those that have not."""
     while True:
         now = admin.configuration()
@@ -169,11 +170,11 @@ def create(
         body[right] = [argument_text(one, f"--{right}") for one in names]
     if ttl is not None:
         body["ttl_seconds"] = seconds_of(ttl)
-    endpoints = connect(endpoint, client_token)
+    client = connect(endpoint, client_token)
     headers = {"content-type": "application/json"}
-    response = endpoints.write("POST", "/v1/tokens", json.dumps(body).encode(), headers=headers, again=True)
+    response = client.write("POST", "/v1/tokens", json.dumps(body).encode(), headers=headers, idempotent=True)
     if response.status_code != 201:
-        raise error_of(response, write=True)
+        raise call_error(response, write=True)
     show_change(made, {"name": name, "token": made}, output)
 
 
@@ -191,7 +192,7 @@ def list_tokens(
     """
     response = connect(endpoint, client_token).read("/v1/tokens")
     if response.status_code != 200:
-        raise error_of(response, write=False)
+        raise call_error(response, write=False)
     if output is Output.JSON:
         show(json_text(response.content))
         return
@@ -218,5 +219,5 @@ def revoke(
     path = f"/v1/tokens/{checked_name(name)}"
     response = connect(endpoint, client_token).write("DELETE", path)
     if response.status_code != 204:
-        raise error_of(response, write=True)
+        raise call_error(response, write=True)
     show_change("", {"name": name}, output)

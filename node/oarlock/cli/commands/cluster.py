@@ -7,12 +7,11 @@ from typing import Annotated
 
 import typer
 
-from oarlock.cli.admin_client import Admin
 from oarlock.cli.backup_file import checked
 from oarlock.cli.command_base import Command
 from oarlock.cli.commands.cluster_recover import recover_cluster
 from oarlock.cli.commands.cluster_restore import restore
-from oarlock.cli.http import split_endpoints
+from oarlock.cli.connections import connect_admin, split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, say, show_change
@@ -80,7 +79,7 @@ def bootstrap(
     url = urls[0]
     if backup is None and (prefix or keep_tokens):
         raise CommandError("--prefix and --keep-tokens say what to take of a backup: name it with --from", USAGE)
-    admin = Admin.connect([url], token_file, timeout or (30.0 if backup is None else 3600.0))
+    admin = connect_admin([url], token_file, timeout or (30.0 if backup is None else 3600.0))
     body = {"request_id": request, "cluster_id": cluster_id, "min_voters": min_voters}
     if backup is None:
         answer = admin.post(

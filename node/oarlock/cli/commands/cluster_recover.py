@@ -14,12 +14,15 @@ import httpx
 import typer
 from pydantic import ValidationError
 
-from oarlock.cli.admin_client import Admin, adding, after, member_of
+from oarlock.admin.client import AdminClient, after_change
+from oarlock.admin.membership_edits import adding, member_of
+from oarlock.cli.connections import connect_admin
 from oarlock.cli.formats import table
-from oarlock.cli.http import no_answer, no_member, problem_of, unreachable
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, say, show_change
+from oarlock.client.diagnostics import connect_failed, foreign_server, no_response, problem_of
+from oarlock.errors import CallError
 from oarlock.wire.admin import MemberModel, RecoverResponse, State, StatusResponse
 from oarlock.wire.recovery_decision import Judgement, clusters_of, in_force, members_of
 from oarlock.wire.recovery_steps import (
@@ -81,7 +84,7 @@ def recover_cluster(
 
       oarlock cluster recover --cancel --token-file token
     """
-    admin = Admin.connect(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout)
     found = drive(admin, survey(admin.urls))
     lost, successor = _clusters(found)
     if cancelling:
@@ -102,12 +105,12 @@ def recover_cluster(
         else:
             why = f"the cluster has a quorum, and {leader} leads: `oarlock member replace` replaces lost members"
             raise CommandError(why, reason="has_quorum")
-    with after(f"the cluster was recovered as {successor}: the same command goes on"):
+    with after_change(f"the cluster was recovered as {successor}: the same command goes on"):
         voters = _grow_back(admin, lost, successor)
     show_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
 
 
-def drive(admin: Admin, steps: Steps[T]) -> T:
+def drive(admin: AdminClient, steps: Steps[T]) -> T:
     """Makes the calls of a step."""
     said: Said = None
     while True:
@@ -118,11 +121,11 @@ def drive(admin: Admin, steps: Steps[T]) -> T:
             return result
         try:
             said = _call(admin, call)
-        except CommandError as e:
+        except CallError as e:
             said = Refusal("" if e.reason in ("unreachable", "no_answer") else e.reason, str(e))
 
 
-def _call(admin: Admin, call: Call) -> Said:
+def _call(admin: AdminClient, call: Call) -> Said:
     changes = call.body is not None
     body = call.body.model_dump() if call.body is not None else None
     try:
@@ -130,9 +133,9 @@ def _call(admin: Admin, call: Call) -> Said:
             "POST" if changes else "GET", call.url + call.path, json=body, timeout=admin.seconds if changes else 10.0
         )
     except (httpx.ConnectError, httpx.ConnectTimeout) as e:
-        raise unreachable(call.url, e) from None
+        raise connect_failed(call.url, e) from None
     except httpx.HTTPError as e:
-        raise no_answer(call.url, e, write=changes) from None
+        raise no_response(call.url, e, write=changes) from None
     problem = problem_of(response) if response.status_code >= 400 else {}
     if problem.get("code") == "no_such_route":
         return Refusal("too_old", "its version cannot be frozen: stop it for good, and name it with --gone")
@@ -142,7 +145,7 @@ def _call(admin: Admin, call: Call) -> Said:
     try:
         return None if call.answer is None else call.answer.model_validate_json(response.content)
     except ValidationError:
-        raise no_member(call.url, response, write=changes) from None
+        raise foreign_server(call.url, response, write=changes) from None
 
 
 def _clusters(found: Found) -> tuple[str, str | None]:
@@ -177,7 +180,7 @@ def _copy_and_original(statuses: Mapping[str, StatusResponse]) -> tuple[str, str
 
 
 def _cancel(
-    admin: Admin, lost: str, successor: str | None, gone: Collection[str], start_over: bool, output: Output
+    admin: AdminClient, lost: str, successor: str | None, gone: Collection[str], start_over: bool, output: Output
 ) -> None:
     if successor is not None:
         raise CommandError(f"it is too late: the cluster was recovered as {successor}")
@@ -191,7 +194,7 @@ def _cancel(
     show_change("", {"cluster_id": lost}, output)
 
 
-def _recover(admin: Admin, lost: str, gone: Collection[str], *, start_over: bool, ask: bool) -> RecoverResponse:
+def _recover(admin: AdminClient, lost: str, gone: Collection[str], *, start_over: bool, ask: bool) -> RecoverResponse:
     request_id = str(uuid.uuid4())
     everybody = drive(admin, freeze(request_id, lost, admin.urls))
     if not everybody.frozen:
@@ -268,7 +271,7 @@ def _missing(member: MemberModel, why: str | None) -> str:
     )
 
 
-def _grow_back(admin: Admin, lost: str, successor: str) -> list[str]:
+def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
     """Resets the frozen members, and adds them and all others that are Idle. The voters' ids."""
     found = drive(admin, survey(admin.urls))
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}

@@ -10,15 +10,15 @@ from typing import Any
 
 import httpx
 
-from oarlock.cli.admin_client import Admin
+from oarlock.admin.client import AdminClient
 from oarlock.cli.backup_file import Backup
-from oarlock.cli.http import check_port, error_of, no_answer, problem_of, unreachable
 from oarlock.cli.output import UNKNOWN, CommandError, say
+from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.wire.admin import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
 def restore(
-    admin: Admin, url: str, backup: Backup, body: dict[str, Any], *, prefix: str, keep_tokens: bool
+    admin: AdminClient, url: str, backup: Backup, body: dict[str, Any], *, prefix: str, keep_tokens: bool
 ) -> BootstrapResponse:
     """`body`: of a bootstrap without a backup. Raises CommandError, also where the new cluster holds something else."""
     found = backup.found
@@ -37,7 +37,7 @@ def restore(
     return answer
 
 
-def _send(admin: Admin, url: str, backup: Backup) -> None:
+def _send(admin: AdminClient, url: str, backup: Backup) -> None:
     """A member that is not Idle may have begun with it already: its answer to the bootstrap says so."""
     while (status := admin.status(url)).state is State.IDLE:
         try:
@@ -45,16 +45,16 @@ def _send(admin: Admin, url: str, backup: Backup) -> None:
                 left = max(1.0, admin.deadline - time.monotonic())
                 response = admin.client.put(f"{url}/admin/backups/{backup.sha256}", content=file, timeout=left)
         except (httpx.ConnectError, httpx.ConnectTimeout) as e:
-            raise unreachable(url, e, write=True) from None
+            raise connect_failed(url, e, write=True) from None
         except httpx.HTTPError as e:
-            raise no_answer(url, e) from None
+            raise no_response(url, e) from None
         if problem_of(response)["code"] == "no_such_route":
             raise _too_old(url, status)
         check_port(url, response, admin=True)
         if response.status_code == 200:
             return
         if not problem_of(response).get("retryable") or not admin.pause():
-            raise error_of(response, write=True, at=url)
+            raise call_error(response, write=True, at=url)
 
 
 def _too_old(url: str, status: StatusResponse) -> CommandError:

@@ -15,13 +15,14 @@ import typer
 
 from oarlock.cli.command_base import Command
 from oarlock.cli.commands.kv import LIMITS, key_text
+from oarlock.cli.connections import connect
 from oarlock.cli.formats import json_field, number, text_field
-from oarlock.cli.http import checked_token, split_endpoints
 from oarlock.cli.inputs import read_body
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, show, show_change
-from oarlock.client import Change, Client, Error
-from oarlock.tls import TlsError
+from oarlock.client import Change, Error
+from oarlock.client.command_client import CommandClient
+from oarlock.client.diagnostics import UNKNOWN_SENTENCE
 
 lease = typer.Typer(help="Leases: keys that end with whoever made them.", no_args_is_help=True)
 
@@ -29,21 +30,16 @@ LeaseArgument = Annotated[str, typer.Argument(help="The lease, as `lease grant` 
 
 
 @contextlib.contextmanager
-def _client(endpoints: list[str], token: str | None, *, write: bool = True) -> Iterator[Client]:
+def open_client(endpoints: list[str], token: str | None, *, write: bool = True) -> Iterator[CommandClient]:
     """What its calls raise ends the command, with what the member said. Only a write has an unknown outcome."""
-    try:
-        client = Client(*split_endpoints(endpoints), token=checked_token(token))
-    except TlsError as e:
-        raise CommandError(str(e), reason="file_error") from None
-    except ValueError as e:
-        raise CommandError(str(e), USAGE) from None
+    client = connect(endpoints, token)
     try:
         with client:
             yield client
     except Error as e:
         problem = {"code": e.code, "status": e.status, "retryable": e.retryable}
         unknown = write and e.outcome == "unknown"
-        end = " The write may have been applied: read before you repeat it." if unknown else ""
+        end = f" {UNKNOWN_SENTENCE}" if unknown else ""
         raise CommandError(f"{e} ({e.code}).{end}", UNKNOWN if unknown else FAILED, problem=problem) from None
 
 
@@ -66,7 +62,7 @@ def watch(
     if not key and not prefix:
         raise CommandError("name a key; or watch all of them with --prefix", USAGE)
     key = key_text(key)
-    with _client(endpoint, client_token, write=False) as client:
+    with open_client(endpoint, client_token, write=False) as client:
         changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
         for change in changes:
             show(_line(change, output))
@@ -98,8 +94,8 @@ def txn(
       oarlock txn move.json
     """
     body = _transaction(read_body(None if file == Path("-") else file, "the transaction", LIMITS.max_body_bytes))
-    with _client(endpoint, client_token) as client:
-        show(json.dumps(client.run(client._calls.transact(body))), changed=True)
+    with open_client(endpoint, client_token) as client:
+        show(json.dumps(client.transact(body)), changed=True)
 
 
 def _transaction(saved: bytes) -> bytes:
@@ -138,8 +134,8 @@ def grant(
 
       oarlock put services/web/1 10.0.0.7:80 --lease $(oarlock lease grant 60)
     """
-    with _client(endpoint, client_token) as client:
-        name = client.run(client._calls.grant(ttl))
+    with open_client(endpoint, client_token) as client:
+        name = client.grant_lease(ttl)
         show_change(name, {"lease": name, "ttl_seconds": ttl}, output)
 
 
@@ -156,8 +152,8 @@ def keepalive(
 
       oarlock lease keepalive 6422f970532205b6
     """
-    with _client(endpoint, client_token) as client:
-        client.run(client._calls.keep(_lease_id(name)))
+    with open_client(endpoint, client_token) as client:
+        client.renew_lease(_lease_id(name))
 
 
 @lease.command("list", cls=Command)
@@ -172,8 +168,8 @@ def list_leases(
 
       oarlock lease list
     """
-    with _client(endpoint, client_token, write=False) as client:
-        for one in client.run(client._calls.leases()):
+    with open_client(endpoint, client_token, write=False) as client:
+        for one in client.list_leases():
             show(json.dumps(one) if output is Output.JSON else f"{one['lease']}\t{number(one['ttl_seconds'])}")
 
 
@@ -190,5 +186,5 @@ def revoke(
 
       oarlock lease revoke 6422f970532205b6
     """
-    with _client(endpoint, client_token) as client:
-        client.run(client._calls.revoke(_lease_id(name)))
+    with open_client(endpoint, client_token) as client:
+        client.revoke_lease(_lease_id(name))

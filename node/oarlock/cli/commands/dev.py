@@ -26,13 +26,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import httpx
 import typer
 
-from oarlock.cli.admin_client import Admin, adding, member_of, moving
+from oarlock.admin.client import AdminClient, http_client
+from oarlock.admin.membership_edits import adding, member_of, moving
 from oarlock.cli.commands import dev_hints
-from oarlock.cli.http import make_client
-from oarlock.cli.output import USAGE, CommandError, fail
+from oarlock.cli.output import USAGE, CommandError, fail, say
 from oarlock.cli.process.machine_loader import load
 from oarlock.cli.process.parent_death import Children
 from oarlock.cli.process.token_reload import read_token
+from oarlock.errors import CallError
 from oarlock.stdio import printable
 from oarlock.tls import CA_VARIABLE, Mode, TlsFiles
 from oarlock.wire.admin import BootstrapResponse, State, StatusResponse
@@ -130,7 +131,7 @@ def dev(
         runs = load(machine) if machine is not None else None
         with _home(directory) as home:
             _Cluster(home, members, port, machine, runs, reload, _certificates(home) if tls else None).run()
-    except CommandError as e:
+    except CallError as e:
         fail(e)
     except OSError as e:
         fail(CommandError(f"the cluster cannot run: {e}", reason="file_error"))
@@ -201,7 +202,7 @@ class _Cluster:
             Process(f"m{i + 1}", port + PORTS_APART * i, home / f"m{i + 1}", home / f"m{i + 1}.log", tls=tls)
             for i in range(count)
         ]
-        self._client = make_client(read_token(self._token_file), timeout_seconds=1.0)
+        self._client = http_client(read_token(self._token_file), timeout_seconds=1.0)
         self._leader: tuple[str | None, int] = (None, -1)
         self._ends = 0  # of members, however often each
         self._stop = False
@@ -234,23 +235,27 @@ class _Cluster:
     def _form(self) -> None:
         """Makes one cluster of all members. When one dies on the way, it starts again, and so does this: each step
         finds what was done before."""
-        client = make_client(read_token(self._token_file), timeout_seconds=10.0)
+        client = http_client(read_token(self._token_file), timeout_seconds=10.0)
         while True:
             ends = self._ends
-            admin = Admin(
-                [p.peer_url for p in self._processes], client, START_SECONDS, meanwhile=self._keep_all_running
+            admin = AdminClient(
+                [p.peer_url for p in self._processes],
+                client,
+                START_SECONDS,
+                on_pause=self._keep_all_running,
+                on_waiting=say,
             )
             statuses = [self._wait_for(admin, process) for process in self._processes]
             try:
                 self._join(admin, statuses)
                 return
-            except CommandError:
+            except CallError:
                 time.sleep(LOOK_SECONDS)  # its ports close a moment before a process has ended
                 self._keep_all_running()
                 if self._ends == ends:
                     raise
 
-    def _join(self, admin: Admin, statuses: list[StatusResponse]) -> None:
+    def _join(self, admin: AdminClient, statuses: list[StatusResponse]) -> None:
         """Bootstraps one member if all are Idle, then adds those that belong to no cluster yet."""
         newcomers = [s for s in statuses if s.state is State.IDLE]
         if len(newcomers) == len(statuses):
@@ -264,7 +269,7 @@ class _Cluster:
         for status in statuses:  # which may be elsewhere than the last time
             admin.change(moving(member_of(status, promote=True)))
 
-    def _wait_for(self, admin: Admin, process: Process) -> StatusResponse:
+    def _wait_for(self, admin: AdminClient, process: Process) -> StatusResponse:
         """Until the member has read its log and says what it is. One that refuses to start is not started again."""
         while time.monotonic() < admin.deadline:
             code = process.child.poll() if process.child is not None else None

@@ -8,17 +8,19 @@ import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
-from urllib.parse import quote, urlencode
 
 import msgspec
 import typer
 
 from oarlock.api.http.limits import Limits
+from oarlock.cli.connections import connect
 from oarlock.cli.formats import json_text, number, text_field
-from oarlock.cli.http import Endpoints, connect, error_of
 from oarlock.cli.inputs import argument_bytes, read_body, too_large
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, show, show_change, stdout_is_terminal
+from oarlock.client.command_client import CommandClient
+from oarlock.client.diagnostics import call_error
+from oarlock.client.encoding import key_path, query_of
 from oarlock.stdio import printable
 
 LIMITS = Limits()
@@ -57,29 +59,24 @@ def key_text(argument: str, what: str = "the key") -> str:
     return key_bytes(argument, what).decode("utf-8", "surrogateescape")
 
 
-def _path(key: str) -> str:
-    raw = key_bytes(key)
-    if not raw:
-        raise CommandError("the key is empty", code=2)
-    if any(segment in (b"", b".", b"..") for segment in raw.split(b"/")):  # an HTTP client would tidy such a path up
-        return "/v1/kv?" + urlencode({"key_b64": base64.b64encode(raw).decode()})
-    return "/v1/kv/" + quote(raw, safe="/")
+def _path(key: str, **parameters: str | None) -> str:
+    text = key_text(key)
+    if not text:
+        raise CommandError("the key is empty", USAGE)
+    return key_path(text, _given(parameters))
 
 
-def _with(path: str, **parameters: str | bytes | None) -> str:
-    given = {name: value for name, value in parameters.items() if value is not None}
-    if not given:
-        return path
-    return path + ("&" if "?" in path else "?") + urlencode(given)
+def _given(parameters: dict[str, str | None]) -> dict[str, str]:
+    return {name: value for name, value in parameters.items() if value is not None}
 
 
-def _idempotency(given: str | None, endpoints: Endpoints) -> dict[str, str]:
+def _idempotency(given: str | None, client: CommandClient) -> dict[str, str]:
     """Returns the header that makes a write safe to repeat, if the user gave a key or another member can take over.
 
     Raises CommandError.
     """
     if given is None:
-        return {"idempotency-key": str(uuid.uuid4())} if len(endpoints.urls) > 1 else {}
+        return {"idempotency-key": str(uuid.uuid4())} if client.has_several_endpoints else {}
     if not re.fullmatch(r"[!-~]+", given.strip()):
         raise CommandError("--idempotency-key takes visible ASCII characters without spaces, such as a UUID", USAGE)
     return {"idempotency-key": given.strip()}
@@ -103,15 +100,15 @@ def get(
 
       oarlock get app/config --stale    # answers without a leader too
     """
-    path = _with(
-        _path(key),
+    path = _path(
+        key,
         consistency="stale" if stale else None,
         revision=str(revision) if revision is not None else None,
     )
     headers = {"accept": "application/json"} if output is Output.JSON else {}
     response = connect(endpoint, client_token).read(path, headers=headers)
     if response.status_code != 200:
-        raise error_of(response, write=False)
+        raise call_error(response, write=False)
     if output is Output.JSON:
         show(json_text(response.content))
     elif stdout_is_terminal():
@@ -159,15 +156,15 @@ def put(
         headers["if-match"] = f'"{if_match}"'
     if create:
         headers["if-none-match"] = "*"
-    path = _with(
-        _path(key),
-        lease=argument_bytes(lease) if lease is not None else None,
+    path = _path(
+        key,
+        lease=argument_bytes(lease).decode("utf-8", "surrogateescape") if lease is not None else None,
         ttl_seconds=number(ttl) if ttl is not None else None,
     )
-    endpoints = connect(endpoint, client_token)
-    response = endpoints.write("PUT", path, content, headers=headers | _idempotency(idempotency_key, endpoints))
+    client = connect(endpoint, client_token)
+    response = client.write("PUT", path, content, headers=headers | _idempotency(idempotency_key, client))
     if response.status_code not in (200, 201):
-        raise error_of(response, write=True)
+        raise call_error(response, write=True)
     answer = response.json()
     show_change(str(answer["revision"]), answer, output)
 
@@ -198,11 +195,11 @@ def delete(
     headers = {}
     if if_match is not None:
         headers["if-match"] = f'"{if_match}"'
-    path = _with(_path(key), idempotent="true" if idempotent else None)
-    endpoints = connect(endpoint, client_token)
-    response = endpoints.write("DELETE", path, headers=headers | _idempotency(idempotency_key, endpoints))
+    path = _path(key, idempotent="true" if idempotent else None)
+    client = connect(endpoint, client_token)
+    response = client.write("DELETE", path, headers=headers | _idempotency(idempotency_key, client))
     if response.status_code != 204:
-        raise error_of(response, write=True)
+        raise call_error(response, write=True)
 
 
 def list_keys(
@@ -228,37 +225,37 @@ def list_keys(
 
       oarlock list --count
     """
-    path = _with(
-        "/v1/kv",
-        prefix=key_bytes(prefix, "the prefix") or None,
-        keys_only="true" if keys_only and not count else None,
-        count_only="true" if count else None,
-        limit=str(min(limit, PAGE_KEYS)) if limit is not None and not count else None,
-        revision=str(revision) if revision is not None else None,
-        consistency="stale" if stale else None,
-    )
-    endpoints = connect(endpoint, client_token)
+    parameters = {
+        "prefix": key_text(prefix, "the prefix") or None,
+        "keys_only": "true" if keys_only and not count else None,
+        "count_only": "true" if count else None,
+        "limit": str(min(limit, PAGE_KEYS)) if limit is not None and not count else None,
+        "revision": str(revision) if revision is not None else None,
+        "consistency": "stale" if stale else None,
+    }
+    path = "/v1/kv" + query_of(_given(parameters))
+    client = connect(endpoint, client_token)
     if count:
-        response = endpoints.read(path)
+        response = client.read(path)
         if response.status_code != 200:
-            raise error_of(response, write=False)
+            raise call_error(response, write=False)
         show(str(response.json()["count"]))
         return
     # All pages are fetched before the first line is printed, so that a slow reader cannot outlast their revision.
-    for item in list(_items(endpoints, path, limit)):
+    for item in list(_items(client, path, limit)):
         show(json_text(item) if output is Output.JSON else _line(msgspec.json.decode(item), keys_only))
 
 
-def _items(endpoints: Endpoints, path: str, limit: int | None) -> Iterator[bytes]:
+def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[bytes]:
     """Yields the JSON of each item. Raises CommandError.
 
     It asks for pages, not for a stream, because a proxy can end a broken stream as if it were complete.
     """
     count = 0
     while path and count != limit:
-        response = endpoints.read(path)
+        response = client.read(path)
         if response.status_code != 200:
-            raise error_of(response, write=False)
+            raise call_error(response, write=False)
         try:
             page = msgspec.json.decode(response.content, type=_Page)
         except msgspec.DecodeError:
@@ -268,7 +265,7 @@ def _items(endpoints: Endpoints, path: str, limit: int | None) -> Iterator[bytes
         yield from map(bytes, items)
         path = page.next
         if path and "&min_revision=" not in path:  # The next page may come from a member that lags.
-            path = _with(path, min_revision=str(page.revision))
+            path += f"&min_revision={page.revision}"
 
 
 def _line(item: dict[str, Any], keys_only: bool) -> str:

@@ -9,7 +9,7 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from oarlock.cli.command_base import Command
-from oarlock.cli.commands.coordination import _client
+from oarlock.cli.commands.coordination import open_client
 from oarlock.cli.commands.kv import key_text
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
@@ -84,7 +84,7 @@ def lock(
       oarlock lock nightly --wait 0 -- ./backup.sh   # fail if it is held
     """
     name = key_text(name, "the name")
-    connection = _client(endpoint, client_token)
+    connection = open_client(endpoint, client_token)
     _run(connection, lambda client, seconds: client.lock(name, ttl, seconds), f"the lock {name}", ttl, wait, command)
 
 
@@ -111,7 +111,7 @@ def elect(
       oarlock elect scheduler host-1 -- ./scheduler
     """
     name, value = key_text(name, "the name"), argument_text(value, "the value")
-    connection, subject = _client(endpoint, client_token), f"the leadership of {name}"
+    connection, subject = open_client(endpoint, client_token), f"the leadership of {name}"
     _run(connection, lambda client, seconds: client.election(name, value, ttl, seconds), subject, ttl, wait, command)
 
 

@@ -9,13 +9,15 @@ from typing import Annotated
 
 import typer
 
-from oarlock.cli.admin_client import Admin, adding, after, check_id, member_of, moving, promoting, removing, swapping
+from oarlock.admin.client import AdminClient, after_change
+from oarlock.admin.membership_edits import adding, check_id, member_of, moving, promoting, removing, swapping
 from oarlock.cli.command_base import Command
+from oarlock.cli.connections import connect_admin, single_endpoint
 from oarlock.cli.formats import json_text, table
-from oarlock.cli.http import single_endpoint
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, TimeoutOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, say, show, show_change
 from oarlock.cli.redaction import without_credentials
+from oarlock.errors import CallError
 from oarlock.wire.admin import (
     NODE_ID,
     ConfigurationModel,
@@ -47,7 +49,7 @@ def list_members(
 
       oarlock member list -p http://10.0.0.1:2380,http://10.0.0.2:2380 --json
     """
-    _, status = Admin.connect(peer, token_file, timeout).leader()
+    _, status = connect_admin(peer, token_file, timeout).leader()
     configuration = status.configuration
     assert configuration is not None, "a leader has a configuration"
     if output is Output.JSON:
@@ -78,9 +80,9 @@ def status(
 
       oarlock member status --token-file token
     """
-    answers = _ask_everybody(Admin.connect(peer, token_file, timeout))
-    if all(isinstance(answer, CommandError) for answer in answers.values()):
-        raise next(answer for answer in answers.values() if isinstance(answer, CommandError))
+    answers = _ask_everybody(connect_admin(peer, token_file, timeout))
+    if all(isinstance(answer, CallError) for answer in answers.values()):
+        raise next(answer for answer in answers.values() if isinstance(answer, CallError))
     if output is Output.JSON:
         statuses = {
             without_credentials(url): answer.model_dump(mode="json") if isinstance(answer, StatusResponse) else None
@@ -91,7 +93,7 @@ def status(
     header = ("PEER URL", "ID", "STATE", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION")
     show(table([header, *((without_credentials(url), *_status_cells(answer)) for url, answer in answers.items())]))
     for url, answer in answers.items():
-        if isinstance(answer, CommandError):
+        if isinstance(answer, CallError):
             say(str(answer))
         else:
             for remark in _remarks(answer):
@@ -110,26 +112,26 @@ def _remarks(status: StatusResponse) -> list[str]:
     return remarks
 
 
-def _status_cells(answer: StatusResponse | CommandError) -> tuple[object, ...]:
-    if isinstance(answer, CommandError):
+def _status_cells(answer: StatusResponse | CallError) -> tuple[object, ...]:
+    if isinstance(answer, CallError):
         return ("", "no answer", *[""] * 6)
     numbers = (answer.term, answer.commit_index, answer.applied_index, answer.revision)
     return (answer.node_id, answer.state, answer.role, *numbers, answer.version)
 
 
-def _ask_everybody(admin: Admin) -> dict[str, StatusResponse | CommandError]:
+def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
     """Returns the status, or the error, of the given members and of those that their configurations name.
 
     The members are asked concurrently, so that the timeouts of silent members do not add up.
     """
 
-    def ask(url: str) -> StatusResponse | CommandError:
+    def ask(url: str) -> StatusResponse | CallError:
         try:
             return admin.status(url)
-        except CommandError as e:
+        except CallError as e:
             return e
 
-    answers: dict[str, StatusResponse | CommandError] = {}
+    answers: dict[str, StatusResponse | CallError] = {}
     urls = list(admin.urls)
     while new := [url for url in dict.fromkeys(urls) if url not in answers]:
         with ThreadPoolExecutor(len(new)) as threads:
@@ -161,20 +163,20 @@ def add(
 
       oarlock member add http://10.0.0.4:2380 --learner --token-file token
     """
-    admin = Admin.connect(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout)
     newcomer = _newcomer(admin, url)
     member = member_of(newcomer, promote=not learner)
     admin.change(adding([member]))
     say(f"{member.id} is a learner")
     if not learner:
-        with after(f"{member.id} became a learner: `oarlock member promote {member.id}` goes on"):
+        with after_change(f"{member.id} became a learner: `oarlock member promote {member.id}` goes on"):
             admin.change(promoting(member.id))
             admin.wait_until(lambda now: any(m.id == member.id for m in now.voters), f"the promotion of {member.id}")
         say(f"{member.id} is a voter")
     show_change(member.id, {"node_id": member.id}, output)
 
 
-def _newcomer(admin: Admin, url: str) -> StatusResponse:
+def _newcomer(admin: AdminClient, url: str) -> StatusResponse:
     """The member at `url`, fit to join: Idle, or on its way into this very cluster by an earlier try."""
     status = admin.status(single_endpoint(url))
     if status.state in (State.REMOVED, State.STALE, State.CORRUPT):
@@ -206,7 +208,7 @@ def promote(
 
       oarlock member promote m4-0123456789abcdef --token-file token
     """
-    admin = Admin.connect(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout)
     admin.change(promoting(node_id))
     admin.wait_until(lambda now: any(m.id == node_id for m in now.voters), f"the promotion of {node_id}")
     say(f"{node_id} is a voter")
@@ -227,7 +229,7 @@ def remove(
 
       oarlock member remove m4-0123456789abcdef --token-file token
     """
-    changed = Admin.connect(peer, token_file, timeout).change(removing(node_id))
+    changed = connect_admin(peer, token_file, timeout).change(removing(node_id))
     say(f"{node_id} is removed" if changed else f"{node_id} was removed before")
     show_change("", {"node_id": node_id}, output)
 
@@ -249,7 +251,7 @@ def replace(
 
       oarlock member replace m2-0123456789abcdef http://10.0.0.4:2380 --token-file token
     """
-    admin = Admin.connect(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout)
     new = member_of(_newcomer(admin, url), promote=False)
     now = admin.configuration()
     check_id(now, node_id)
@@ -257,7 +259,7 @@ def replace(
         raise CommandError(f"{new.id} at {url} votes already: give the peer URL of a new, Idle member")
     admin.change(adding([new]))
     say(f"{new.id} is a learner, and catches up")
-    with after(f"{new.id} became a learner: the same command goes on"):
+    with after_change(f"{new.id} became a learner: the same command goes on"):
         admin.change(swapping(node_id, new), wait_on=("not_caught_up",))
     say(f"{new.id} is a voter in the place of {node_id}")
     show_change(new.id, {"node_id": new.id}, output)
@@ -278,7 +280,7 @@ def move(
       oarlock member move http://10.0.0.9:2380 --token-file token
     """
     there = single_endpoint(url)
-    admin = Admin.connect([*peer, there], token_file, timeout)
+    admin = connect_admin([*peer, there], token_file, timeout)
     member = member_of(admin.status(there), promote=False)
     changed = admin.change(moving(member))
     say(f"{member.id} is at {member.peer_url}" if changed else f"{member.id} was at {member.peer_url} already")
@@ -299,7 +301,7 @@ def transfer(
 
       oarlock member transfer m2-0123456789abcdef --token-file token
     """
-    admin = Admin.connect(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout)
     check_id(admin.configuration(), node_id)
     url, _ = admin.leader()
     answer = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the transfer")
@@ -326,7 +328,7 @@ def reset(
       oarlock member reset m4-0123456789abcdef http://10.0.0.4:2380 --token-file token
     """
     target = single_endpoint(url)
-    admin = Admin.connect([target], token_file, timeout)
+    admin = connect_admin([target], token_file, timeout)
     if not re.fullmatch(NODE_ID, node_id):
         raise CommandError(f"{node_id} is no id: the member at {target} is {admin.status(target).node_id}", USAGE)
     # The same request for the same id: a repeat of one that was done gets its answer.

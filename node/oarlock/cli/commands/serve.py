@@ -320,7 +320,7 @@ def _further(peers: str) -> tuple[str, ...]:
     """Raises CommandError."""
     if not peers.strip(" ,"):
         return ()
-    from oarlock.cli.http import split_endpoints
+    from oarlock.cli.connections import split_endpoints
 
     return tuple(split_endpoints([peers]))
 

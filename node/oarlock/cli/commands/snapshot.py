@@ -13,23 +13,15 @@ import typer
 
 from oarlock.cli.backup_file import checked
 from oarlock.cli.command_base import Command
+from oarlock.cli.connections import connect
 from oarlock.cli.download_target import opened
 from oarlock.cli.formats import table
-from oarlock.cli.http import (
-    PASSING,
-    Mistake,
-    check_port,
-    checked_token,
-    error_of,
-    make_client,
-    no_answer,
-    responsive_first,
-    split_endpoints,
-    unreachable,
-)
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import CommandError, Output, say, show
+from oarlock.client.command_client import TEMPORARY
+from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response
+from oarlock.errors import WrongEndpoint
 
 app = typer.Typer(help="Backups.", no_args_is_help=True)
 
@@ -61,10 +53,10 @@ def save(
 
       oarlock snapshot save - | gzip > backup.snapshot.gz     # bash: set -o pipefail
     """
-    urls = split_endpoints(endpoint)
-    with opened(file) as out, make_client(checked_token(client_token), TAKING_SECONDS) as client:
-        path = "/v1/snapshot" + ("" if last else "?fresh=true")
-        size, index = _fetch(client, responsive_first(urls, client), path, out)
+    with connect(endpoint, client_token) as client, opened(file) as out:
+        urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
+        with client.connection(TAKING_SECONDS) as http:
+            size, index = _fetch(http, urls, path, out)
     say(f"saved {size} bytes, the state after log index {index}, to {file}")
 
 
@@ -119,19 +111,19 @@ def _fetch(client: httpx.Client, urls: list[str], path: str, out: BinaryIO) -> t
             with client.stream("GET", url + path) as response:
                 if response.status_code != 200:
                     response.read()
-                    if response.status_code in PASSING and another:
+                    if response.status_code in TEMPORARY and another:
                         continue
                 check_port(url, response)
                 if response.status_code != 200:
-                    raise error_of(response, write=False, at=url)
+                    raise call_error(response, write=False, at=url)
                 return _receive(response, out), response.headers.get("oarlock-snapshot-index", "")
         except (httpx.ConnectError, httpx.ConnectTimeout) as e:
-            error = unreachable(url, e)
-            if not another or isinstance(error, Mistake):
+            error = connect_failed(url, e)
+            if not another or isinstance(error, WrongEndpoint):
                 raise error from None
         except httpx.HTTPError as e:
             if not another:  # `_receive` handles errors after the first byte, so nothing has been written yet.
-                raise no_answer(url, e) from None
+                raise no_response(url, e) from None
     raise AssertionError("the last one answers or raises")
 
 

@@ -1,0 +1,96 @@
+"""Computes the desired configuration for each kind of membership change. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from oarlock.errors import CallError
+from oarlock.wire.admin import ConfigurationModel, MemberModel, StatusResponse
+
+Edit = Callable[[ConfigurationModel], tuple[list[MemberModel], list[MemberModel]] | None]
+"""From the present configuration to the desired (voters, learners), or None if there is nothing to do."""
+
+
+def member_of(status: StatusResponse, *, promote: bool) -> MemberModel:
+    """What to write into a configuration for the member that answered `status`. Raises CallError for a copy."""
+    if status.copied_from is not None:
+        why = f"{status.node_id} at {status.peer_url} cannot join a cluster, because its data is a copy from"
+        raise CallError(f"{why} {status.copied_from}: detach it, or start it with an empty directory", reason="copied")
+    return MemberModel(id=status.node_id, peer_url=status.peer_url, client_url=status.client_url, promote=promote)
+
+
+def adding(newcomers: Sequence[MemberModel]) -> Edit:
+    """As learners; those with `promote` become voters by themselves when they have caught up."""
+
+    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        present = {m.id for m in (*now.voters, *now.learners)}
+        missing = [m for m in newcomers if m.id not in present]
+        return (now.voters, [*now.learners, *missing]) if missing else None
+
+    return edit
+
+
+def check_id(now: ConfigurationModel, given: str, kind: str = "member") -> None:
+    """Raises CallError unless `given` is the id of a member, now or before; it names the one that was meant."""
+    present = (*now.voters, *now.learners, *now.outgoing)
+    if given in now.tombstones or any(m.id == given for m in present):
+        return
+    meant = [m.id for m in present if given.rstrip("/") in (m.id.rpartition("-")[0], m.peer_url, m.client_url)]
+    if meant:
+        raise CallError(f"{given} is no id: that member's id is {' or '.join(meant)}", reason="unknown_member")
+    text = f"{given} is no {kind} of this cluster: `oarlock member list` shows who is"
+    raise CallError(text, reason="unknown_member")
+
+
+def promoting(node_id: str) -> Edit:
+    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        if any(m.id == node_id for m in now.voters):
+            return None
+        if all(m.id != node_id for m in now.learners):
+            check_id(now, node_id, "learner")
+            raise CallError(f"{node_id} was removed, and never returns: reset it, and add it", reason="unknown_member")
+        learners = [m.model_copy(update={"promote": True}) if m.id == node_id else m for m in now.learners]
+        return None if learners == now.learners else (now.voters, learners)
+
+    return edit
+
+
+def moving(member: MemberModel) -> Edit:
+    """Its addresses as they are now; whether it votes stays as it is."""
+
+    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        check_id(now, member.id)
+        update = {"peer_url": member.peer_url, "client_url": member.client_url}
+        moved = [
+            [m.model_copy(update=update) if m.id == member.id else m for m in group]
+            for group in (now.voters, now.learners)
+        ]
+        return None if moved == [now.voters, now.learners] else (moved[0], moved[1])
+
+    return edit
+
+
+def removing(node_id: str) -> Edit:
+    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        voters = [m for m in now.voters if m.id != node_id]
+        learners = [m for m in now.learners if m.id != node_id]
+        if len(voters) == len(now.voters) and len(learners) == len(now.learners):
+            check_id(now, node_id)
+            return None  # it was removed before
+        if not voters:
+            raise CallError(f"{node_id} is the last voter: a cluster ends by stopping its members, not like this")
+        return voters, learners
+
+    return edit
+
+
+def swapping(old_id: str, new: MemberModel) -> Edit:
+    """One joint change: `new`, a learner, takes the place of `old_id`, so that no even size is passed through."""
+
+    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        if any(m.id == new.id for m in now.voters) and all(m.id != old_id for m in now.voters):
+            return None
+        voters = [m for m in now.voters if m.id not in (old_id, new.id)] + [new]
+        return voters, [m for m in now.learners if m.id not in (old_id, new.id)]
+
+    return edit

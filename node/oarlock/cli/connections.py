@@ -1,0 +1,66 @@
+"""Turns the options of a command into a client or an admin client. Every function may raise CommandError."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from oarlock.cli.output import USAGE, CommandError, say
+from oarlock.cli.process.token_reload import read_token
+from oarlock.cli.redaction import HIDDEN
+from oarlock.tls import TlsError
+from oarlock.urls import is_base_url
+
+if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its start.
+    from oarlock.admin.client import AdminClient
+    from oarlock.client.command_client import CommandClient
+
+
+def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
+    """An error never contains the token."""
+    from oarlock.client.command_client import CommandClient
+
+    urls = split_endpoints(endpoints)
+    try:
+        return CommandClient(*urls, token=token or "")
+    except TlsError as error:
+        raise CommandError(str(error), reason="file_error") from None
+    except ValueError as error:
+        raise CommandError(f"{error} (from --token or OARLOCK_CLIENT_TOKEN)", USAGE) from None
+
+
+def connect_admin(peers: Sequence[str], token_file: Path, timeout_seconds: float) -> AdminClient:
+    from oarlock.admin.client import AdminClient, http_client
+
+    urls = split_endpoints(peers)
+    return AdminClient(urls, http_client(read_token(token_file)), timeout_seconds, token_file, on_waiting=say)
+
+
+def split_endpoints(values: Sequence[str]) -> list[str]:
+    """URLs given one by one or separated by commas, without their last slash. Raises CommandError."""
+    urls = [url.strip().rstrip("/") for value in values for url in value.split(",") if url.strip()]
+    for position, url in enumerate(urls):
+        if not is_base_url(url):
+            # A comma in a password splits the URL, and then the part before the comma has no @.
+            cut = any("@" in later and "://" not in later for later in urls[position + 1 :])
+            shown = _without_secrets(f"{url}@" if cut else url)
+            raise CommandError(f"{shown!r} is not a URL of a member, as in http://10.0.0.1:2379", USAGE)
+    if not urls:
+        raise CommandError("no endpoint is given", USAGE)
+    return urls
+
+
+def _without_secrets(url: str) -> str:
+    """Hides the credentials and the query of a text that cannot be parsed as a URL."""
+    url = re.sub(r"^(\w+://)?.*@", rf"\1{HIDDEN}@", url, flags=re.DOTALL)
+    return re.sub(r"\?.+", f"?{HIDDEN}", url, flags=re.DOTALL)
+
+
+def single_endpoint(value: str) -> str:
+    """Raises CommandError."""
+    urls = split_endpoints([value])
+    if len(urls) > 1:
+        raise CommandError(f"{value!r} is more than one URL: this concerns one member", USAGE)
+    return urls[0]

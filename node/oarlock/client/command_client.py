@@ -1,0 +1,163 @@
+"""The client that the commands of `oarlock` use. It is not part of the public API.
+
+It is a `Client`, whose calls retry until their timeout. `read` and `write` add the retry rule that docs/cli.md
+documents for `get`, `put`, `delete`, `list` and `token`:
+
+* A write goes to the next member only if it was never sent, was certainly not applied (rule 8, truthful outcomes), or
+  has an idempotency key.
+* A request that may be repeated gets a fixed number of rounds.
+* With several endpoints, members are probed first, so a silent member costs only a second.
+* A wrong URL is reported immediately, because neither time nor another member corrects it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+import httpx
+
+from oarlock.client import diagnostics
+from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
+from oarlock.client.sync import Client
+from oarlock.errors import CallError, WrongEndpoint
+
+SILENCE_SECONDS = 15.0  # the longest wait for the next bytes of a response
+ROUNDS = 4  # of a request that may be repeated
+PAUSE_SECONDS = 0.5  # grows with each round
+RETRY_SECONDS = 30.0  # No further round starts after this time.
+PROBE_SECONDS = (1.0, 3.0)  # The second round is for slow networks, and runs only if no member responded in the first.
+RECORDED = (404, 409, 412)  # A repeated write gets these errors only if its first attempt changed nothing either.
+TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
+
+
+class CommandClient(Client):
+    _ordered: list[str] | None = None
+
+    @property
+    def has_several_endpoints(self) -> bool:
+        return len(self._calls.urls) > 1
+
+    # -- calls that programs make through leases and transactions ---------------------------------------------------
+
+    def transact(self, body: bytes) -> dict[str, Any]:
+        return self.run(self._calls.transact(body))
+
+    def grant_lease(self, ttl: float) -> str:
+        return self.run(self._calls.grant(ttl))
+
+    def renew_lease(self, lease: str) -> None:
+        self.run(self._calls.keep(lease))
+
+    def revoke_lease(self, lease: str) -> None:
+        self.run(self._calls.revoke(lease))
+
+    def list_leases(self) -> list[dict[str, Any]]:
+        return self.run(self._calls.leases())
+
+    # -- requests with a fixed number of rounds ---------------------------------------------------------------------
+
+    def read(self, path: str, *, headers: Mapping[str, str] | None = None) -> httpx.Response:
+        """Returns the first final response to a GET, which may be an error. Raises CallError."""
+        return self._request("GET", path, b"", headers or {}, write=False, repeat=True)
+
+    def write(
+        self,
+        method: str,
+        path: str,
+        content: bytes = b"",
+        *,
+        headers: Mapping[str, str] | None = None,
+        idempotent: bool = False,
+    ) -> httpx.Response:
+        """Retries after an unknown outcome only if the write is `idempotent` or has an Idempotency-Key."""
+        headers = headers or {}
+        repeat = idempotent or "idempotency-key" in headers
+        return self._request(method, path, content, headers, write=True, repeat=repeat)
+
+    @contextmanager
+    def connection(self, silence_seconds: float = SILENCE_SECONDS) -> Iterator[httpx.Client]:
+        """Lends a pooled HTTP client, with this client's token and CA."""
+        http = self._pools.borrow()
+        http.timeout = httpx.Timeout(silence_seconds, connect=CONNECT_SECONDS)
+        try:
+            yield http
+        finally:
+            for unused in self._pools.give_back(http):
+                unused.close()
+
+    def ordered_urls(self) -> list[str]:
+        """Returns the URLs in their order, except that those which failed the first probe or timed out come last."""
+        if self._ordered is None:
+            with self.connection() as http:
+                self._ordered = _responsive_first(self._calls.urls, http)
+        return list(self._ordered)
+
+    def _request(
+        self, method: str, path: str, content: bytes, headers: Mapping[str, str], *, write: bool, repeat: bool
+    ) -> httpx.Response:
+        last: CallError | None = None
+        self.ordered_urls()  # The probe does not count towards the time for retries.
+        end = time.monotonic() + RETRY_SECONDS
+        for attempt in range(ROUNDS if repeat else 1):
+            if attempt and time.monotonic() > end:
+                break
+            if attempt:
+                time.sleep(PAUSE_SECONDS * attempt)
+            for url in self.ordered_urls():
+                try:
+                    with self.connection() as http:
+                        response = http.request(method, url + path, content=content or None, headers=dict(headers))
+                    diagnostics.check_port(url, response, write=write)
+                    temporary = repeat and response.status_code in TEMPORARY
+                    moves_on = temporary or diagnostics.another_member_may_apply(response)
+                    settles = response.is_success or response.status_code in RECORDED
+                    if not moves_on and (settles or last is None or not last.unknown):
+                        return response
+                    error, final = diagnostics.call_error(response, write=write, at=url), not moves_on
+                except CallError as e:
+                    error, final = e, not repeat or isinstance(e, WrongEndpoint)
+                except httpx.InvalidURL as e:
+                    error, final = CallError(f"an argument cannot be sent to {url}: {e}", reason="usage"), True
+                except (httpx.ConnectError, httpx.ConnectTimeout) as e:  # The request was never sent.
+                    error = diagnostics.connect_failed(url, e, write=write)
+                    if last is not None:
+                        continue
+                    final = isinstance(error, WrongEndpoint)
+                except httpx.HTTPError as e:
+                    error = diagnostics.no_response(url, e, write=write)
+                    final = not repeat or isinstance(error, WrongEndpoint)
+                    if isinstance(e, httpx.TimeoutException):
+                        self._ordered = sorted(self.ordered_urls(), key=url.__eq__)
+                if last is None or not last.unknown:  # A later rejection says nothing about an earlier attempt.
+                    last = error
+                if final:
+                    raise last
+        assert last is not None, "there is at least one attempt"
+        raise last
+
+
+def _responsive_first(urls: list[str], client: httpx.Client) -> list[str]:
+    """Returns the URLs in their order, except that those which fail a probe come last.
+
+    A stopped member accepts connections and never responds. A request that is sent to it would wait for its whole
+    timeout, and a write would end with an unknown outcome.
+    """
+    for seconds in PROBE_SECONDS if len(urls) > 1 else ():
+        failed: list[str] = []
+        timed_out = False
+        for url in urls:
+            try:
+                if client.get(f"{url}/v1/status", timeout=seconds).status_code not in GATEWAY:
+                    return sorted(urls, key=failed.__contains__)
+                failed.append(url)
+            except httpx.TimeoutException:
+                failed.append(url)
+                timed_out = True
+            except httpx.HTTPError:
+                pass  # The request will fail as quickly, and will report a wrong scheme or certificate.
+        if not timed_out:
+            break
+    return list(urls)

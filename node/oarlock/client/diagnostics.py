@@ -1,0 +1,157 @@
+"""Explains a failed request to a person: a wrong port, scheme or certificate, a proxy, or a member's own error.
+
+The commands and the admin client use these errors. Unlike `responses.py`, this module may open a further connection to
+find the cause. The error of a write always states whether the write may have been applied.
+"""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from typing import Any
+
+import httpx
+
+from oarlock.errors import CallError, WrongEndpoint
+from oarlock.tls import NOT_TLS, REMEDIES, TlsError, shown_by, trusted
+
+CONNECT_SECONDS = 3.0
+GATEWAY = (502, 503, 504)  # A proxy responds with these when it cannot reach the member.
+
+UNKNOWN_SENTENCE = "The write may have been applied: read before you repeat it."
+NOT_APPLIED_SENTENCE = "Nothing was changed."
+
+
+def trusted_context() -> ssl.SSLContext:
+    """Trusts the CA in OARLOCK_CA_FILE, or else the system's CAs. Raises CallError."""
+    try:
+        return trusted()
+    except TlsError as error:
+        raise CallError(str(error), reason="file_error") from None
+
+
+def problem_of(response: httpx.Response) -> dict[str, Any]:
+    """The problem in an answer; for anything else one made of the status."""
+    code = response.status_code
+    made = {"status": code, "code": "http_error", "detail": f"HTTP {code}", "retryable": False, "outcome": "unknown"}
+    return _problem(response) or made
+
+
+def _problem(response: httpx.Response) -> dict[str, Any] | None:
+    try:
+        body = response.json()
+    except (ValueError, RecursionError):
+        return None
+    if not isinstance(body, dict) or body.get("outcome") not in ("not_applied", "unknown"):
+        return None  # API gateways send JSON with a "code" too.
+    return body if isinstance(body.get("code"), str) else None
+
+
+def check_port(url: str, response: httpx.Response, *, admin: bool = False, write: bool = False) -> None:
+    """Raises WrongEndpoint if the answer shows that `url` is another port of a member, or no member's at all.
+
+    Raises CallError for the error page of a proxy that cannot reach the member.
+    `admin`: it should be a peer port, whose answers have no header of ours; else a client port.
+    """
+    problem = _problem(response) if response.status_code >= 400 else None
+    code = problem["code"] if problem is not None else ""
+    wanted = "the peer URL, port 2380 by default" if admin else "the client URL, port 2379 by default"
+    if code in ("no_such_route", "method_not_allowed"):
+        text = f"{url} is another port of a member: this command takes {wanted}"
+        if (path := httpx.URL(url).path) != "/":
+            surplus = "/v1" if path.endswith("/v1") else path
+            text = f"{url} has no such route: remove {surplus} from the URL, or check that the proxy removes it"
+        elif not admin and problem is not None:
+            text += f". The member says: {problem.get('detail')}"
+        raise WrongEndpoint(text, reason="wrong_url")
+    if code == "unauthorized" and not admin:
+        raise WrongEndpoint(f"{url} is a member's peer URL: this command takes {wanted}", reason="wrong_url")
+    if problem is None and "oarlock-member" not in response.headers and not (admin and response.is_success):
+        raise foreign_server(url, response, write=write)
+
+
+def foreign_server(url: str, response: httpx.Response, *, write: bool) -> CallError:
+    """Something else answers there: a web server, a proxy."""
+    kind = response.headers.get("content-type", "nothing").partition(";")[0]
+    text = f"{url} does not answer like a member of Oarlock, but with HTTP {response.status_code} and {kind}"
+    if "location" in response.headers:
+        text += f", and sends on to {response.headers['location']}"
+    elif response.status_code == 400 and "https" in response.text.lower():
+        text += ": it wants https://"
+    elif response.status_code == 413:
+        text += ": a proxy limits the size of requests (client_max_body_size in nginx)"
+    end = f". {UNKNOWN_SENTENCE}" if write else ""
+    if response.status_code in GATEWAY:
+        return CallError(f"{text}: a proxy got no response from the member{end}", reason="no_answer", unknown=write)
+    return WrongEndpoint(text + end, reason="wrong_url", unknown=write)
+
+
+def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
+    """Nothing was sent, so that nothing was changed."""
+    end = f". {NOT_APPLIED_SENTENCE}" if write else ""
+    text = f"{url} cannot be reached: {_why(error)}"
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return WrongEndpoint(f"{text}. {_not_trusted(url, cause)}{end}", reason="wrong_certificate")
+        if isinstance(cause, ssl.SSLError) and cause.reason in NOT_TLS:
+            return WrongEndpoint(f"{text}. This member speaks http://, not https://{end}", reason="wrong_url")
+        cause = cause.__context__
+    return CallError(text + end, reason="unreachable")
+
+
+def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
+    """The request was sent, and what came of it is not known."""
+    end = f". {UNKNOWN_SENTENCE}" if write else ""
+    text = f"{url} did not answer: {_why(error)}"
+    if isinstance(error, (httpx.ReadError, httpx.RemoteProtocolError)) and speaks_tls(url):
+        return WrongEndpoint(f"{text}. It speaks https://{end}", reason="wrong_url", unknown=write)
+    return CallError(text + end, reason="no_answer", unknown=write)
+
+
+def _not_trusted(url: str, error: ssl.SSLCertVerificationError) -> str:
+    """What is there instead, and what to do."""
+    place = httpx.URL(url)
+    remedy = REMEDIES.get(error.verify_code, "--ca-file, or OARLOCK_CA_FILE, names the authority's certificate")
+    try:
+        pem = ssl.get_server_certificate((place.host, place.port or 443), timeout=CONNECT_SECONDS)
+        return f"Its certificate is {shown_by(pem.encode())[0]}. {remedy}"
+    except (OSError, ValueError):
+        return remedy
+
+
+def _why(error: httpx.HTTPError) -> str:
+    return str(error).rstrip(".") or type(error).__name__
+
+
+def speaks_tls(url: str) -> bool:
+    """Such a server may cut a plain connection without a word."""
+    place = httpx.URL(url)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    try:
+        with socket.create_connection((place.host, place.port or 80), CONNECT_SECONDS) as plain:
+            context.wrap_socket(plain).close()
+    except OSError:
+        return False
+    return True
+
+
+def another_member_may_apply(response: httpx.Response) -> bool:
+    """Is it sure that this member did nothing, and may another one do it? Even a write may go on to that one then."""
+    if response.status_code != 503:
+        return False
+    problem = problem_of(response)
+    return problem.get("outcome") == "not_applied" and problem.get("retryable") is True
+
+
+def call_error(response: httpx.Response, *, write: bool, at: str = "") -> CallError:
+    """Returns the error for a member's problem. `at` is the member's URL, if it matters which one responded."""
+    problem = problem_of(response)
+    text = f"{at}{': ' if at else ''}{problem.get('detail') or problem.get('title')} ({problem['code']})"
+    if not write:
+        return CallError(text, problem=problem)
+    if problem.get("outcome") == "not_applied":
+        return CallError(f"{text}. {NOT_APPLIED_SENTENCE}", problem=problem)
+    return CallError(f"{text}. {UNKNOWN_SENTENCE}", unknown=True, problem=problem)
