@@ -57,7 +57,7 @@ class Admin:
     def member(self, process: Process, *, promote: bool = False) -> Member | None:
         """As it is now; None if nobody answers."""
         node = process.node
-        if not process.up or node is None or node.removed or node.broken is not None:
+        if not process.up or node is None or node.participation.removed or node.participation.disabled is not None:
             return None
         return Member(node.node_id, process.peer_url, f"http://{process.name}:2379", promote)
 
@@ -105,7 +105,7 @@ class Admin:
     def _look_into_alarm(self, leader: Process) -> None:
         """Where the members cannot tell who is wrong, a person looks at what they hold, and gives those members up."""
         assert leader.node is not None
-        if not leader.node.alarmed:
+        if not leader.node.reported.divergence:
             self._alarmed_at = None
         elif self._alarmed_at is None:
             self._alarmed_at = self.world.now
@@ -118,7 +118,7 @@ class Admin:
 
     def _is_lost(self, node: Node) -> bool:
         """It says so itself; or it was removed before it had heard of any configuration, and so nobody tells it."""
-        if node.removed or node.stale or node.broken is not None:
+        if node.participation.removed or node.participation.stale or node.participation.disabled is not None:
             return True
         configuration, driver = self.configuration(), node.driver
         gone = configuration is not None and node.node_id in configuration.tombstones

@@ -427,7 +427,7 @@ def test_a_removed_id_that_is_a_member_again(quiet: Story) -> None:
 def test_a_member_that_is_called_diverged_and_is_not(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
-    process.node.alarmed = frozenset({("m9-1", False)})
+    process.node.reported.divergence = frozenset({("m9-1", False)})
     with found_by("false alarm"):
         quiet.oracles.look_for_false_alarms(quiet.processes)
     quiet.world.strayed.add("m7-1")
@@ -435,6 +435,6 @@ def test_a_member_that_is_called_diverged_and_is_not(quiet: Story) -> None:
         quiet.oracles.look_for_false_alarms(quiet.processes)
     quiet.world.strayed.add("m9-1")
     quiet.oracles.look_for_false_alarms(quiet.processes)
-    process.node.broken = disabled_by(StateDiverged(5, "x", "y"))
+    process.node.participation.disabled = disabled_by(StateDiverged(5, "x", "y"))
     with found_by("false alarm"):
         quiet.oracles.look_for_false_alarms(quiet.processes)

@@ -77,8 +77,8 @@ def test_followers_apply_every_change_of_permissions_immediately(story: Story) -
     for what, on, rights in steps:
         assert max(apply_delays(story, change(what))) < PATIENCE_SECONDS / 4, what
         for node in followers(story):
-            token = node.access.find(SECRET, 0)
-            assert (node.access.on, token and token.rights) == (on, rights)
+            token = node.auth.state.find(SECRET, 0)
+            assert (node.auth.state.on, token and token.rights) == (on, rights)
 
 
 def test_followers_still_delay_a_put_whose_value_looks_like_a_change_of_permissions(story: Story) -> None:

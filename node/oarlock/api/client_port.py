@@ -52,7 +52,7 @@ class ClientApp:
 
     def knows_caller(self, scope: Scope) -> bool:
         """An unknown token takes the ASGI path, which can wait until this member has applied its creation."""
-        if not self._node.access.on:
+        if not self._node.auth.state.on:
             return True
         for name, value in scope["headers"]:
             if name == b"authorization":
@@ -76,7 +76,7 @@ class RequireCaller:
         self._app, self._raw_app = app, raw_app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if self._raw_app.node.access.on and scope["path"].startswith("/v1/"):
+        if self._raw_app.node.auth.state.on and scope["path"].startswith("/v1/"):
             scope[CALLER_KEY] = await self._caller(scope)
         await self._app(scope, receive, send)
 

@@ -137,8 +137,8 @@ def _raft(node: Node, status: MemberStatus) -> Iterator[Metric]:
     if node.credentials is not None:
         text = "Unix time at which the member's certificate ends"
         yield _gauge("oarlock_certificate_expires_timestamp_seconds", text, node.credentials.shown.until.timestamp())
-    yield _gauge("oarlock_access_rights", "1 if clients need a token", float(node.access.on))
-    yield _gauge("oarlock_tokens", "Tokens of clients", len(node.access.tokens))
+    yield _gauge("oarlock_access_rights", "1 if clients need a token", float(node.auth.state.on))
+    yield _gauge("oarlock_tokens", "Tokens of clients", len(node.auth.state.tokens))
     yield _gauge("oarlock_commands_in_flight_bytes", "Bytes of writes that have no result yet, with overhead", waiting)
     yield _counter("oarlock_commands_refused", "Commands refused, not applied", counters.commands_refused)
     yield _counter("oarlock_reads", "Linearizable reads asked of this member", counters.reads)

@@ -1,68 +1,68 @@
-"""What this member knows of access rights, before it serves a client (docs/rules.md, 36).
+"""What this member knows about authentication, before it serves a client (rule 36, permissions).
 
-Rule of this module: a member serves nobody before it has applied the entry that turned access rights on or off last, as
-far as it has ever heard. So neither a restart nor a newcomer is open while the log is read.
+A member serves nobody until it has applied the latest entry that it knows to have enabled or disabled authentication.
+So neither a restarted member nor a new one is open while it reads the log.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from oarlock.machine.auth import AuthState
+from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.node_state import Shared
 
 OPEN: Final = AuthState()
 UNKNOWN: Final = AuthState(on=True)
-ALONE_SECONDS: Final = 30.0  # a member without a leader for so long may not know that a token has been revoked
+ALONE_SECONDS: Final = 30.0  # A member without a leader for this long may have missed the revocation of a token.
 
 
-def look(node: Shared) -> None:
-    """Sets `node.access`. To be called whenever it may be another."""
-    if node.joining:
-        node.access = UNKNOWN
-        return
-    driver = node.driver
-    if driver is None or driver.halted:
-        node.access = UNKNOWN if node.access_at else OPEN
-        return
-    environment = driver.environment
-    node.access_at = max(node.access_at, environment.access.switched_at)
-    node.access = environment.access if environment.applied.index >= node.access_at else UNKNOWN
+class AuthGate:
+    """`state` is a new object after every change. `switched_at` is the index of the latest known switch."""
 
+    def __init__(self, switched_at: int, current_driver: Callable[[], Driver | None]) -> None:
+        self.state = AuthState()
+        self.switched_at = switched_at
+        self._current_driver = current_driver
+        self._joins = 0  # attempts to join a cluster that are in progress
 
-def hear(node: Shared, access_at: int) -> None:
-    """Another member says what it knows."""
-    if access_at > node.access_at:
-        node.access_at = access_at
-        look(node)
+    def refresh(self) -> None:
+        """Must be called whenever the state may have changed."""
+        if self._joins:
+            self.state = UNKNOWN
+            return
+        driver = self._current_driver()
+        if driver is None or driver.halted:
+            self.state = UNKNOWN if self.switched_at else OPEN
+            return
+        environment = driver.environment
+        self.switched_at = max(self.switched_at, environment.access.switched_at)
+        self.state = environment.access if environment.applied.index >= self.switched_at else UNKNOWN
 
+    def learn_of_switch(self, index: int) -> None:
+        """Takes the index from a peer's handshake."""
+        if index > self.switched_at:
+            self.switched_at = index
+            self.refresh()
 
-@contextmanager
-def joining(node: Shared) -> Iterator[None]:
-    """While this member joins a cluster, it serves nobody: it may belong to it before it knows of its access rights."""
-    node.joining += 1
-    look(node)
-    try:
-        yield
-    finally:
-        node.joining -= 1
-        look(node)
+    @contextmanager
+    def joining(self) -> Iterator[None]:
+        """Serves nobody during a join, because the member may belong to the cluster before it knows its permissions."""
+        self._joins += 1
+        self.refresh()
+        try:
+            yield
+        finally:
+            self._joins -= 1
+            self.refresh()
 
-
-async def note(node: Shared) -> None:
-    """For the next start. Raises RequestError where the disk refuses."""
-    if node.access_at > node.directory.identity.access_at:
-        await node.amend_identity(access_at=node.access_at)
-
-
-def settled(node: Shared) -> AuthState:
-    """Raises RequestError as long as this member cannot tell who may do what."""
-    if node.access is UNKNOWN:
-        look(node)
-    if node.access is UNKNOWN:
-        why = "this member does not know yet who may do what: use another one, or try again shortly"
-        raise RequestError("not_ready", why, retry_after_seconds=1.0)
-    return node.access
+    def known_state(self) -> AuthState:
+        """Raises RequestError while this member cannot decide who may do what."""
+        if self.state is UNKNOWN:
+            self.refresh()
+        if self.state is UNKNOWN:
+            why = "this member does not know yet who may do what: use another one, or try again shortly"
+            raise RequestError("not_ready", why, retry_after_seconds=1.0)
+        return self.state

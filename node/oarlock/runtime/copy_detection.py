@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from oarlock.logs import log
 from oarlock.raft.types import PlacedConfiguration
 from oarlock.runtime.errors import Disabled
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup.frozen_log import Held, peek_held
 from oarlock.runtime.startup.origin import foreign_origin, previous_url, without_original_urls
 from oarlock.scopes import address_of
@@ -23,7 +23,7 @@ DETACH = (
 )
 
 
-async def look_before_opening(node: Shared) -> Held | None:
+async def look_before_opening(node: NodeState) -> Held | None:
     """Returns what a copied directory holds, without modifying it. Returns None if it is not known to be a copy.
 
     This reads the log an additional time, so it is skipped for a directory that is bound to this scope, and for a
@@ -31,26 +31,30 @@ async def look_before_opening(node: Shared) -> Held | None:
     """
     identity = node.directory.identity
     needs_binding = identity.cluster_id is not None and not identity.scope and node.settings.effective_scope
-    if node.copied_from is None and not needs_binding:
+    if node.participation.copied_from is None and not needs_binding:
         return None
     held = await asyncio.to_thread(peek_held, node.directory)
-    node.copied_from = node.copied_from or foreign_origin(identity, node.settings, held.configurations)
-    return held if node.copied_from is not None else None
+    node.participation.copied_from = node.participation.copied_from or foreign_origin(
+        identity, node.settings, held.configurations
+    )
+    return held if node.participation.copied_from is not None else None
 
 
-async def examine(node: Shared, configurations: Sequence[PlacedConfiguration]) -> None:
-    """Sets `node.copied_from` if the configurations show that the data is a copy.
+async def examine(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> None:
+    """Sets `node.participation.copied_from` if the configurations show that the data is a copy.
 
     A member that runs at a new address has either moved or been copied. It is a copy if a different process responds
     under its node id at the previous address.
     """
-    node.copied_from = node.copied_from or foreign_origin(node.directory.identity, node.settings, configurations)
+    node.participation.copied_from = node.participation.copied_from or foreign_origin(
+        node.directory.identity, node.settings, configurations
+    )
     previous = previous_url(node.node_id, node.settings, configurations)
-    if node.copied_from is None and previous is not None and await node.transport.runs_at(previous):
-        node.copied_from = address_of(previous)
+    if node.participation.copied_from is None and previous is not None and await node.transport.runs_at(previous):
+        node.participation.copied_from = address_of(previous)
 
 
-def unbound_scope(node: Shared, configurations: Sequence[PlacedConfiguration]) -> str | None:
+def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> str | None:
     """Returns the scope to store in a directory that is not a copy, or None if there is nothing to store.
 
     A member without a configuration has no evidence of its origin, so it is bound at a later start.
@@ -59,27 +63,32 @@ def unbound_scope(node: Shared, configurations: Sequence[PlacedConfiguration]) -
     return scope if scope and scope != identity.scope and identity.cluster_id and configurations else None
 
 
-def presented(node: Shared, held: Held) -> Held:
+def presented(node: NodeState, held: Held) -> Held:
     """Returns what the member reports about its log."""
-    if node.copied_from is None:
+    if node.participation.copied_from is None:
         return held
     configurations = tuple(without_original_urls(one, node.node_id, node.settings) for one in held.configurations)
     return dataclasses.replace(held, configurations=configurations)
 
 
-def hold(node: Shared, held: Held) -> None:
+def hold(node: NodeState, held: Held) -> None:
     """Puts the member into the state Copied, or into Corrupt or Outdated if the copy cannot be read."""
     scope = node.settings.effective_scope
     here = f"in the scope {scope}" if scope else "without a scope"
-    cause = f"its data directory is a copy from {node.copied_from}, and it runs at {node.settings.peer_url} {here}"
+    origin = node.participation.copied_from
+    cause = f"its data directory is a copy from {origin}, and it runs at {node.settings.peer_url} {here}"
     remedy = (
         f"{DETACH}. If this is not a copy, restart the member with its previous scope, as the only process with its id"
     )
-    log.error("member_copied", copied_from=node.copied_from, scope=scope or None, why=cause, remedy=remedy)
+    log.error(
+        "member_copied", copied_from=node.participation.copied_from, scope=scope or None, why=cause, remedy=remedy
+    )
     if (failure := node.directory.identity.diverged or held.failure) is not None:
         held = dataclasses.replace(held, failure=failure)
-        node.broken = Disabled("Outdated" if held.outdated else "Corrupt", failure)
+        node.participation.disabled = Disabled("Outdated" if held.outdated else "Corrupt", failure)
     else:
-        node.broken = Disabled("Copied", f"{cause}, so it contacts no peer and serves no client. {remedy}")
-    node.held = presented(node, held)
+        node.participation.disabled = Disabled(
+            "Copied", f"{cause}, so it contacts no peer and serves no client. {remedy}"
+        )
+    node.participation.log_summary = presented(node, held)
     node.announce()

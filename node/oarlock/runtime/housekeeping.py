@@ -12,18 +12,17 @@ from collections.abc import Awaitable
 from oarlock.logs import log
 from oarlock.machine.command import MEMBER, Result
 from oarlock.raft.state import Role
-from oarlock.runtime import auth_gate
 from oarlock.runtime.admin import membership, restore
 from oarlock.runtime.disk_space import is_low
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
 from oarlock.runtime.replica.divergence import Finding
 from oarlock.runtime.snapshots.snapshotter import LogBytes
 from oarlock.storage.wal import Wal
 
 
-async def housekeep(node: Shared) -> None:
+async def housekeep(node: NodeState) -> None:
     """One round. Raises nothing: what fails is in the log, once until it fails otherwise or works again."""
     failures: dict[str, str] = {}
 
@@ -32,7 +31,7 @@ async def housekeep(node: Shared) -> None:
             await work
         except Exception as e:
             failures[what] = repr(e)
-            if node.housekeeping_failures.get(what) != failures[what]:
+            if node.reported.failures.get(what) != failures[what]:
                 trace = None if isinstance(e, OSError) else e  # what the kernel refuses is no fault of the program
                 log.warning("housekeeping_failed", what=what, why=repr(e), exc_info=trace)
 
@@ -43,26 +42,33 @@ async def housekeep(node: Shared) -> None:
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
         await attempt("keep space", _keep_space(node, driver))
-        await attempt("keep the log short", _keep_log_short(node, driver))
+        await attempt("keep the log short", _keep_log_short(node.disk, driver))
         await attempt("look after the machine", _look_after_machine(node, driver))
-        await attempt("note the access rights", auth_gate.note(node))
-        node.note_alike(driver.replica.reports.states_alike)
-    node.housekeeping_failures = failures
+        await attempt("note the access rights", _save_auth_switch(node))
+        if not node.participation.removed:
+            node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
+    node.reported.failures = failures
 
 
-async def _look_at_disk(node: Shared) -> None:
-    node.remember()
-    node.free_bytes = await _free_bytes(node)
+async def _save_auth_switch(node: NodeState) -> None:
+    """The next start must know that authentication is enabled before it has read the log."""
+    if node.auth.switched_at > node.directory.identity.access_at:
+        await node.identity_writer.update(access_at=node.auth.switched_at)
 
 
-async def _free_bytes(node: Shared) -> int:
+async def _look_at_disk(node: NodeState) -> None:
+    node.identity_writer.save_divergence(node.participation.disabled)
+    node.disk.free_bytes = await _free_bytes(node)
+
+
+async def _free_bytes(node: NodeState) -> int:
     """Without the room that compressing a snapshot has saved: that is kept for the next snapshot (rule 19).
     Negative if something else has taken a part of it."""
     free = await asyncio.to_thread(node.directory.free_bytes)
     return free if node.driver is None else free - node.driver.snapshots.compressor.saved_bytes
 
 
-def _wanted_bytes(node: Shared) -> int:
+def _wanted_bytes(node: NodeState) -> int:
     """What should be free, for the sake of which what nobody needs any more goes: twice the bound, so that puts are not
     refused first; and the room of the next snapshot, or of a leader's and the state that is made of it."""
     wanted, driver = 2 * node.settings.low_space_bytes, node.driver
@@ -72,17 +78,17 @@ def _wanted_bytes(node: Shared) -> int:
     return wanted + (2 * awaited.size_bytes if awaited is not None else driver.environment.pages().copy)
 
 
-async def discard_quarantines(node: Shared, wanted_bytes: int) -> None:
+async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
     """Deletes what may be deleted without a person (storage/quarantine.py), the oldest first, until `wanted_bytes` are
     free."""
     directory = node.directory
-    found = await asyncio.to_thread(directory.quarantines, node.quarantines)
-    for new in [one for one in found if one not in node.quarantines]:
+    found = await asyncio.to_thread(directory.quarantines, node.disk.quarantines)
+    for new in [one for one in found if one not in node.disk.quarantines]:
         why = new.reason.why if new.reason is not None else "unknown"
         log.warning("quarantine_found", name=new.name, bytes=new.size_bytes, why=why, expendable=new.expendable)
-    node.quarantines, node.quarantines_known = found, True
+    node.disk.quarantines, node.disk.quarantines_known = found, True
     for one in [one for one in found if one.expendable]:
-        if node.free_bytes >= wanted_bytes:
+        if node.disk.free_bytes >= wanted_bytes:
             return
         await asyncio.to_thread(directory.discard_quarantine, one.name)
         log.warning(
@@ -91,19 +97,19 @@ async def discard_quarantines(node: Shared, wanted_bytes: int) -> None:
             bytes=one.size_bytes,
             why="the disk is low on space, and nobody needs it",
         )
-        node.quarantines = tuple(kept for kept in node.quarantines if kept is not one)
-        node.free_bytes = await _free_bytes(node)
+        node.disk.quarantines = tuple(kept for kept in node.disk.quarantines if kept is not one)
+        node.disk.free_bytes = await _free_bytes(node)
 
 
-async def _keep_space(node: Shared, driver: Driver) -> None:
-    _judge_space(driver, node.free_bytes, driver.environment.free_bytes)
+async def _keep_space(node: NodeState, driver: Driver) -> None:
+    _judge_space(driver, node.disk.free_bytes, driver.environment.free_bytes)
     if driver.applying_blocked or driver.maintenance_blocked:  # deletes must be applied, and old revisions swept
         await asyncio.to_thread(node.directory.ballast.release)
     elif not driver.replica.reports.low_on_space:
         await asyncio.to_thread(node.directory.ballast.reserve, node.settings.ballast_bytes)
 
 
-async def _keep_log_short(node: Shared, driver: Driver) -> None:
+async def _keep_log_short(disk: DiskUsage, driver: Driver) -> None:
     newest = driver.snapshots.newest
     since = newest.index if newest is not None else 0
     applied = driver.environment.applied.index
@@ -112,24 +118,24 @@ async def _keep_log_short(node: Shared, driver: Driver) -> None:
         before = wal.releasable_bytes(since)
         return wal.bytes(), LogBytes(wal.bytes_since(since), before, wal.releasable_bytes(applied) - before)
 
-    node.wal_bytes, log_bytes = driver.look_at_log(measure)
-    driver.snapshots.expire_pins(node.wal_bytes)
-    driver.snapshots.keep_house(log_bytes, node.free_bytes, puts_go_on=not driver.replica.reports.low_on_space)
+    disk.wal_bytes, log_bytes = driver.look_at_log(measure)
+    driver.snapshots.expire_pins(disk.wal_bytes)
+    driver.snapshots.keep_house(log_bytes, disk.free_bytes, puts_go_on=not driver.replica.reports.low_on_space)
 
 
-async def _look_after_machine(node: Shared, driver: Driver) -> None:
-    _tell_divergence(node, driver)
+async def _look_after_machine(node: NodeState, driver: Driver) -> None:
+    _report_divergence(node.reported, driver)
     driver.state_transfer.offer()
     _propose_housekeeping(driver)
-    await _rehearse_migration(node, driver)
+    await _rehearse_migration(node.reported, driver)
     while not node.stopping and driver.maintain():  # noqa: ASYNC110
         await asyncio.sleep(0)  # work, not waiting: the loop turns between slices
 
 
-async def _rehearse_migration(node: Shared, driver: Driver) -> None:
+async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> None:
     """A migration that fails must not stand in the log: the class that corrects it would read it in another way."""
     replica, due = driver.replica, driver.replica.class_due
-    if not due or not replica.class_in_force or due in (replica.class_rehearsed, node.failed_migration):
+    if not due or not replica.class_in_force or due in (replica.class_rehearsed, reported.failed_migration):
         return
     environment = driver.environment
     try:
@@ -138,13 +144,13 @@ async def _rehearse_migration(node: Shared, driver: Driver) -> None:
                 await asyncio.sleep(0)
     except Exception as error:
         if driver.environment is environment and not driver.halted:
-            node.failed_migration = due
+            reported.failed_migration = due
             log.error("migration_failed", version=due, exc_info=error, effect="the old version stays in force")
     else:
         replica.class_rehearsed = due
 
 
-async def finish_bootstrap(node: Shared) -> None:
+async def finish_bootstrap(node: NodeState) -> None:
     """A bootstrap that was broken off is tried again until it is done."""
     try:
         await membership.finish_bootstrap(node)
@@ -168,13 +174,13 @@ def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
     reports.outgrown = address_bytes < bound  # which does not flap: the file of a state never shrinks
 
 
-def _tell_divergence(node: Shared, driver: Driver) -> None:
+def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
     """Once for each change of who it is and who is judged (rule 26). A member that is judged says so itself, too."""
     found = driver.replica.reports.finding if driver.core.role is Role.LEADER else Finding()
     alarm = frozenset((peer, peer in found.odd) for peer in (*found.differing, *found.odd))
-    if alarm == node.alarmed:
+    if alarm == reported.divergence:
         return
-    node.alarmed = alarm
+    reported.divergence = alarm
     if alarm:
         log.error(
             "states_differ",

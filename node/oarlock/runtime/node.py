@@ -23,7 +23,7 @@ from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
-from oarlock.runtime import auth_gate, copy_detection, peer_admission
+from oarlock.runtime import copy_detection, peer_admission
 from oarlock.runtime.admin import force_new_cluster, membership
 from oarlock.runtime.admin import freeze as freezing
 from oarlock.runtime.admin import reset as resetting
@@ -33,7 +33,7 @@ from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
 from oarlock.runtime.handover import hand_over
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.notifications import Events
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.settings import NodeSettings
@@ -54,7 +54,7 @@ HOLD_SECONDS = 30.0  # for a person to read in the status what may stop this mem
 NO_SPACE_SECONDS = 1.0  # between tries to recover while the machine has no room
 
 
-class Node(Shared):
+class Node(NodeState):
     """Use `await Node.start(...)`."""
 
     def __init__(
@@ -73,7 +73,7 @@ class Node(Shared):
             tokens=self.tokens,
             on_message=self._received,
             judge=lambda hello: peer_admission.judge(self, hello),
-            is_removed=lambda node_id: peer_admission.is_removed(self, node_id),
+            is_removed=lambda node_id: peer_admission.is_removed(self.driver, node_id),
             on_connected=self._connected,
             on_disconnected=self._disconnected,
             on_unheard=self._unheard,
@@ -128,11 +128,11 @@ class Node(Shared):
     async def _recover(self) -> None:
         copy = await self._with_space(lambda: copy_detection.look_before_opening(self))
         if self.settings.pod_uid and copy is None:
-            await self._with_space(lambda: self._amend(None, {"pod_uid": self.settings.pod_uid}))
+            await self._with_space(lambda: self.identity_writer.write(pod_uid=self.settings.pod_uid))
         if self.directory.identity.frozen is not None:
             await freezing.hold(self, self._with_space)
             return
-        if self.broken is not None:  # found before a reset that the disk refused, and not noted yet
+        if self.participation.disabled is not None:  # found before a reset that the disk refused, and not noted yet
             return
         if copy is not None:
             copy_detection.hold(self, copy)
@@ -153,11 +153,15 @@ class Node(Shared):
             copy_detection.hold(self, copy)
             return
         events = Events(
-            *(self.on_applied, lambda: auth_gate.look(self), self.announce),
-            *(self._found_out_of_order, self.fatal, lambda: self._told_removed(NOBODY)),
+            applied=self.on_applied,
+            access=self.auth.refresh,
+            changed=self.announce,
+            out_of_order=self._found_out_of_order,
+            fatal=self.fatal,
+            removed=lambda: self._told_removed(NOBODY),
         )
         driver = self.driver = await self._set_to_work(recovered, events)
-        auth_gate.look(self)
+        self.auth.refresh()
         log.info(
             "member_recovered",
             node_id=self.node_id,
@@ -178,14 +182,14 @@ class Node(Shared):
             held = held_in(recovered.snapshot, recovered.hard_state, recovered.entries)
             await copy_detection.examine(self, held.configurations)
             if (
-                self.copied_from is None
+                self.participation.copied_from is None
                 and (scope := copy_detection.unbound_scope(self, held.configurations)) is not None
             ):
-                await self._with_space(lambda: self._amend(None, {"scope": scope}))
+                await self._with_space(lambda: self.identity_writer.write(scope=scope))
         except (Exception, asyncio.CancelledError):  # not GeneratorExit, which comes only after the loop has ended
             recovered.close()
             raise
-        if self.copied_from is None:
+        if self.participation.copied_from is None:
             return None
         recovered.close()
         return held
@@ -213,8 +217,8 @@ class Node(Shared):
 
     async def _discard_one(self) -> None:
         with contextlib.suppress(OSError):
-            self.free_bytes = await asyncio.to_thread(self.directory.free_bytes)
-            await discard_quarantines(self, self.free_bytes + 1)
+            self.disk.free_bytes = await asyncio.to_thread(self.directory.free_bytes)
+            await discard_quarantines(self, self.disk.free_bytes + 1)
 
     async def _set_to_work(self, recovered: Recovered, events: Events) -> Driver:
         """Waits as long as the machine refuses a thread."""
@@ -245,14 +249,14 @@ class Node(Shared):
         if self.stopping:
             return
         self.stopping = True
-        async with self.life:
+        async with self.admin.lifecycle:
             driver = self.driver
             if driver is not None:
                 driver.replica.writes.draining = True
                 await hand_over(driver, HANDOVER_SECONDS)
             clean = await self.end_work()
             await self.transport.close()
-            if self.broken is None and clean:
+            if self.participation.disabled is None and clean:
                 try:
                     await asyncio.to_thread(self.directory.mark_clean_stop)
                 except OSError as e:
@@ -265,9 +269,7 @@ class Node(Shared):
         if self._running is not None:
             self._running.cancel()
             await asyncio.gather(self._running, return_exceptions=True)
-        for note in (self.remembering, self.noting):
-            if note is not None:
-                await note
+        await self.identity_writer.finish()
         if self.driver is None:
             return False
         self.driver.halt()
@@ -280,7 +282,7 @@ class Node(Shared):
     ) -> asyncio.Future[Result]:
         """Hands a command to the cluster, through its leader. The future gets the Result, or raises RequestError. `by`:
         the client's token; without it, this program speaks for itself."""
-        return self.commanded(self.access.signed(by, payload, key, fingerprint), grows=grows)
+        return self.commanded(self.auth.state.signed(by, payload, key, fingerprint), grows=grows)
 
     def commanded(self, command: Command, *, grows: bool) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = self.loop.create_future()
@@ -384,7 +386,7 @@ class Node(Shared):
 
     async def record_notes(self, pod_uid: str | None, volume_uid: str | None) -> None:
         notes = {"pod_uid": pod_uid, "volume_uid": volume_uid}
-        await self.amend_identity(**{name: value for name, value in notes.items() if value is not None})
+        await self.identity_writer.update(**{name: value for name, value in notes.items() if value is not None})
 
     # -- peers ------------------------------------------------------------------------------------------------------
 
@@ -393,7 +395,7 @@ class Node(Shared):
         machine = self.machine
         return LocalIdentity(
             *(identity.node_id, identity.cluster_id or "", settings.peer_url, settings.advertise_ip),
-            *(machine.version, machine.name, machine.class_version, self.access_at),
+            *(machine.version, machine.name, machine.class_version, self.auth.switched_at),
             *(settings.effective_scope, self._process_id),
         )
 
@@ -427,23 +429,23 @@ class Node(Shared):
     def _heard_hello(self, hello: Hello) -> None:
         if self.driver is not None:
             self.driver.heard_version(hello.node_id, hello.version, hello.class_version)
-        auth_gate.hear(self, hello.access_at)
-        self.stale = None
+        self.auth.learn_of_switch(hello.access_at)
+        self.participation.stale = None
 
     def _told_removed(self, by: NodeId) -> None:
-        if not self.removed:
-            self.removed = True
+        if not self.participation.removed:
+            self.participation.removed = True
             log.warning("member_removed", told_by=by or "the log")
             self.announce()
 
     def _told_stale(self, by: NodeId) -> None:
-        if self.stale is None and self.leader == NOBODY:
-            self.stale = f"{by} belongs to another cluster than this directory ({self.cluster_id})"
-            log.warning("member_stale", why=self.stale)
+        if self.participation.stale is None and self.leader == NOBODY:
+            self.participation.stale = f"{by} belongs to another cluster than this directory ({self.cluster_id})"
+            log.warning("member_stale", why=self.participation.stale)
             self.announce()
 
     def _found_double(self, hello: Hello) -> None:
-        if self.copied_from is not None:  # The rejected member is the original, which nobody should stop.
+        if self.participation.copied_from is not None:  # The rejected member is the original, which nobody should stop.
             return
         log.error(
             "member_duplicated",
@@ -458,8 +460,8 @@ class Node(Shared):
 
     def _found_out_of_order(self, broken: Disabled) -> None:
         """Neither votes nor counts any more, but stays to say so (rules 2 and 34)."""
-        if self.broken is None:
-            self.broken = broken
+        if self.participation.disabled is None:
+            self.participation.disabled = broken
             log.error("member_disabled", state=broken.state, why=broken.why)
-            self.remember()
+            self.identity_writer.save_divergence(self.participation.disabled)
             self.announce()

@@ -9,18 +9,18 @@ from __future__ import annotations
 from oarlock.logs import log
 from oarlock.peers.handshake import Hello, HelloKind, Verdict
 from oarlock.raft.types import NodeId
-from oarlock.runtime import auth_gate
+from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.storage.errors import OutOfSpace
 
 
-async def judge(node: Shared, hello: Hello) -> Verdict:
+async def judge(node: NodeState, hello: Hello) -> Verdict:
     """Whether to talk to this opener."""
     driver = node.driver
     if driver is None or driver.halted or node.stopping:
         return Verdict.NOT_READY
-    if is_removed(node, hello.node_id):
+    if is_removed(driver, hello.node_id):
         return Verdict.REMOVED
     if node.cluster_id is None and hello.kind in (HelloKind.CONTROL, HelloKind.DATA):
         try:
@@ -31,16 +31,16 @@ async def judge(node: Shared, hello: Hello) -> Verdict:
     if node.cluster_id not in (None, hello.cluster_id):
         return Verdict.WRONG_CLUSTER
     if node.cluster_id is not None:
-        auth_gate.hear(node, hello.access_at)  # before anything of that cluster is applied here
+        node.auth.learn_of_switch(hello.access_at)  # before anything of that cluster is applied here
     return Verdict.OK
 
 
-def is_removed(node: Shared, node_id: NodeId) -> bool:
+def is_removed(driver: Driver | None, node_id: NodeId) -> bool:
     """By a configuration that is committed (rule 10)."""
-    return node.driver is not None and node_id in node.driver.core.committed_placed.configuration.tombstones
+    return driver is not None and node_id in driver.core.committed_placed.configuration.tombstones
 
 
-async def _join(node: Shared, hello: Hello) -> None:
+async def _join(node: NodeState, hello: Hello) -> None:
     """Durable when it returns; the first cluster to come wins. Raises RequestError, OutOfSpace: then nothing was
     joined."""
     while (identity := node.directory.identity).cluster_id is None:
@@ -49,10 +49,10 @@ async def _join(node: Shared, hello: Hello) -> None:
             raise RequestError("not_ready", "this member is stopping, or being reset")
         await driver.begin_log()
         joined = {"cluster_id": hello.cluster_id, "access_at": hello.access_at}
-        with auth_gate.joining(node):
-            done = await node.amend_identity(identity, **joined)  # False: something came between
+        with node.auth.joining():
+            done = await node.identity_writer.update(identity, **joined)  # False: something came between
             if done:
-                auth_gate.hear(node, hello.access_at)
+                node.auth.learn_of_switch(hello.access_at)
         if done:
             log.info("cluster_joined", cluster_id=hello.cluster_id)
             node.announce()

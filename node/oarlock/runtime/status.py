@@ -9,7 +9,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState, Participation
 from oarlock.runtime.startup.frozen_log import Held
 from oarlock.storage.quarantine import Quarantine
 
@@ -89,15 +89,15 @@ class MemberStatus:
     duplicates: tuple[NodeId, ...] = ()
 
 
-def status_of(node: Shared) -> MemberStatus:
+def status_of(node: NodeState) -> MemberStatus:
     """Everything of one instant. Cheap enough for a call a second; probes use `is_ready`."""
     identity = node.directory.identity
-    driver, held = node.driver, node.held
+    driver, held = node.driver, node.participation.log_summary
     core = driver.core if driver is not None else None
     log = core if core is not None else held
     state, reason = state_of(node)
     now = node.host.monotonic()
-    failure = _failure(node)
+    failure = _storage_failure(node.participation, driver)
     placed, committed = _latest_configuration(core, held)
     part = driver.core if driver is not None and not driver.halted else None  # None: it takes part in nothing
     environment = driver.environment if driver is not None else None
@@ -128,24 +128,25 @@ def status_of(node: Shared) -> MemberStatus:
         replay_target=driver.replay_target if state == "Replaying" and driver is not None else None,
         storage=StorageStatus(
             healthy=failure is None,
-            free_bytes=max(0, node.free_bytes),
-            wal_bytes=node.wal_bytes,
+            free_bytes=max(0, node.disk.free_bytes),
+            wal_bytes=node.disk.wal_bytes,
             cut_bytes=driver.cut_bytes if driver is not None else 0,
             low_on_space=driver is not None and driver.replica.reports.low_on_space,
             failure=failure,
-            quarantines=node.quarantines,
-            quarantines_known=node.quarantines_known,
+            quarantines=node.disk.quarantines,
+            quarantines_known=node.disk.quarantines_known,
         ),
         snapshot=snapshots.newest if snapshots is not None else None,
         snapshot_failure=snapshots.failure if snapshots is not None else None,
-        pod_uid=(node.settings.pod_uid if node.copied_from else None) or identity.pod_uid,  # a copy does not store it
+        pod_uid=(node.settings.pod_uid if node.participation.copied_from else None)
+        or identity.pod_uid,  # a copy does not store it
         volume_uid=identity.volume_uid,
-        access_rights=node.access.on and 0 < node.access.switched_at <= identity.access_at,
+        access_rights=node.auth.state.on and 0 < node.auth.state.switched_at <= identity.access_at,
         frozen_by=identity.frozen.request_id if identity.frozen is not None else None,
         recovered_from=identity.succession.old_cluster_id if identity.succession is not None else None,
         scope=node.settings.effective_scope or None,
-        copied_from=node.copied_from,
-        duplicates=node.transport.duplicates.recent if node.copied_from is None else (),
+        copied_from=node.participation.copied_from,
+        duplicates=node.transport.duplicates.recent if node.participation.copied_from is None else (),
     )
 
 
@@ -158,13 +159,12 @@ def _latest_configuration(core: Core | None, held: Held | None) -> tuple[PlacedC
     return held.configurations[-1], held.configurations[-1].index == held.committed_index
 
 
-def _failure(node: Shared) -> str | None:
-    """Of log and disk."""
-    if node.held is not None:
-        return node.held.failure
-    if node.broken is not None and node.broken.state != "Frozen":
-        return node.broken.why
-    return "the disk is full" if node.driver is not None and node.driver.disk_full else None
+def _storage_failure(participation: Participation, driver: Driver | None) -> str | None:
+    if participation.log_summary is not None:
+        return participation.log_summary.failure
+    if participation.disabled is not None and participation.disabled.state != "Frozen":
+        return participation.disabled.why
+    return "the disk is full" if driver is not None and driver.disk_full else None
 
 
 def _peers(driver: Driver, now: float) -> dict[NodeId, PeerStatus]:
@@ -180,16 +180,18 @@ def _peers(driver: Driver, now: float) -> dict[NodeId, PeerStatus]:
     }
 
 
-def state_of(node: Shared) -> tuple[State, str]:
+def state_of(node: NodeState) -> tuple[State, str]:
     """The member's state, and a sentence where it is not Participating."""
-    if node.broken is not None and not (node.removed and node.broken.state == "Outdated"):
-        return node.broken.state, node.broken.why
-    if node.removed:
+    if node.participation.disabled is not None and not (
+        node.participation.removed and node.participation.disabled.state == "Outdated"
+    ):
+        return node.participation.disabled.state, node.participation.disabled.why
+    if node.participation.removed:
         return "Removed", "this member's id was removed from the cluster; it never returns under it"
     if node.stopping:
         return "Draining", "this member is stopping"
-    if node.stale is not None:
-        return "Stale", node.stale
+    if node.participation.stale is not None:
+        return "Stale", node.participation.stale
     driver = node.driver
     if driver is None:
         return "Replaying", node.machine.hold or "reading the snapshot and the log"
@@ -218,7 +220,7 @@ def state_of(node: Shared) -> tuple[State, str]:
     return "Participating", ""
 
 
-def is_ready(node: Shared) -> bool:
+def is_ready(node: NodeState) -> bool:
     """May clients be sent here? A voter that participates, or is Isolated and says so (stale reads, honest 503s);
     never before the cluster has had `min_voters`, and not while a committed entry waits for disk."""
     driver = node.driver
@@ -229,7 +231,7 @@ def is_ready(node: Shared) -> bool:
     return state_of(node)[0] in ("Participating", "Isolated")
 
 
-def contact_age(node: Shared, now: float) -> float | None:
+def contact_age(node: NodeState, now: float) -> float | None:
     """Seconds since a leader was heard; a leader hears itself. Before the first time a member's start counts, for two
     election time-outs; then None."""
     driver = node.driver

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from oarlock.logs import log
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
-from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN, settled
+from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import contact_age
@@ -79,28 +79,28 @@ class Authenticator:
 
     def __init__(self, node: Node, secret_of: Callable[[bytes], bytes | None]) -> None:
         self._node, self._secret_of = node, secret_of
-        self._auth, self._until = node.access, 0.0
+        self._auth, self._until = node.auth.state, 0.0
         self._known: dict[bytes, Caller] = {}
 
     def find(self, credentials: bytes | None) -> Caller | None:
         """Returns None for unknown credentials. Raises RequestError while this member cannot decide."""
         now = self._node.loop.time()
-        if self._auth is not self._node.access or now > self._until:
+        if self._auth is not self._node.auth.state or now > self._until:
             self._known.clear()
-            self._auth, self._until = self._node.access, now + CACHE_SECONDS
+            self._auth, self._until = self._node.auth.state, now + CACHE_SECONDS
         if credentials is None or credentials not in self._known:
             caller = self._look_up(credentials)
             if caller is None or credentials is None or len(self._known) >= MAX_CACHED:
                 return caller
             self._known[credentials] = caller
-            token = self._node.access.numbers.get(caller.number)
+            token = self._node.auth.state.numbers.get(caller.number)
             if token is not None and token.expires_ms:  # The cache must not outlive a token in it.
                 self._until = min(self._until, now + (token.expires_ms - self._node.host.wall_ms()) / 1000)
         return self._known[credentials]
 
     def _look_up(self, credentials: bytes | None) -> Caller | None:
         node = self._node
-        auth = settled(node)
+        auth = node.auth.known_state()
         if not auth.on:
             return ANONYMOUS
         age = contact_age(node, node.host.monotonic())
@@ -119,18 +119,18 @@ def check_still_valid(node: Node, caller: Caller) -> None:
 
 def is_invalidated(node: Node, caller: Caller) -> bool:
     """Returns False while this member cannot decide, because it knew the caller a moment ago."""
-    return node.access is not UNKNOWN and node.access.refuses(caller.number, node.host.wall_ms())
+    return node.auth.state is not UNKNOWN and node.auth.state.refuses(caller.number, node.host.wall_ms())
 
 
 def invalidation_error(node: Node, caller: Caller) -> ServiceError:
-    if node.access.refusal(caller.number) is Status.REPLACED:
+    if node.auth.state.refusal(caller.number) is Status.REPLACED:
         return ServiceError("rights_changed", PERMISSIONS_CHANGED, retryable=True)
     return ServiceError("unauthenticated", UNKNOWN_TOKEN)
 
 
 def audit(node: Node, caller: Caller, action: str, **what: object) -> None:
     """Writes an administrator's action to the log output of the member that received the request."""
-    token = node.access.numbers.get(caller.number)
+    token = node.auth.state.numbers.get(caller.number)
     by = token.name if token is not None else "the cluster's token" if caller is CLUSTER else "anybody"
     log.info("administrative_action", action=action, by=by, **what)
 

@@ -49,7 +49,7 @@ class Consensus:
         node = self.node
         self.deadlines.watch(callback)
         if type(operation) is PreparedWrite:
-            by = operation.token_number if node.access.on else ANYBODY
+            by = operation.token_number if node.auth.state.on else ANYBODY
             command = Command(operation.payload, operation.idempotency_key, operation.fingerprint, by)
             node.submit(command, callback, grows=True)
         elif type(operation) is PreparedKeepalive:
@@ -117,14 +117,14 @@ class Consensus:
 
     async def wait_until_fresh(self, context: RequestContext, freshness: Freshness) -> None:
         """Waits until this member may serve the read, and then checks the caller's token again."""
-        auth = self.node.access
+        auth = self.node.auth.state
         if freshness.stale:
             self.node.apply_now()
         else:
             await self.read_barrier()
         if freshness.min_revision is not None:
             await self.wait_for_revision(freshness.min_revision)
-        if context.caller is not ANONYMOUS or auth is not self.node.access:
+        if context.caller is not ANONYMOUS or auth is not self.node.auth.state:
             check_still_valid(self.node, context.caller)
 
     async def wait_for_revision(self, revision: int) -> None:

@@ -76,10 +76,10 @@ class Keys:
         caller = context.caller
         if caller.permissions is not None:
             caller.check_read(key)
-        return PreparedRead(partial(self._read, key, revision, caller, self._node.access))
+        return PreparedRead(partial(self._read, key, revision, caller, self._node.auth.state))
 
     def _read(self, key: bytes, revision: int | None, caller: Caller, auth: AuthState, _: int) -> KeyValue | None:
-        if auth is not self._node.access:
+        if auth is not self._node.auth.state:
             check_still_valid(self._node, caller)
         environment = self._node.working().environment
         if revision is None and environment.shared is not None:  # The reads of one round share a transaction.

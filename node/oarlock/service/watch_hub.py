@@ -71,7 +71,7 @@ class WatchHub:
         self._scheduled: asyncio.Handle | None = None
         self._tick: asyncio.TimerHandle | None = None
         self._leader_seen_at = 0.0
-        self._auth = self._node.access
+        self._auth = self._node.auth.state
         self._expires_ms: float = inf  # No watcher's token expires before this wall time.
 
     # -- opening and closing ----------------------------------------------------------------------------------------
@@ -383,9 +383,9 @@ class WatchHub:
         """Checks all watchers if permissions have changed, or if the earliest of their tokens has expired."""
         node = self._node
         expired = self._expires_ms != inf and self._expires_ms <= node.host.wall_ms()
-        if node.access is UNKNOWN or (node.access is self._auth and not expired):
+        if node.auth.state is UNKNOWN or (node.auth.state is self._auth and not expired):
             return
-        self._auth, self._expires_ms = node.access, inf
+        self._auth, self._expires_ms = node.auth.state, inf
         for watcher in self._all():
             if is_invalidated(node, watcher.caller):
                 self._fail(watcher, invalidation_error(node, watcher.caller))
@@ -393,7 +393,7 @@ class WatchHub:
                 self._note_expiry(watcher)
 
     def _note_expiry(self, watcher: Watcher) -> None:
-        token = self._node.access.numbers.get(watcher.caller.number)
+        token = self._node.auth.state.numbers.get(watcher.caller.number)
         if token is not None and token.expires_ms:
             self._expires_ms = min(self._expires_ms, token.expires_ms)
 

@@ -80,7 +80,7 @@ class Store:
         self.clock.ahead += seconds
         driver.replica.tick(self.clock())
         await housekeep(self.node)
-        assert self.node.housekeeping_failures == {}
+        assert self.node.reported.failures == {}
         async with asyncio.timeout(PATIENCE):
             while (  # noqa: ASYNC110
                 not driver.chore.done()
@@ -240,12 +240,12 @@ async def test_what_a_removed_member_left_goes_before_puts_are_refused(tmp_path:
             assert node.driver is not None
             node.driver.replica.reports.states_alike = True  # as a leader says where there are others
             await m.keep_house()
-            assert node.noting is not None
-            await node.noting
+            assert node.identity_writer._saving_alike is not None
+            await node.identity_writer._saving_alike
             if removed:
                 node._told_removed("somebody")
             else:
-                node.stale = "it is of another cluster"
+                node.participation.stale = "it is of another cluster"
             await node.reset(f"reset {life}", node.node_id)
             await founded(node, f"life {life}")
             assert node._running is not None

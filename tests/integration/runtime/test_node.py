@@ -20,7 +20,7 @@ from oarlock.api.http.errors import to_problem
 from oarlock.peers.handshake import Hello, HelloKind, Verdict
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
-from oarlock.runtime import auth_gate, peer_admission
+from oarlock.runtime import peer_admission
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import housekeep
@@ -213,13 +213,13 @@ async def test_a_newcomer_is_never_open(tmp_path: Path) -> None:
         while not joined.done():
             if node.cluster_id is not None:
                 try:
-                    found.append(auth_gate.settled(node).on)  # as each request asks
+                    found.append(node.auth.known_state().on)  # as each request asks
                 except RequestError:
                     found.append(True)
             await asyncio.sleep(0)
         assert len(found) > 5
         assert all(found)
-        assert node.access.on
+        assert node.auth.state.on
 
 
 async def test_a_bootstrap_broken_off_is_finished_by_the_next_start(tmp_path: Path) -> None:
@@ -317,14 +317,14 @@ async def test_housekeeping_that_fails_is_tried_again(
         refusing = failing(OSError(errno.EMFILE, "too many open files"))
         with monkeypatch.context() as out_of_files:
             out_of_files.setattr(DataDirectory if what == "free_bytes" else Ballast, what, refusing)
-            node.wal_bytes = 0
+            node.disk.wal_bytes = 0
             await housekeep(node)
-            assert list(node.housekeeping_failures.values()) == ["OSError(24, 'too many open files')"]
-            assert node.wal_bytes > 0
-        node.free_bytes = 0
+            assert list(node.reported.failures.values()) == ["OSError(24, 'too many open files')"]
+            assert node.disk.wal_bytes > 0
+        node.disk.free_bytes = 0
         await housekeep(node)
-        assert node.housekeeping_failures == {}
-        assert node.free_bytes > 0
+        assert node.reported.failures == {}
+        assert node.disk.free_bytes > 0
         assert node.directory.ballast.held_bytes() == 4096
 
 
@@ -617,7 +617,7 @@ async def test_a_segment_of_a_newer_version_asks_for_that_version(
         await until(node, "Outdated")
         assert "format version 2" in node.status().reason
         assert (await refusal(node.reset("q", node.node_id))).code == "outdated"
-        node.removed = True  # its peers told it: then nothing of it is needed
+        node.participation.removed = True  # its peers told it: then nothing of it is needed
         await node.reset("q", node.node_id)
         await until(node, "Idle")
 

@@ -186,10 +186,15 @@ class Oracles:
         between two of whom one had another state."""
         astray, strayed = self.world.astray, self.world.strayed
         for node in [p.node for p in processes if p.up and p.node is not None]:
-            judged = node.broken is not None and node.broken.lasting
-            alarms = [] if node.node_id in strayed else [peer for peer, _ in node.alarmed if peer not in strayed]
+            judged = node.participation.disabled is not None and node.participation.disabled.lasting
+            alarms = (
+                [] if node.node_id in strayed else [peer for peer, _ in node.reported.divergence if peer not in strayed]
+            )
             if (judged and node.node_id not in astray) or alarms:
-                raise violated("false alarm", f"{node.node_id}: {node.broken}, alarmed by {sorted(node.alarmed)}")
+                raise violated(
+                    "false alarm",
+                    f"{node.node_id}: {node.participation.disabled}, alarmed by {sorted(node.reported.divergence)}",
+                )
 
     def _remember_disk(self, core: Core) -> bool:
         """Has it less than before, or another's?"""

@@ -99,7 +99,7 @@ class Copies(Story):
             check_no_copy_is_connected(process)
             if process.node.transport.duplicates.recent:
                 self.world.reach("copies: a duplicate was reported")
-        elif process.node.copied_from is not None or process.name in self.bound:
+        elif process.node.participation.copied_from is not None or process.name in self.bound:
             self.world.reach("copies: a copy was held")
             if process.node.driver is not None or any(one.opener == process.name for one in self.network.connections):
                 raise violated("copy", f"{process.name} runs on a copied directory, and takes part")

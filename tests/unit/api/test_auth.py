@@ -18,7 +18,6 @@ from tests.unit.service.test_watch_hub import Client, subscribe
 
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.kv.app import KvApp
-from oarlock.runtime import auth_gate
 from oarlock.service.auth import Caller
 from oarlock.service.watchers import WatchRequest
 
@@ -228,7 +227,7 @@ async def test_a_revocation_that_was_put_off_is_applied_before_a_watch_begins(
 async def test_who_loses_its_token_hears_no_more(member: RunningMember, tokens: dict[str, dict[str, str]]) -> None:
     """A watch ends before the next change; so does a place in a queue, and a read that waits."""
     gone, root = bearer(await issued(member, "gone", read=["a/"], lock=["a/"])), tokens["root"]
-    number = member.node.access.tokens["gone"].number
+    number = member.node.auth.state.tokens["gone"].number
     app = KvApp(member.node, member.limits, HttpCounts())
     heard = Client()
     watching = member.node.metrics.watchers + 1
@@ -284,8 +283,8 @@ async def test_a_member_that_cannot_tell_serves_nobody(
 ) -> None:
     """It has heard of a switch that it has not applied: a newcomer, or one that reads its log."""
     node, root = member.node, tokens["root"]
-    before = node.access_at
-    auth_gate.hear(node, node.status().applied_index + 3)
+    before = node.auth.switched_at
+    node.auth.learn_of_switch(node.status().applied_index + 3)
     try:
         for path in ("/v1/kv/a/x?consistency=stale", "/v1/status"):
             answer = await member.client.get(path, headers=root)
@@ -294,7 +293,7 @@ async def test_a_member_that_cannot_tell_serves_nobody(
             await node.propose(b"")
         assert (await member.client.get("/v1/status", headers=root)).status_code == 200
     finally:
-        node.access_at = before
+        node.auth.switched_at = before
 
 
 @module_loop
@@ -315,4 +314,4 @@ async def test_it_is_noted_for_the_next_start(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         answer = await member.client.get("/v1/kv/a?consistency=stale")
         assert answer.status_code in (401, 503)
-        assert member.node.directory.identity.access_at == member.node.access_at > 0
+        assert member.node.directory.identity.access_at == member.node.auth.switched_at > 0

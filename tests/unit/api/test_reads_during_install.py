@@ -128,7 +128,7 @@ async def test_a_count_goes_on_at_its_revision_in_the_new_state(member: RunningM
 @pytest.mark.usefixtures("short_pages")
 async def test_a_member_that_serves_no_more_ends_a_stream_with_a_problem(member: RunningMember) -> None:
     def removed() -> None:
-        member.node.removed = True
+        member.node.participation.removed = True
 
     asked = Asked(member, "/v1/kv", removed, accept=NDJSON)
     lines = (await asked.answer()).splitlines()

@@ -50,7 +50,7 @@ async def test_the_older_one_is_compressed_and_its_room_stays_reserved(tmp_path)
         await keep_house(member)
         assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
         assert member.node.driver.snapshots.file_for(older.digest) is None
-        assert FREE - older.size_bytes < member.node.free_bytes < FREE - len(VALUE)
+        assert FREE - older.size_bytes < member.node.disk.free_bytes < FREE - len(VALUE)
 
 
 @pytest.mark.parametrize("why", ["an old version", "a transfer", "a transfer that begins meanwhile", "no room"])

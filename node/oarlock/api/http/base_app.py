@@ -87,7 +87,7 @@ class RawApp:
         head = scope["method"] == "HEAD"
         route, writes = OTHER, False
         headers = NO_HEADERS
-        auth = node.access
+        auth = node.auth.state
         # The writer refers to the scope. Left in it, every request would leave a cycle to the garbage collector.
         write: WriteResponse | None = scope.pop(SCOPE_KEY, None)
         try:
@@ -106,7 +106,7 @@ class RawApp:
                 self.count(route, response, perf_counter() - started)
                 return
             # A token may have expired while the request waited, which does not change `auth`.
-            if not writes and (headers.context.caller is not ANONYMOUS or auth is not node.access):
+            if not writes and (headers.context.caller is not ANONYMOUS or auth is not node.auth.state):
                 check_still_valid(node, headers.context.caller)
             status, lines, body, revision = response
             lines += self.common_lines(headers, revision)
@@ -122,7 +122,7 @@ class RawApp:
             error = to_problem(raised, writes=writes).with_traceback(None)
             raised.__traceback__ = None
         caller = headers.context.caller
-        if not writes and (caller is not ANONYMOUS or auth is not node.access) and is_invalidated(node, caller):
+        if not writes and (caller is not ANONYMOUS or auth is not node.auth.state) and is_invalidated(node, caller):
             error = to_problem(invalidation_error(node, caller))
         if headers.context.took_effect:
             error = after_effect(error, repeatable=not writes or b"idempotency-key" in headers)
@@ -187,7 +187,7 @@ class RawApp:
             headers.context.caller = ANONYMOUS  # An earlier request may have used the same headers.
             if len(body) > self.limits.max_body_bytes:
                 raise body_too_large(self.limits.max_body_bytes)
-            if node.access.on:
+            if node.auth.state.on:
                 given = headers.get(b"authorization")
                 caller = self.authenticator.find(given)
                 if caller is None:

@@ -21,7 +21,7 @@ from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId,
 from oarlock.runtime.admin.reset import Life, begin_again, cease
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.host import Host
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.divergence import job_length
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.crash_recovery import Opened, copy_snapshot, open_log
@@ -39,10 +39,10 @@ class Recovered(NamedTuple):
     quarantine: str
 
 
-async def recover_cluster(node: Shared, life: Life, request_id: str, cluster_id: str, min_voters: int) -> Recovered:
+async def recover_cluster(node: NodeState, life: Life, request_id: str, cluster_id: str, min_voters: int) -> Recovered:
     """Refused unless this very request froze the member, and its data can be read whole. The same request gets the same
     answer. Whether this is the right member, and the only one, `oarlock.wire.recovery_decision` says."""
-    async with node.life:
+    async with node.admin.lifecycle:
         identity = node.directory.identity
         if (done := identity.succession) is not None and done.request_id == request_id:
             return Recovered(identity.cluster_id or "", identity.node_id, done.quarantine)
@@ -54,11 +54,11 @@ async def recover_cluster(node: Shared, life: Life, request_id: str, cluster_id:
         if identity.frozen.survivor != identity.node_id:
             why = "this member was not told that its data shall go on: freeze it once more, with itself as the survivor"
             raise RequestError("not_chosen", why, retryable=False)
-        if node.held is None:
+        if node.participation.log_summary is None:
             raise RequestError("replaying", "this member is still reading its log: try again shortly")
-        if node.held.failure is not None:
-            raise RequestError("unreadable", node.held.failure, retryable=False)
-        if node.held.last_index == 0:
+        if node.participation.log_summary.failure is not None:
+            raise RequestError("unreadable", node.participation.log_summary.failure, retryable=False)
+        if node.participation.log_summary.last_index == 0:
             raise RequestError("empty", "this member holds nothing of its cluster", retryable=False)
         effective = f"{cluster_id}+{node.host.token()}"
         me = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
@@ -79,7 +79,7 @@ async def recover_cluster(node: Shared, life: Life, request_id: str, cluster_id:
         return Recovered(effective, me.id, done.quarantine)
 
 
-async def _prepared(node: Shared, configuration: Configuration) -> int:
+async def _prepared(node: NodeState, configuration: Configuration) -> int:
     """See `prepare`. Raises RequestError."""
     try:
         return await asyncio.to_thread(prepare, node.directory, node.machine, configuration, node.settings, node.host)
@@ -93,11 +93,13 @@ async def _prepared(node: Shared, configuration: Configuration) -> int:
         raise disk_error("the new cluster could not be written", e) from e
 
 
-async def _succeed(node: Shared, life: Life, request_id: str, node_id: NodeId, cluster_id: str, access_at: int) -> None:
+async def _succeed(
+    node: NodeState, life: Life, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
+) -> None:
     """Where the disk refuses in the middle, the process ends: how much of it is done, the next start finds out. Raises
     RequestError."""
     before = node.directory.identity
-    async with node.amending:  # or a note that is being saved would bring the old id back
+    async with node.identity_writer.lock:  # or a note that is being saved would bring the old id back
         try:
             scope = node.settings.effective_scope
             await asyncio.to_thread(node.directory.succeed, request_id, node_id, cluster_id, access_at, scope)

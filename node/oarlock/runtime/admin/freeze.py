@@ -16,7 +16,7 @@ from oarlock.raft.types import NodeId
 from oarlock.runtime import copy_detection
 from oarlock.runtime.admin.reset import Life, begin_again, cease
 from oarlock.runtime.errors import FROZEN, OUTDATED, AdminConflict, RequestError, disabled_by, disk_error, stopping
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup.crash_recovery import drop_states
 from oarlock.runtime.startup.frozen_log import Held, read_held
 from oarlock.storage.errors import Corrupt
@@ -29,11 +29,11 @@ class Frozen(NamedTuple):
     held: Held
 
 
-async def freeze(node: Shared, life: Life, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
+async def freeze(node: NodeState, life: Life, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
     """Ends all of this member's work until `unfreeze`, or until its cluster is recovered. Another request takes the
     latch over. Whether this one had it before; only then is it noted who the `survivor` shall be, which no later
     request makes undone. Raises RequestError, for a member of another cluster in particular."""
-    async with node.life:
+    async with node.admin.lifecycle:
         if node.stopping:
             raise stopping()
         identity = node.directory.identity
@@ -42,43 +42,43 @@ async def freeze(node: Shared, life: Life, request_id: str, cluster_id: str, sur
         if identity.cluster_id != cluster_id:
             why = f"this member belongs to the cluster {identity.cluster_id}, not to {cluster_id}"
             raise RequestError("wrong_cluster", why, retryable=False)
-        if node.removed:
+        if node.participation.removed:
             why = "its cluster has removed this member and goes on without it: it has no vote, and nothing to recover"
             raise AdminConflict("removed", why, retryable=False)
         record = identity.frozen or FreezeRecord("")
         before = record.request_id == request_id
         await _latch(node, FreezeRecord(request_id, (survivor if before else None) or record.survivor))
-        if node.broken is not FROZEN:
+        if node.participation.disabled is not FROZEN:
             await cease(node, life)
             log.warning("member_frozen", request_id=request_id)
             begin_again(node, life)
         return before
 
 
-async def frozen_by(node: Shared, request_id: str, *, before: bool) -> Frozen:
+async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Frozen:
     """What this member holds, once it has read its log. Raises RequestError."""
     while True:
         record = node.directory.identity.frozen
         if node.stopping or record is None or record.request_id != request_id:
             why = "this request froze the member, but the member is stopping or another request followed: ask again"
             raise RequestError("not_frozen", why, outcome="unknown")
-        if node.held is not None:
-            return Frozen(before, record.survivor, node.held)
+        if node.participation.log_summary is not None:
+            return Frozen(before, record.survivor, node.participation.log_summary)
         await node.changed.wait()
 
 
-async def _latch(node: Shared, record: FreezeRecord) -> None:
+async def _latch(node: NodeState, record: FreezeRecord) -> None:
     try:
-        await node.amend_identity(frozen=record)
+        await node.identity_writer.update(frozen=record)
     except RequestError:  # a cluster may have lost its quorum to full disks
         with contextlib.suppress(OSError):
             await asyncio.to_thread(node.directory.ballast.release)
-        await node.amend_identity(frozen=record)
+        await node.identity_writer.update(frozen=record)
 
 
-async def hold(node: Shared, with_space: Callable[[Callable[[], Awaitable[Held]]], Awaitable[Held]]) -> None:
+async def hold(node: NodeState, with_space: Callable[[Callable[[], Awaitable[Held]]], Awaitable[Held]]) -> None:
     """What a frozen member does when it starts: it reads its log, and that is all."""
-    node.broken = FROZEN
+    node.participation.disabled = FROZEN
 
     async def read() -> Held:
         return await asyncio.to_thread(read_held, node.directory, node.settings.segment_bytes, node.host.nonce)
@@ -92,14 +92,14 @@ async def hold(node: Shared, with_space: Callable[[Callable[[], Awaitable[Held]]
             found = disabled_by(e)
             held = Held(failure=found.why, outdated=found.state == "Outdated")
     await copy_detection.examine(node, held.configurations)
-    node.held = copy_detection.presented(node, held)
+    node.participation.log_summary = copy_detection.presented(node, held)
     node.announce()
 
 
-async def unfreeze(node: Shared, life: Life, request_id: str) -> None:
+async def unfreeze(node: NodeState, life: Life, request_id: str) -> None:
     """Back to work, as what it was. Raises RequestError once its cluster was recovered here, and for a request that
     does not hold the latch."""
-    async with node.life:
+    async with node.admin.lifecycle:
         identity = node.directory.identity
         frozen, succession = identity.frozen, identity.succession
         if node.stopping:
@@ -116,7 +116,7 @@ async def unfreeze(node: Shared, life: Life, request_id: str) -> None:
         try:
             # The state is a cache: of one that was not marked as whole nobody knows (rule 21).
             await asyncio.to_thread(drop_states, node.directory)
-            await node.amend_identity(frozen=None)
+            await node.identity_writer.update(frozen=None)
         except OSError as e:
             raise disk_error("the member is still frozen", e) from e
         else:

@@ -19,19 +19,19 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, NodeId
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import AdminConflict, RequestError, no_leader, not_leader, overloaded, unknown_outcome
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.storage.errors import OutOfSpace
 from oarlock.storage.identity import BootstrapRecord
 
 
-async def bootstrap(node: Shared, request_id: str, cluster_id: str, min_voters: int) -> str:
+async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voters: int) -> str:
     """Makes this Idle member the only voter of a new cluster. The same request gets the same answer; the effective
     cluster id has a nonce minted here, so that two accidental bootstraps can never merge (rule 16).
 
     The request is durable before the log begins, so that a crash between the two is finished at the next start.
     """
-    if node.broken is not None:
-        raise node.broken.refusal
+    if node.participation.disabled is not None:
+        raise node.participation.disabled.refusal
     identity = node.directory.identity
     if identity.bootstrap is not None:
         plan = identity.bootstrap
@@ -53,19 +53,19 @@ async def bootstrap(node: Shared, request_id: str, cluster_id: str, min_voters: 
         raise RequestError("out_of_space", "the disk is full: there is no room for a log") from None
     effective = f"{cluster_id}+{node.host.token()}"
     plan = BootstrapRecord(request_id, cluster_id, min_voters)
-    if not await node.amend_identity(identity, cluster_id=effective, bootstrap=plan):
+    if not await node.identity_writer.update(identity, cluster_id=effective, bootstrap=plan):
         # Something came between: a cluster that added this member, or the same request again.
         return await bootstrap(node, request_id, cluster_id, min_voters)
     await finish_bootstrap(node)
     return effective
 
 
-async def finish_bootstrap(node: Shared) -> None:
+async def finish_bootstrap(node: NodeState) -> None:
     """Writes the first entry, a configuration of this member alone. Does nothing without an unfinished request.
 
     Raises RequestError; the request stays, and is finished by its repetition or by the housekeeping.
     """
-    async with node.bootstrapping:
+    async with node.admin.bootstrapping:
         try:
             await _finish_bootstrap(node)
         except OutOfSpace:
@@ -73,7 +73,7 @@ async def finish_bootstrap(node: Shared) -> None:
             raise RequestError("out_of_space", why, outcome="unknown") from None
 
 
-async def _finish_bootstrap(node: Shared) -> None:
+async def _finish_bootstrap(node: NodeState) -> None:
     identity, driver = node.directory.identity, node.driver
     plan = identity.bootstrap
     if plan is None or plan.done or driver is None or driver.halted:
@@ -89,11 +89,11 @@ async def _finish_bootstrap(node: Shared) -> None:
         hard_state = HardState(1, identity.node_id, 1)
         await driver.begin_from(hard_state, (entry,))
         log.info("cluster_bootstrapped", cluster_id=identity.cluster_id, min_voters=plan.min_voters)
-    await node.amend_identity(bootstrap=msgspec.structs.replace(plan, done=True))
+    await node.identity_writer.update(bootstrap=msgspec.structs.replace(plan, done=True))
 
 
 async def change_configuration(
-    node: Shared, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
+    node: NodeState, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
 ) -> str:
     """The id of the final configuration, committed. Raises RequestError; `unknown` if the time-out came first (rule
     14)."""
@@ -129,7 +129,7 @@ async def change_configuration(
     return core.committed_placed.id
 
 
-async def transfer(node: Shared, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
+async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
     """(new leader, its term), once this member has heard of it. Raises RequestError."""
     core = _leading(node)
     if target == core.node_id:
@@ -152,7 +152,7 @@ async def transfer(node: Shared, target: NodeId, timeout_seconds: float) -> tupl
     return core.leader, core.term
 
 
-async def barrier(node: Shared, timeout_seconds: float) -> tuple[int, int]:
+async def barrier(node: NodeState, timeout_seconds: float) -> tuple[int, int]:
     """(index, term) of an applied state that is at least as new as this call. Raises RequestError."""
     try:
         async with asyncio.timeout(timeout_seconds):
@@ -163,21 +163,25 @@ async def barrier(node: Shared, timeout_seconds: float) -> tuple[int, int]:
     return applied.index, applied.term
 
 
-def _driver(node: Shared) -> Driver:
-    if node.driver is None or node.broken is not None:
-        why = node.broken.why if node.broken is not None else "this member is still reading its log"
+def _driver(node: NodeState) -> Driver:
+    if node.driver is None or node.participation.disabled is not None:
+        why = (
+            node.participation.disabled.why
+            if node.participation.disabled is not None
+            else "this member is still reading its log"
+        )
         raise RequestError("not_ready", why)
     return node.driver
 
 
-def _leading(node: Shared) -> Core:
+def _leading(node: NodeState) -> Core:
     core = _driver(node).core
     if core.role is not Role.LEADER:
         raise not_leader(core.leader)
     return core
 
 
-async def _dial(node: Shared, newcomer: Member) -> None:
+async def _dial(node: NodeState, newcomer: Member) -> None:
     """A new learner must answer under its id before it is written into the log (rule 13's spirit: no blind members)."""
     try:
         await node.transport.dial(newcomer)
@@ -190,7 +194,7 @@ async def _dial(node: Shared, newcomer: Member) -> None:
         raise RequestError("member_unreachable", why) from None
 
 
-def _certificate_hint(node: Shared, newcomer: Member, error: PeerUnreachable) -> str:
+def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable) -> str:
     """A member that rejects a client certificate closes the connection without sending the reason."""
     if not newcomer.peer_url.startswith("https:") or not isinstance(error, PeerDisconnected):
         return ""
@@ -201,12 +205,12 @@ def _certificate_hint(node: Shared, newcomer: Member, error: PeerUnreachable) ->
     return f"{hint}: check that its --tls-ca contains the leader's CA, and look for handshake_failed in its log"
 
 
-async def _until(node: Shared, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25) -> bool:
+async def _until(node: NodeState, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25) -> bool:
     """Waits until `true()`, looking at each announced change and every `poll_seconds`."""
     end = node.host.monotonic() + timeout_seconds
     while not true():
         left = end - node.host.monotonic()
-        if left <= 0 or node.broken is not None or node.stopping:
+        if left <= 0 or node.participation.disabled is not None or node.stopping:
             return true()
         try:
             async with asyncio.timeout(min(left, poll_seconds)):

@@ -12,9 +12,8 @@ from typing import Protocol
 
 from oarlock.logs import log
 from oarlock.raft.types import NodeId
-from oarlock.runtime import auth_gate
 from oarlock.runtime.errors import FROZEN, AdminConflict, Disabled, RequestError, disk_error, stopping
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.storage.quarantine import Why
 
 
@@ -26,7 +25,7 @@ class Life(Protocol):
 
 
 async def reset(
-    node: Shared, life: Life, request_id: str, node_id: NodeId, recovered_as: str | None = None
+    node: NodeState, life: Life, request_id: str, node_id: NodeId, recovered_as: str | None = None
 ) -> tuple[NodeId, str]:
     """(new node id, quarantine). Sets this member's data aside, and starts as another incarnation, Idle.
 
@@ -34,7 +33,7 @@ async def reset(
     committed one, unless it is out of order, another cluster's or removed; for a frozen one until somebody says as
     which cluster its own was recovered. The same request gets the same answer.
     """
-    async with node.life:
+    async with node.admin.lifecycle:
         for done in node.directory.identity.reset_requests:
             if done.request_id == request_id:
                 return done.node_id, done.quarantine
@@ -45,9 +44,9 @@ async def reset(
         return await _begin_anew(node, life, request_id, *_why_unneeded(node, recovered_as))
 
 
-def _why_unneeded(node: Shared, recovered_as: str | None) -> tuple[Why, str]:
+def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[Why, str]:
     """Where several are true, one that keeps the data comes first. Raises RequestError if its cluster may need it."""
-    if node.broken is FROZEN:
+    if node.participation.disabled is FROZEN:
         if recovered_as is None:
             why = "this member is frozen: its data may be the last of its cluster. `oarlock cluster recover` resets it"
             raise AdminConflict("frozen", why, retryable=False)
@@ -57,17 +56,19 @@ def _why_unneeded(node: Shared, recovered_as: str | None) -> tuple[Why, str]:
             )
             raise AdminConflict("frozen", why, retryable=False)
         return Why.RECOVERED, f"its cluster lost its quorum, and was recovered as {recovered_as}"
-    if node.broken is not None and node.broken.state == "Corrupt":
-        return Why.CORRUPT, node.broken.why
-    if node.stale is not None:
-        return Why.STALE, node.stale
-    if node.removed and node.broken is None:
+    if node.participation.disabled is not None and node.participation.disabled.state == "Corrupt":
+        return Why.CORRUPT, node.participation.disabled.why
+    if node.participation.stale is not None:
+        return Why.STALE, node.participation.stale
+    if node.participation.removed and node.participation.disabled is None:
         return Why.REMOVED, "its cluster removed this member"
-    if node.removed:
+    if node.participation.removed:
         return Why.NOT_A_MEMBER, "its cluster removed this member, and a newer version wrote its data"
     if node.driver is None:  # and so nobody knows yet what configuration it is in
-        if node.broken is not None:  # its data is sound: only a newer version may say that it is not needed
-            raise node.broken.refusal
+        if (
+            node.participation.disabled is not None
+        ):  # its data is sound: only a newer version may say that it is not needed
+            raise node.participation.disabled.refusal
         raise RequestError("replaying", "this member is still reading its log: try again shortly")
     if node.driver.participant(node.node_id) is not None:
         why = (
@@ -85,10 +86,10 @@ def _why_unneeded(node: Shared, recovered_as: str | None) -> tuple[Why, str]:
     return Why.NOT_A_MEMBER, "the latest configuration that this member knew does not have it"
 
 
-async def _begin_anew(node: Shared, life: Life, request_id: str, why: Why, detail: str) -> tuple[NodeId, str]:
+async def _begin_anew(node: NodeState, life: Life, request_id: str, why: Why, detail: str) -> tuple[NodeId, str]:
     await cease(node, life)
     before = node.directory.identity
-    async with node.amending:  # or a note that is being saved would bring the old id back
+    async with node.identity_writer.lock:  # or a note that is being saved would bring the old id back
         try:
             quarantine = await asyncio.to_thread(node.directory.quarantine, request_id, why, detail)
         except OSError as e:
@@ -96,7 +97,11 @@ async def _begin_anew(node: Shared, life: Life, request_id: str, why: Why, detai
             if refused.code != "out_of_space" or node.directory.identity is not before:
                 node.fatal(f"{refused.message}; the next start goes on with it")
                 raise refused from e
-            verdict = node.broken if node.broken is not None and node.broken.lasting else None
+            verdict = (
+                node.participation.disabled
+                if node.participation.disabled is not None and node.participation.disabled.lasting
+                else None
+            )
             begin_again(node, life, verdict)  # as what it was
             raise refused from e
     log.warning("member_reset", quarantine=quarantine.name, why=why, node_id=node.node_id)
@@ -104,23 +109,23 @@ async def _begin_anew(node: Shared, life: Life, request_id: str, why: Why, detai
     return node.node_id, quarantine.name
 
 
-async def cease(node: Shared, life: Life) -> None:
+async def cease(node: NodeState, life: Life) -> None:
     """The end of its work, until `begin_again`. Holding `life`."""
     await life.end_work()
     node.transport.drop_all()
     node.driver = None
 
 
-def begin_again(node: Shared, life: Life, broken: Disabled | None = None) -> None:
+def begin_again(node: NodeState, life: Life, broken: Disabled | None = None) -> None:
     """With what the directory holds now."""
-    node.held, node.stale, node.received = None, None, ""
-    if node.examined_id != node.node_id:  # The copied data is in a quarantine now.
-        node.copied_from, node.examined_id = None, node.node_id
-    node.broken = broken if node.directory.identity.frozen is None else FROZEN
-    node.access_at = node.directory.identity.access_at
-    auth_gate.look(node)
-    node.removed = False
-    node.quarantines, node.quarantines_known = (), False
-    node.alarmed = frozenset()
+    node.participation.log_summary, node.participation.stale, node.admin.received_digest = None, None, ""
+    if node.participation.examined_id != node.node_id:  # The copied data is in a quarantine now.
+        node.participation.copied_from, node.participation.examined_id = None, node.node_id
+    node.participation.disabled = broken if node.directory.identity.frozen is None else FROZEN
+    node.auth.switched_at = node.directory.identity.access_at
+    node.auth.refresh()
+    node.participation.removed = False
+    node.disk.quarantines, node.disk.quarantines_known = (), False
+    node.reported.divergence = frozenset()
     life.begin()
     node.announce()

@@ -16,10 +16,9 @@ from oarlock.logs import log
 from oarlock.machine.errors import CannotApply, CannotRestore, OutOfSpace, WrongState
 from oarlock.machine.restore import Restored
 from oarlock.raft.types import Configuration, Member
-from oarlock.runtime import auth_gate
 from oarlock.runtime.admin.reset import Life
 from oarlock.runtime.errors import RequestError, disk_error, overloaded, stopping
-from oarlock.runtime.node_state import Shared
+from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.files import CHUNK_BYTES
@@ -36,15 +35,15 @@ class Backup(NamedTuple):
     keep_tokens: bool = False
 
 
-async def receive(node: Shared, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
+async def receive(node: NodeState, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
     """Keeps the file for `bootstrap`, in the place of one that came before. Raises RequestError, and what `parts`
     does."""
-    if node.restoring.locked():
+    if node.admin.restoring.locked():
         raise overloaded("this member is receiving or restoring a backup already: try again when that has ended")
-    async with node.restoring:
+    async with node.admin.restoring:
         _check_idle(node)
         await _check_room(node, size_bytes)
-        node.received = ""
+        node.admin.received_digest = ""
         done = False
         try:
             found = await _write(node, parts)
@@ -52,7 +51,7 @@ async def receive(node: Shared, digest: str, size_bytes: int, parts: AsyncIterat
                 why = f"{found[1]} bytes came with the digest {found[0]}, not {size_bytes} with {digest}: send it again"
                 raise RequestError("wrong_digest", why)
             await asyncio.to_thread(restore_staging.keep, node.directory)
-            done, node.received = True, digest
+            done, node.admin.received_digest = True, digest
         except OSError as e:
             raise disk_error("the backup could not be written", e) from e
         finally:
@@ -61,15 +60,15 @@ async def receive(node: Shared, digest: str, size_bytes: int, parts: AsyncIterat
     log.info("backup_received", bytes=size_bytes, digest=digest)
 
 
-async def let_go(node: Shared) -> None:
+async def let_go(node: NodeState) -> None:
     """Of a backup that is of no use any more, as the member belongs to a cluster. Raises OSError."""
-    if node.received and node.cluster_id is not None and not node.restoring.locked():
-        async with node.restoring:
-            node.received = ""
+    if node.admin.received_digest and node.cluster_id is not None and not node.admin.restoring.locked():
+        async with node.admin.restoring:
+            node.admin.received_digest = ""
             await asyncio.to_thread(restore_staging.discard, node.directory)
 
 
-async def _write(node: Shared, parts: AsyncIterator[bytes]) -> tuple[str, int]:
+async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int]:
     """(digest, size). Hashes and writes in a thread."""
     files, digest, size = node.directory.files, hashlib.sha256(), 0
     handle = await asyncio.to_thread(restore_staging.begin, node.directory)
@@ -95,11 +94,11 @@ async def _write(node: Shared, parts: AsyncIterator[bytes]) -> tuple[str, int]:
 
 
 async def bootstrap(
-    node: Shared, life: Life, request_id: str, cluster_id: str, min_voters: int, backup: Backup
+    node: NodeState, life: Life, request_id: str, cluster_id: str, min_voters: int, backup: Backup
 ) -> tuple[str, RestoreRecord]:
     """Makes this Idle member the only voter of a new cluster that begins with the backup: its effective id, and what
     was restored. The same request gets the same answer. Raises RequestError."""
-    async with node.restoring:
+    async with node.admin.restoring:
         if node.directory.identity.bootstrap is None:
             await _bootstrap(node, life, request_id, cluster_id, min_voters, backup)
         identity = node.directory.identity
@@ -112,8 +111,8 @@ async def bootstrap(
             why = "this member was bootstrapped by another request"
             raise RequestError("already_bootstrapped", why, retryable=False)
         while not plan.done and node.directory.identity.bootstrap == plan:
-            if node.broken is not None or node.stopping:
-                refused = stopping() if node.broken is None else node.broken.refusal
+            if node.participation.disabled is not None or node.stopping:
+                refused = stopping() if node.participation.disabled is None else node.participation.disabled.refusal
                 refused.outcome = "unknown"  # the identity already names the new cluster
                 raise refused
             with suppress(TimeoutError):
@@ -122,11 +121,11 @@ async def bootstrap(
 
 
 async def _bootstrap(
-    node: Shared, life: Life, request_id: str, cluster_id: str, min_voters: int, backup: Backup
+    node: NodeState, life: Life, request_id: str, cluster_id: str, min_voters: int, backup: Backup
 ) -> None:
     """Until the member's identity says so, and its new start has begun."""
     _check_idle(node)
-    if node.received != backup.digest:
+    if node.admin.received_digest != backup.digest:
         why = f"this member has no backup {backup.digest}: send it first, with PUT /admin/backups/{backup.digest}"
         raise RequestError("no_such_backup", why)
     identity, settings = node.directory.identity, node.settings
@@ -139,7 +138,7 @@ async def _bootstrap(
         "bootstrap": BootstrapRecord(request_id, cluster_id, min_voters, restored=record),
         "access_at": made.access_at,
     }
-    async with node.life:
+    async with node.admin.lifecycle:
         if node.stopping:
             raise stopping()
         driver = node.driver
@@ -149,17 +148,17 @@ async def _bootstrap(
             await driver.begin_log()
         except storage_errors.OutOfSpace:
             raise RequestError("out_of_space", "the disk is full: there is no room for a log") from None
-        with auth_gate.joining(node):
-            if not await node.amend_identity(identity, **changes):
+        with node.auth.joining():
+            if not await node.identity_writer.update(identity, **changes):
                 return  # a cluster has added this member meanwhile, or somebody has reset or bootstrapped it
             await life.end_work()
             node.transport.drop_all()
-            node.driver, node.access_at = None, made.access_at
+            node.driver, node.auth.switched_at = None, made.access_at
         life.begin()
     log.info("cluster_restored", cluster_id=node.cluster_id, revision=made.revision, keys=made.keys)
 
 
-async def _prepare(node: Shared, configuration: Configuration, backup: Backup) -> Restored:
+async def _prepare(node: NodeState, configuration: Configuration, backup: Backup) -> Restored:
     """Raises RequestError; where the backup itself is at fault, it can be used for another try."""
 
     def prepare() -> Restored:
@@ -175,7 +174,7 @@ async def _prepare(node: Shared, configuration: Configuration, backup: Backup) -
     except (WrongState, CannotApply, CannotRestore) as e:
         raise RequestError("bad_backup", f"the backup cannot be restored: {e}", retryable=False) from None
     except BaseException as e:
-        node.received = ""
+        node.admin.received_digest = ""
         await _discard(node)
         if isinstance(e, OutOfSpace):
             why = f"there was no room for the restored state: {e}. Send the backup again when there is"
@@ -183,14 +182,14 @@ async def _prepare(node: Shared, configuration: Configuration, backup: Backup) -
         if isinstance(e, OSError):
             raise disk_error("the backup could not be restored", e) from e
         raise
-    node.received = ""
+    node.admin.received_digest = ""
     return made
 
 
-def _check_idle(node: Shared) -> None:
+def _check_idle(node: NodeState) -> None:
     """Raises RequestError."""
-    if node.broken is not None:
-        raise node.broken.refusal
+    if node.participation.disabled is not None:
+        raise node.participation.disabled.refusal
     if node.cluster_id is not None:
         why = f"this member belongs to cluster {node.cluster_id} already: only an Idle member takes a backup"
         raise RequestError("not_idle", why, retryable=False)
@@ -202,7 +201,7 @@ def _starting() -> RequestError:
     return RequestError("replaying", "this member is still starting: try again shortly")
 
 
-async def _check_room(node: Shared, size_bytes: int) -> None:
+async def _check_room(node: NodeState, size_bytes: int) -> None:
     """The backup becomes a snapshot, beside which there is the working state. Raises RequestError."""
     need, free = 2 * size_bytes + node.settings.low_space_bytes, await asyncio.to_thread(node.directory.free_bytes)
     if free < need:
@@ -212,6 +211,6 @@ async def _check_room(node: Shared, size_bytes: int) -> None:
         raise RequestError("out_of_space", why, retryable=False)
 
 
-async def _discard(node: Shared) -> None:
+async def _discard(node: NodeState) -> None:
     with suppress(OSError):  # the next start does it
         await asyncio.to_thread(restore_staging.discard, node.directory)

@@ -1,0 +1,89 @@
+"""Changes the identity file of a running member, one change at a time, so that none undoes another."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import msgspec
+
+from oarlock.logs import log
+from oarlock.runtime.errors import Disabled, RequestError, disk_error
+from oarlock.storage.directory import DataDirectory
+from oarlock.storage.identity import Identity
+
+
+class IdentityWriter:
+    """Code that replaces the identity by other means must hold `lock`."""
+
+    def __init__(self, directory: DataDirectory, scope: str) -> None:
+        self._directory, self._scope = directory, scope
+        self.lock = asyncio.Lock()
+        self._saving_divergence: asyncio.Task[None] | None = None
+        self._saving_alike: asyncio.Task[None] | None = None
+
+    async def update(self, expected: Identity | None = None, /, **changes: object) -> bool:
+        """The change is durable when this returns. Raises RequestError if the disk fails.
+
+        Returns False, and changes nothing, if the identity is no longer `expected`.
+        """
+        try:
+            return await self.write(expected, **changes)
+        except OSError as error:
+            raise disk_error("the identity could not be written", error) from error
+
+    async def write(self, expected: Identity | None = None, /, **changes: object) -> bool:
+        """Like `update`, but raises OSError."""
+        async with self.lock:
+            identity = self._directory.identity
+            if expected is not None and identity != expected:
+                return False
+            changed = msgspec.structs.replace(identity, **changes)
+            if identity.cluster_id is None and changed.cluster_id is not None:  # by a join, bootstrap or restore
+                changed = msgspec.structs.replace(changed, scope=self._scope or None)
+            if changed != identity:
+                await asyncio.to_thread(self._directory.save, changed)
+            return True
+
+    def save_divergence(self, disabled: Disabled | None) -> None:
+        """Records in the background that the state has diverged, which the next start could not see (rule 26).
+
+        Housekeeping calls this again until it has succeeded.
+        """
+        saved = self._directory.identity.diverged is not None
+        if disabled is not None and disabled.lasting and not saved and _is_idle(self._saving_divergence):
+            self._saving_divergence = asyncio.create_task(self._save_divergence(disabled.why))
+
+    def save_states_alike(self, alike: bool | None) -> None:
+        """Records in the background whether all states agreed, for when the data is quarantined (rule 26).
+
+        Housekeeping calls this again until it has succeeded.
+        """
+        if self._directory.identity.states_alike is not alike and _is_idle(self._saving_alike):
+            self._saving_alike = asyncio.create_task(self._save_states_alike(alike))
+
+    async def finish(self) -> None:
+        """Waits for the background writes. A reset must do so, or one of them would bring the old node ID back."""
+        for task in (self._saving_divergence, self._saving_alike):
+            if task is not None:
+                await task
+
+    async def _save_states_alike(self, alike: bool | None) -> None:
+        with contextlib.suppress(RequestError):
+            await self.update(states_alike=alike)
+
+    async def _save_divergence(self, why: str) -> None:
+        with contextlib.suppress(OSError):  # If the disk is still full, the update below reports it.
+            await asyncio.to_thread(self._directory.ballast.release)  # The member will write nothing else.
+        try:
+            await self.update(diverged=why)
+        except RequestError as error:
+            log.error(
+                "divergence_not_saved",
+                why=error.message,
+                remedy="do not restart this member before it is saved: it would participate again",
+            )
+
+
+def _is_idle(task: asyncio.Task[None] | None) -> bool:
+    return task is None or task.done()
