@@ -33,7 +33,7 @@ from benchmarks.report.page import replace_table
 from tests.support.process_cluster import Cluster, MemberProcess, cluster
 from tools.ci import tiers
 
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 
 WATCHERS, LEASES, KEYS = 10_000, 10_000, 100_000
 PUTS = Case("put", 64)
@@ -288,7 +288,7 @@ async def tls(running: Cluster) -> AsyncIterator[Row]:
     plain = running.members[await running.leader()]
     await puts_a_second(plain.client_url)
     with tempfile.TemporaryDirectory(dir=DATA) as root:
-        files = Authority(pathlib.Path(root), datetime.datetime.now(datetime.UTC)).issue("all", ["127.0.0.1"])
+        files = DevCa(pathlib.Path(root), datetime.datetime.now(datetime.UTC)).issue("all", ["127.0.0.1"])
         options = ["--tls-cert", str(files.certificate), "--tls-key", str(files.key), "--tls-ca", str(files.authority)]
         async with cluster(
             pathlib.Path(root), *NAMES[:3], options=options, python=plain.python, ca_file=files.authority

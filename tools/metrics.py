@@ -19,7 +19,7 @@ from tests.support.in_process_member import running_member
 
 from oarlock import Machine, command
 from oarlock.api.metrics import MemberCollector
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.tls import read_credentials
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics
@@ -192,7 +192,7 @@ class _Any(Machine):
 async def of_a_member(directory: Path) -> list[Metric]:
     """With TLS, and a state machine of its user's: then it has them all."""
     async with running_member(directory / "data", machine=TypedMachine(_Any)) as member:
-        files = Authority(directory, datetime.datetime.now(datetime.UTC)).issue("m1", ["127.0.0.1"])
+        files = DevCa(directory, datetime.datetime.now(datetime.UTC)).issue("m1", ["127.0.0.1"])
         member.node.credentials = read_credentials(files)
         return [*MemberCollector(member.node, member.counts).collect(), *ProcessCollector(registry=None).collect()]
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 VALUE = "x" * 256
 STEP = 7919
 FIRST = "os.time() * 104729"  # in Lua
-MOST_KEYS = 1_000_000  # of six digits
+MAX_KEYS = 1_000_000  # of six digits
 
 
 @dataclass(frozen=True)

@@ -66,8 +66,12 @@ def compare(name: str, ours: float, theirs: float | None, told: Callable[[float]
         return Row(name, told(ours), "", "", str(target or ""))
     ratio = ours / theirs
     return Row(
-        *(name, told(ours), told(theirs), f"{ratio:.2f}x"),
-        *(str(target or ""), target is None or target.holds(ratio)),
+        name=name,
+        ours=told(ours),
+        theirs=told(theirs),
+        found=f"{ratio:.2f}x",
+        target=str(target or ""),
+        holds=target is None or target.holds(ratio),
     )
 
 

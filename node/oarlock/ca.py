@@ -23,7 +23,7 @@ MAX_COMMON_NAME_BYTES = 64  # RFC 5280
 MAX_INTERMEDIATES = 10  # in one chain
 
 
-class Pair(NamedTuple):
+class KeyPair(NamedTuple):
     """A certificate, and the key that belongs to it."""
 
     certificate: bytes
@@ -34,7 +34,7 @@ class Pair(NamedTuple):
 
 
 @lru_cache(maxsize=4096)
-def belongs(pair: Pair) -> bool:
+def key_matches(pair: KeyPair) -> bool:
     """Is the key the certificate's? False too where one of them cannot be read."""
     try:
         certificate = loaded(pair.certificate)[0]
@@ -44,12 +44,14 @@ def belongs(pair: Pair) -> bool:
 
 
 @lru_cache(maxsize=4096)
-def signs(pair: Pair) -> bool:
+def signs(pair: KeyPair) -> bool:
     """Can `issue` sign with it?"""
-    return belongs(pair) and isinstance(serialization.load_pem_private_key(pair.key, None), ec.EllipticCurvePrivateKey)
+    return key_matches(pair) and isinstance(
+        serialization.load_pem_private_key(pair.key, None), ec.EllipticCurvePrivateKey
+    )
 
 
-def vouched_for(certificate: bytes, authorities: bytes) -> bool:
+def is_signed_by_any(certificate: bytes, authorities: bytes) -> bool:
     """Does a chain lead from the first certificate of one file, over its others, to one of the other file?"""
     return chain_expiry(certificate, authorities) is not None
 
@@ -83,7 +85,7 @@ def _has_signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
     return True
 
 
-def new_authority(name: str, now: datetime.datetime, days: float) -> Pair:
+def new_ca(name: str, now: datetime.datetime, days: float) -> KeyPair:
     """It signs its own certificate, and those of others, but no further authority."""
     key, subject = ec.generate_private_key(ec.SECP256R1()), _named(name)
     made = (
@@ -94,7 +96,7 @@ def new_authority(name: str, now: datetime.datetime, days: float) -> Pair:
     return _signed(made, key, key)
 
 
-def issue(authority: Pair, name: str, hosts: Sequence[str], now: datetime.datetime, days: float) -> Pair:
+def issue(authority: KeyPair, name: str, hosts: Sequence[str], now: datetime.datetime, days: float) -> KeyPair:
     """For members: as a server, and as a client of the others."""
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     signer = serialization.load_pem_private_key(authority.key, None)
@@ -132,10 +134,12 @@ def _begin(
     )
 
 
-def _signed(made: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey) -> Pair:
+def _signed(
+    made: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey
+) -> KeyPair:
     encoding, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
     certificate = made.sign(signer, hashes.SHA256()).public_bytes(encoding)
-    return Pair(certificate, key.private_bytes(encoding, form, serialization.NoEncryption()))
+    return KeyPair(certificate, key.private_bytes(encoding, form, serialization.NoEncryption()))
 
 
 def _named(name: str) -> x509.Name:

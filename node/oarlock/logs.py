@@ -15,7 +15,7 @@ _logger = logging.getLogger("oarlock")
 _PLAIN = structlog.processors.KeyValueRenderer()
 
 
-class Log:
+class EventLogger:
     def debug(self, event: str, **values: Any) -> None:
         _write("debug", event, values)
 
@@ -45,4 +45,4 @@ def _write(level: str, event: str, values: dict[str, Any]) -> None:
     _logger.log(logging.getLevelNamesMapping()[level.upper()], "%s", said, exc_info=exc_info)
 
 
-log = Log()
+log = EventLogger()

@@ -71,7 +71,7 @@ class TlsPem(NamedTuple):
         return "TlsPem(...)"  # The key must not appear in a log or a traceback.
 
 
-class Shown(NamedTuple):
+class CertificateInfo(NamedTuple):
     """What a certificate says of itself."""
 
     names: tuple[str, ...]
@@ -88,7 +88,7 @@ class Credentials(NamedTuple):
     to_clients: ssl.SSLContext  # as a server
     to_openers: ssl.SSLContext  # as a server for other members, who show a certificate too
     to_members: ssl.SSLContext  # as a client of theirs
-    shown: Shown
+    shown: CertificateInfo
     authorities: tuple[str, ...]  # ids of those whose certificates are trusted
     problems: tuple[str, ...] = ()  # why clients or members would reject the certificate (tls_checks.py)
 
@@ -154,7 +154,7 @@ def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
         context.load_cert_chain(certificate_path, key_path, password=b"")
 
 
-class Following(ssl.SSLContext):
+class ReloadingTrust(ssl.SSLContext):
     """Trusts whom a file names, also whom it names later: it is looked at before each connection. So a program that
     runs for years hears of a new authority. Whom it has trusted it goes on to trust."""
 
@@ -181,7 +181,7 @@ def trusting(authority: Path | None) -> ssl.SSLContext:
     """For a client. Without a file it trusts whom the system trusts. Raises TlsError."""
     if authority is None:
         return _configured(ssl.create_default_context())
-    context = Following(ssl.PROTOCOL_TLS_CLIENT)
+    context = ReloadingTrust(ssl.PROTOCOL_TLS_CLIENT)
     with _loading(authority):
         context.file, context.seen = authority.absolute(), _stamp(authority)
         _trust(context, pem_files.certificates(pem_files.read(authority, allow_pipe=True), authority))
@@ -195,14 +195,14 @@ def trusted(ca_file: str | None = None) -> ssl.SSLContext:
     return trusting(Path(file) if file else None)
 
 
-def read_shown(path: Path) -> Shown:
+def read_shown(path: Path) -> CertificateInfo:
     """Of the first certificate in a file. Raises TlsError."""
     return _first_shown(pem_files.certificates(pem_files.read(path), path), path)
 
 
-def _first_shown(pem: bytes, path: Path) -> Shown:
+def _first_shown(pem: bytes, path: Path) -> CertificateInfo:
     try:
-        return shown_by(pem)[0]
+        return certificate_infos(pem)[0]
     except ValueError as e:
         raise TlsError(f"{path} contains a certificate that is damaged or not valid X.509: {e}") from None
 
@@ -225,12 +225,12 @@ def loaded(pem: bytes) -> list[x509.Certificate]:
 
 
 @lru_cache(maxsize=4096)
-def shown_by(pem: bytes) -> tuple[Shown, ...]:
+def certificate_infos(pem: bytes) -> tuple[CertificateInfo, ...]:
     """By each certificate in it, one at least. Raises ValueError."""
     return tuple(map(_shown, loaded(pem)))
 
 
-def _shown(certificate: x509.Certificate) -> Shown:
+def _shown(certificate: x509.Certificate) -> CertificateInfo:
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import Encoding
 
@@ -238,9 +238,9 @@ def _shown(certificate: x509.Certificate) -> Shown:
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
-        return Shown((), until, own)
+        return CertificateInfo((), until, own)
     names = [*found.get_values_for_type(x509.DNSName), *map(str, found.get_values_for_type(x509.IPAddress))]
-    return Shown(tuple(names), until, own)
+    return CertificateInfo(tuple(names), until, own)
 
 
 def names_of(peer_certificate: Mapping[str, Any]) -> tuple[str, ...]:

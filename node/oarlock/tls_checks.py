@@ -16,18 +16,18 @@ from typing import Final, NamedTuple
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from oarlock.ca import vouched_for
+from oarlock.ca import is_signed_by_any
 from oarlock.tls import (
     TlsError,
     TlsFiles,
     TlsPem,
+    certificate_infos,
     client_context,
     credentials_of,
     is_for,
     load_pair,
     loaded,
     server_context,
-    shown_by,
 )
 
 EXPIRED: Final = "expired"
@@ -67,7 +67,7 @@ def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
             f"{subject} lacks the extended key usage clientAuth, which members need to connect to each other;"
             " issue it with both serverAuth and clientAuth"
         )
-    found |= _name_problems(subject, certificate, shown_by(pem.certificate)[0].names, hosts)
+    found |= _name_problems(subject, certificate, certificate_infos(pem.certificate)[0].names, hosts)
     if "serverAuth" in missing:
         return found
     if error := _rejection(pem, check_dates=False):
@@ -116,7 +116,7 @@ def _trust_problem(files: TlsFiles, pem: TlsPem, error: ssl.SSLError) -> dict[st
     if code == _SELF_SIGNED:
         renewed = False
         with contextlib.suppress(ValueError):
-            renewed = vouched_for(pem.certificate, pem.authority)
+            renewed = is_signed_by_any(pem.certificate, pem.authority)
         return {SELF_RENEWED if renewed else "trust": f"{failed}; add the certificate itself to the CA file"}
     remedy = "the CA file must contain its CA, and the certificate file must contain any intermediate certificates"
     return {"trust": f"{failed}; {remedy}"}

@@ -12,10 +12,19 @@ from rich.console import Console, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from oarlock.cli.command_base import Command
+from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.formats import table
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import FAILED, USAGE, CommandError, Output, say, show, show_change, stdout_is_terminal
+from oarlock.cli.output import (
+    FAILED,
+    USAGE,
+    CommandError,
+    Output,
+    print_change,
+    print_note,
+    print_result,
+    stdout_is_terminal,
+)
 from oarlock.cli.redaction import redacted
 from oarlock.stdio import printable
 from oarlock.version import __version__
@@ -26,7 +35,7 @@ from oarlock_kubectl.global_flags import HELP, RootWithGlobalFlags
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.list_backups import backups
 from oarlock_kubectl.observe import TOKEN_FILE, find, own_url, read
-from oarlock_kubectl.observed import Seen
+from oarlock_kubectl.observed import ObservedCluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import detach, recover
 from oarlock_kubectl.render import members, members_rows, summary, tree
@@ -63,7 +72,7 @@ def root(
     """Look after RaftClusters: what they do, what they wait for, and what is wrong."""
 
 
-@app.command("status", cls=Command)
+@app.command("status", cls=OutputCommand)
 def status(
     name: NameArgument = None,
     watch: Annotated[bool, typer.Option("--watch", "-w", help="Look again every few seconds, until Ctrl-C.")] = False,
@@ -85,7 +94,7 @@ def status(
     kubectl = connect(namespace, context, kubeconfig)
     seen = read(kubectl, name)
     if not watch:
-        show(json.dumps(summary(seen), indent=2)) if output is Output.JSON else _show_tree(seen)
+        print_result(json.dumps(summary(seen), indent=2)) if output is Output.JSON else _show_tree(seen)
         return
     if output is Output.JSON or not stdout_is_terminal():
         _follow(kubectl, seen, output)
@@ -99,11 +108,11 @@ def _console() -> Console:
     return Console(markup=False, emoji=False, highlight=False, width=None if stdout_is_terminal() else PIPED_WIDTH)
 
 
-def _show_tree(seen: Seen) -> None:
+def _show_tree(seen: ObservedCluster) -> None:
     console = _console()
     with console.capture() as text:
         console.print(tree(seen), end="")
-    show(text.get().rstrip("\n"))
+    print_result(text.get().rstrip("\n"))
 
 
 def _look(kubectl: Kubectl, name: str) -> RenderableType:
@@ -114,20 +123,20 @@ def _look(kubectl: Kubectl, name: str) -> RenderableType:
         return Text(printable(redacted(str(e))))
 
 
-def _follow(kubectl: Kubectl, seen: Seen, output: Output) -> None:
+def _follow(kubectl: Kubectl, seen: ObservedCluster, output: Output) -> None:
     """For a pipe: everything once, then again when it has changed."""
     last = None
     while True:
         told = summary(seen)
         now = {**told, "operator_renewed": None, "members": [{**one, "free_bytes": None} for one in told["members"]]}
         if now != last:
-            show(json.dumps(told)) if output is Output.JSON else _show_tree(seen)
+            print_result(json.dumps(told)) if output is Output.JSON else _show_tree(seen)
         last = now
         time.sleep(PAUSE_SECONDS)
         seen = read(kubectl, seen.name)
 
 
-@app.command("members", cls=Command)
+@app.command("members", cls=OutputCommand)
 def list_members(
     name: NameArgument = None,
     namespace: NamespaceOption = None,
@@ -145,11 +154,11 @@ def list_members(
     if seen.configuration is None:
         raise CommandError(f"no member of {seen.name} says who takes part: kubectl raft doctor {seen.name}")
     if seen.leader is None:
-        say("no member leads: this is what the one with the longest log has last heard")
-    show(json.dumps(members(seen), indent=2) if output is Output.JSON else table(members_rows(seen)))
+        print_note("no member leads: this is what the one with the longest log has last heard")
+    print_result(json.dumps(members(seen), indent=2) if output is Output.JSON else table(members_rows(seen)))
 
 
-@app.command("transfer", cls=Command)
+@app.command("transfer", cls=OutputCommand)
 def transfer(
     pod: Annotated[
         str,
@@ -180,11 +189,11 @@ def transfer(
     wait = f"--timeout={TRANSFER_SECONDS}"
     asked = ("member", "transfer", target, TOKEN_FILE, f"--peer={own_url(leader)}", wait)
     told = kubectl.member(leader["metadata"]["name"], *asked, changes=True, seconds=TRANSFER_SECONDS + 10)
-    say(f"{names.member_name(told['leader'])} leads in term {told['term']}")
-    show_change("", told, output)
+    print_note(f"{names.member_name(told['leader'])} leads in term {told['term']}")
+    print_change("", told, output)
 
 
-@app.command("pause", cls=Command)
+@app.command("pause", cls=OutputCommand)
 def pause(
     name: NameArgument = None,
     namespace: NamespaceOption = None,
@@ -199,11 +208,11 @@ def pause(
       kubectl raft pause three
     """
     cluster = _annotate(connect(namespace, context, kubeconfig), name, "=true")
-    say(f"{cluster} is paused, and nothing is repaired: kubectl raft resume {cluster} ends that")
-    show_change("", {"name": cluster, "paused": True}, output)
+    print_note(f"{cluster} is paused, and nothing is repaired: kubectl raft resume {cluster} ends that")
+    print_change("", {"name": cluster, "paused": True}, output)
 
 
-@app.command("resume", cls=Command)
+@app.command("resume", cls=OutputCommand)
 def resume(
     name: NameArgument = None,
     namespace: NamespaceOption = None,
@@ -218,8 +227,8 @@ def resume(
       kubectl raft resume three
     """
     cluster = _annotate(connect(namespace, context, kubeconfig), name, "-")
-    say(f"the operator manages {cluster} again")
-    show_change("", {"name": cluster, "paused": False}, output)
+    print_note(f"the operator manages {cluster} again")
+    print_change("", {"name": cluster, "paused": False}, output)
 
 
 def _annotate(kubectl: Kubectl, name: str | None, value: str) -> str:
@@ -229,14 +238,14 @@ def _annotate(kubectl: Kubectl, name: str | None, value: str) -> str:
     return cluster
 
 
-app.command("recover", cls=Command)(recover)
-app.command("detach", cls=Command)(detach)
-app.command("backup", cls=Command)(backup)
-app.command("backups", cls=Command)(backups)
-app.command("restore", cls=Command)(restore)
+app.command("recover", cls=OutputCommand)(recover)
+app.command("detach", cls=OutputCommand)(detach)
+app.command("backup", cls=OutputCommand)(backup)
+app.command("backups", cls=OutputCommand)(backups)
+app.command("restore", cls=OutputCommand)(restore)
 
 
-@app.command("doctor", cls=Command)
+@app.command("doctor", cls=OutputCommand)
 def doctor(
     name: NameArgument = None,
     namespace: NamespaceOption = None,
@@ -255,11 +264,13 @@ def doctor(
     seen = read(connect(namespace, context, kubeconfig), name, around=True)
     found, unseen = examine(seen), sorted(set(seen.denied.values()))
     if output is Output.JSON:
-        show(json.dumps({"name": seen.name, "findings": [asdict(one) for one in found], "missing_rights": unseen}))
+        print_result(
+            json.dumps({"name": seen.name, "findings": [asdict(one) for one in found], "missing_rights": unseen})
+        )
     else:
-        show("\n\n".join(map(_written, found)) or f"{seen.name}: nothing is wrong, as far as can be seen")
+        print_result("\n\n".join(map(_written, found)) or f"{seen.name}: nothing is wrong, as far as can be seen")
         for one in unseen:
-            say(f"not examined: {one}")
+            print_note(f"not examined: {one}")
     if found:
         raise typer.Exit(FAILED)
 

@@ -9,8 +9,8 @@ from typing import Annotated, Any
 import typer
 
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
-from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, lacking
+from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note
+from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, missing_permission
 from oarlock_kubectl.observe import find
 from oarlock_kubectl.options import (
     ContextOption,
@@ -59,13 +59,13 @@ def backup(
         asked = _like_schedule(kubectl, cluster, schedule)
     made = kubectl.create(asked)["metadata"]["name"]
     told = wait(lambda: kubectl.get(BACKUPS, made).items, made, timeout)
-    show_change(told["location"], {"name": made, **told}, output)
+    print_change(told["location"], {"name": made, **told}, output)
 
 
 def _like_schedule(kubectl: Kubectl, cluster: str, schedule: str) -> dict[str, Any]:
     found = kubectl.get(SCHEDULES, *([schedule] if schedule else []))
     if found.denied:
-        raise lacking(found.denied)
+        raise missing_permission(found.denied)
     asked = order(cluster, destination(found.items, cluster))
     asked["spec"] |= next(taking(one["spec"]) for one in found.items if one["spec"]["cluster"]["name"] == cluster)
     return asked
@@ -121,7 +121,7 @@ def wait(
                 raise CommandError(f"the backup has failed. {one['reason']}: {one['message']}", reason="backup_failed")
             if one["message"] != said:
                 said = one["message"]
-                say(f"{name}: {said}")
+                print_note(f"{name}: {said}")
         if monotonic() > deadline:
             sent = status.get("transferredBytes", 0) / 2**20
             text = f"{name} goes on without this command, and has sent {sent:.0f} MiB: kubectl get raftbackup {name}"
@@ -134,7 +134,7 @@ def _status(look: Callable[[], Sequence[Manifest]], name: str) -> Manifest:
     try:
         found = look()
     except CommandError as e:
-        say(f"{e}; the backup goes on")
+        print_note(f"{e}; the backup goes on")
         return {}
     if not found:
         raise CommandError(f"RaftBackup {name} was deleted before its end", UNKNOWN)

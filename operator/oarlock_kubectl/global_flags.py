@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from contextvars import ContextVar
 from typing import Any
 
-from oarlock.cli.command_base import Root
+from oarlock.cli.command_base import RootGroup
 
 WITH_VALUE = (
     *("--as", "--as-group", "--as-uid", "--as-user-extra", "--user", "--token", "--client-certificate", "--client-key"),
@@ -28,7 +28,7 @@ _UNIT_SECONDS = {"": 1.0, "s": 1.0, "ms": 0.001, "m": 60.0, "h": 3600.0}
 GIVEN: ContextVar[tuple[str, ...]] = ContextVar("global_flags", default=())
 
 
-class RootWithGlobalFlags(Root):
+class RootWithGlobalFlags(RootGroup):
     """Moves the global flags from the arguments to `GIVEN`."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:

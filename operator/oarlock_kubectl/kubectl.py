@@ -3,7 +3,7 @@
 Rules of this module:
 * It is the only one here that starts processes. Each ends by itself, or after `seconds`. Only a login has no limit.
 * It never adds `--request-timeout` to a request, because that flag turns off kubectl's in-cluster configuration.
-* A right that is missing for one kind of object hides that kind alone: `Found.denied` names it.
+* A right that is missing for one kind of object hides that kind alone: `FoundObjects.denied` names it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _FORBIDDEN = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class KubectlResult:
     """What a command left behind."""
 
     code: int
@@ -42,7 +42,7 @@ class Done:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class FoundObjects:
     """Objects, and by kind (plural, as in `pods`) the rights that were missing to read others."""
 
     items: tuple[Manifest, ...]
@@ -72,7 +72,7 @@ class Kubectl:
         subprocess.run(command, stdout=subprocess.DEVNULL)
         return time.monotonic() - start
 
-    def run(self, *arguments: str, given: str = "", seconds: float = GET_SECONDS) -> Done:
+    def run(self, *arguments: str, given: str = "", seconds: float = GET_SECONDS) -> KubectlResult:
         """Raises CommandError where there is no kubectl, or where it does not end."""
         command = ["kubectl", *arguments[:1], *self.options, *arguments[1:]]
         seconds += self.extra_seconds
@@ -87,9 +87,9 @@ class Kubectl:
         except subprocess.TimeoutExpired:
             text = f"kubectl {arguments[0]} has not answered in {seconds:.0f} s"
             raise CommandError(text, UNKNOWN, reason="no_answer") from None
-        return Done(done.returncode, done.stdout, done.stderr)
+        return KubectlResult(done.returncode, done.stdout, done.stderr)
 
-    def get(self, *arguments: str) -> Found:
+    def get(self, *arguments: str) -> FoundObjects:
         """Raises CommandError, but not for a missing right."""
         asked = ("get", "-o", "json", "--ignore-not-found", *arguments)
         try:
@@ -102,9 +102,9 @@ class Kubectl:
             done = self.run(*asked, seconds=GET_SECONDS)
         denied = denials(done.errors)
         if done.code and not denied:
-            raise refusal(done)
+            raise kubectl_error(done)
         body = _printed(done) if done.output.strip() else {"items": []}
-        return Found(tuple(body.get("items", [body])), denied)
+        return FoundObjects(tuple(body.get("items", [body])), denied)
 
     def now(self) -> datetime:
         """By the API server's clock, which dates what is read; by this machine's where the server does not say."""
@@ -116,13 +116,13 @@ class Kubectl:
         """Raises CommandError."""
         done = self.run(*arguments)
         if done.code:
-            raise refusal(done)
+            raise kubectl_error(done)
 
     def create(self, manifest: Manifest, *options: str) -> Manifest:
         """The object as it was made. Raises CommandError."""
         done = self.run("create", "-f", "-", "-o", "json", *options, given=json.dumps(manifest))
         if done.code:
-            raise refusal(done, FAILED if "--dry-run=server" in options else UNKNOWN)
+            raise kubectl_error(done, FAILED if "--dry-run=server" in options else UNKNOWN)
         made: Manifest = _printed(done, UNKNOWN)
         return made
 
@@ -130,7 +130,7 @@ class Kubectl:
         """The JSON that the command `oarlock` gives in this pod. Raises CommandError, with the command's exit code."""
         done = self.run("exec", pod, "-c", "oarlock", "--", "oarlock", *arguments, "--json", seconds=seconds)
         if done.code:
-            raise told(done) or refusal(done, UNKNOWN if changes else FAILED)
+            raise told(done) or kubectl_error(done, UNKNOWN if changes else FAILED)
         try:
             return json.loads(done.output)
         except ValueError:
@@ -140,7 +140,7 @@ class Kubectl:
 # -- what kubectl says: pure -------------------------------------------------------------------------------------------
 
 
-def _printed(done: Done, code: int = FAILED) -> Any:
+def _printed(done: KubectlResult, code: int = FAILED) -> Any:
     """Returns the JSON that kubectl printed. Raises CommandError with `code`, for example if a wrapper added a line."""
     try:
         return json.loads(done.output)
@@ -159,12 +159,12 @@ def denials(errors: str) -> dict[str, str]:
     return found
 
 
-def lacking(rights: Mapping[str, str]) -> CommandError:
+def missing_permission(rights: Mapping[str, str]) -> CommandError:
     text = f"{'; '.join(rights.values())}: docs/kubectl.md has the Role that permits it"
     return CommandError(text, reason="forbidden")
 
 
-def told(done: Done) -> CommandError | None:
+def told(done: KubectlResult) -> CommandError | None:
     """The error of an `oarlock` command in a pod: its last line is JSON, before kubectl's own."""
     for line in done.errors.splitlines():
         if line.startswith("{"):
@@ -178,10 +178,10 @@ def told(done: Done) -> CommandError | None:
     return None
 
 
-def refusal(done: Done, code: int = FAILED) -> CommandError:
+def kubectl_error(done: KubectlResult, code: int = FAILED) -> CommandError:
     """Why kubectl failed, in one sentence, and what helps. `code`: unless it certainly did nothing."""
     if rights := denials(done.errors):
-        return lacking(rights)
+        return missing_permission(rights)
     lines = [line for line in done.errors.splitlines() if line.strip() and not re.match(r"[EWI]\d{4} ", line)]
     said = re.sub(r"^(error|Error from server)(: | \((\w+)\): )", "", lines[-1]) if lines else "it says no more"
     if unknown := re.search(r'have a resource type "([^"]+)"', said):

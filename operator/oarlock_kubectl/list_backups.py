@@ -11,12 +11,12 @@ import typer
 from oarlock.cli.formats import table
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import Output, say, show
+from oarlock.cli.output import Output, print_note, print_result
 from oarlock_kubectl import store_options
-from oarlock_kubectl.listing_pod import Lister
+from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect
 from oarlock_kubectl.restore.latest_backup import is_of, origin
-from oarlock_operator.backups.catalog import Entry
+from oarlock_operator.backups.catalog import CatalogEntry
 
 HEADINGS = ("TAKEN", "CLUSTER", "CLUSTER ID", "REVISION", "SIZE", "STATE", "LOCATION")
 
@@ -49,27 +49,27 @@ def backups(
     """
     source = argument_text(source, "--from")
     place = store_options.located(source, store_options.s3_settings(endpoint, region, credentials, hosted), root=True)
-    lister = Lister(connect(namespace, context, kubeconfig), time.monotonic() + timeout, image, overrides)
+    lister = ListingPod(connect(namespace, context, kubeconfig), time.monotonic() + timeout, image, overrides)
     entries = [one for one in lister.list({**place, "serviceAccountName": account}).entries if not of or is_of(one, of)]
     entries.sort(key=lambda one: one.taken.taken_at if one.taken else "")
     if output is Output.JSON:
-        show(json.dumps([_described(source, one) for one in entries]))
+        print_result(json.dumps([_described(source, one) for one in entries]))
     elif entries:
-        show(table([HEADINGS, *(_row(source, one) for one in entries)]))
+        print_result(table([HEADINGS, *(_row(source, one) for one in entries)]))
     else:
-        say(f"{source} has no backups{f' of {of}' if of else ''}")
+        print_note(f"{source} has no backups{f' of {of}' if of else ''}")
     if unreadable := [one for one in entries if one.state == "Unreadable"]:
-        say(f"{len(unreadable)} could not be read, such as {unreadable[-1].directory}: {unreadable[-1].problem}")
+        print_note(f"{len(unreadable)} could not be read, such as {unreadable[-1].directory}: {unreadable[-1].problem}")
 
 
-def _described(source: str, entry: Entry) -> dict[str, Any]:
+def _described(source: str, entry: CatalogEntry) -> dict[str, Any]:
     known = {"location": store_options.below(source, entry.directory), "state": entry.state, "problem": entry.problem}
     if (taken := entry.taken) is None:
         return known
     return known | taken.model_copy(update={"owner": taken.owned_by}).model_dump(mode="json")
 
 
-def _row(source: str, entry: Entry) -> tuple[object, ...]:
+def _row(source: str, entry: CatalogEntry) -> tuple[object, ...]:
     taken, last = entry.taken, (entry.state, store_options.below(source, entry.directory))
     if taken is None:
         return ("-", "-", "-", "-", "-", *last)

@@ -13,13 +13,13 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from oarlock.cli.output import USAGE, CommandError, say
-from oarlock_kubectl.kubectl import Kubectl, Manifest, lacking, refusal
+from oarlock.cli.output import USAGE, CommandError, print_note
+from oarlock_kubectl.kubectl import Kubectl, Manifest, kubectl_error, missing_permission
 from oarlock_kubectl.observe import OPERATOR
 from oarlock_operator.api.destination import Destination
 from oarlock_operator.backups import catalog, job_mounts
-from oarlock_operator.backups.catalog import Entry
-from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, Order, Outcome
+from oarlock_operator.backups.catalog import CatalogEntry
+from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, JobOrder, JobOutcome
 
 PAUSE_SECONDS, LOG_SECONDS = 1.0, 120.0
 CONTAINER = "backup"
@@ -27,19 +27,19 @@ NEVER_STARTS = ("CreateContainerConfigError", "InvalidImageName", "ErrImageNever
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class StoreListing:
     namespace: str  # in which the command works
-    entries: list[Entry]
+    entries: list[CatalogEntry]
 
 
 @dataclass(frozen=True, slots=True)
-class Lister:
+class ListingPod:
     kubectl: Kubectl
     end: float  # by the monotonic clock
     image: str = ""
     overrides: str = ""
 
-    def list(self, place: Mapping[str, Any]) -> Listing:
+    def list(self, place: Mapping[str, Any]) -> StoreListing:
         """`place` is a destination, and may have a `serviceAccountName`. Raises CommandError."""
         wanted = pod(place, self.image or self._operator_image(), self.end - time.monotonic())
         meta = self.kubectl.create(self._overridden(wanted))["metadata"]
@@ -49,9 +49,9 @@ class Lister:
         finally:
             self._delete(meta["name"])
         if log.code:
-            raise refusal(log)
+            raise kubectl_error(log)
         try:
-            return Listing(meta["namespace"], catalog.decode(log.output))
+            return StoreListing(meta["namespace"], catalog.decode(log.output))
         except ValueError:
             text = "the pod's log holds only part of the list: name a longer prefix, such as one cluster's directory"
             raise CommandError(text, reason="listing_failed") from None
@@ -71,7 +71,7 @@ class Lister:
         patch = ("patch", "--local", "-f", "-", "-o", "json", f"--patch={self.overrides}")
         done = self.kubectl.run(*patch, given=json.dumps(wanted))
         if done.code:
-            raise CommandError(f"--overrides is not a valid patch for a pod: {refusal(done)}", USAGE)
+            raise CommandError(f"--overrides is not a valid patch for a pod: {kubectl_error(done)}", USAGE)
         patched: Manifest = json.loads(done.output)
         return patched
 
@@ -81,7 +81,7 @@ class Lister:
         while True:
             found = self.kubectl.get("pods", name)
             if found.denied:
-                raise lacking(found.denied)
+                raise missing_permission(found.denied)
             if not found.items:
                 raise CommandError(
                     f"the pod {name} was deleted before it had listed the store", reason="listing_failed"
@@ -90,7 +90,7 @@ class Lister:
             if ended is not None:
                 return ended
             if why != said:
-                say(f"{name}: {why}")
+                print_note(f"{name}: {why}")
             said = why
             if time.monotonic() > self.end:
                 raise CommandError(f"the store was not listed in time ({why}): raise --timeout", reason="timeout")
@@ -100,7 +100,7 @@ class Lister:
         try:
             self.kubectl.change("delete", "pods", name, "--ignore-not-found", "--wait=false")
         except CommandError as e:
-            say(f"the pod {name} was not deleted: {e}")
+            print_note(f"the pod {name} was not deleted: {e}")
 
 
 def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
@@ -110,7 +110,7 @@ def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
     except ValidationError as e:
         first = e.errors()[0]
         raise CommandError(f"the store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
-    order = Order(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
+    order = JobOrder(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
     volumes, mounted, environment = job_mounts.of_store(destination, read_only=True)
     container = {
         "name": CONTAINER,
@@ -165,7 +165,7 @@ def _check(ended: Manifest) -> None:
         return
     message = ended.get("message") or ""
     try:
-        outcome = Outcome.model_validate_json(message)
+        outcome = JobOutcome.model_validate_json(message)
     except ValidationError:
         if "validation error for Order" in message:
             text = "the operator's image is too old to list a store: upgrade the operator, or use --operator-image"

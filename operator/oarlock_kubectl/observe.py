@@ -15,8 +15,8 @@ from pydantic import ValidationError
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin import StatusResponse
 from oarlock_kubectl.doctor.dependent_checks import without_cluster
-from oarlock_kubectl.kubectl import CLUSTERS, Found, Kubectl, Manifest, lacking
-from oarlock_kubectl.observed import EXEC, Around, Seen, is_ready, why_absent
+from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.observed import EXEC, ObservedCluster, OutsideNamespace, is_ready, why_absent
 from oarlock_operator import names
 from oarlock_operator.state.tls_stage import of_template
 
@@ -28,7 +28,7 @@ DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
 
 
-def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
+def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> ObservedCluster:
     """The cluster of this name, or the only one of the namespace. Raises CommandError."""
     label = f"{names.CLUSTER_LABEL}={name}" if name else names.CLUSTER_LABEL
     questions: list[Callable[[], Any]] = [
@@ -40,10 +40,10 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
     if around:
         questions += [lambda: read_around(kubectl), lambda: _dependents(kubectl, DEPENDENTS)]
     clusters, children, shared, now, *rest = together(questions)
-    dependents: Found = rest[1] if rest else Found(())
+    dependents: FoundObjects = rest[1] if rest else FoundObjects(())
     cluster = chosen(clusters, name, without_cluster(dependents.items))
     found, denied = (*children.items, *shared.items), {**children.denied, **shared.denied}
-    outside = Around()
+    outside = OutsideNamespace()
     if rest:
         outside, more = rest[0]
         others = set((cluster["spec"].get("auth") or {}).get("userNamespaces") or ()) - {
@@ -58,14 +58,14 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
     if not answers and any(why.reason == "forbidden" for why in silent.values()):
         denied[EXEC] = "you may not run commands in pods, so no member was asked"
     leases = [one for one in found if one["kind"] == "Lease" and one["metadata"]["name"] == names.lease(name)]
-    return Seen(
+    return ObservedCluster(
         cluster=cluster,
         now=now,
         pods=pods,
         claims=_of(found, "PersistentVolumeClaim", name),
         budgets=tuple(one for one in found if one["kind"] == "PodDisruptionBudget"),
         lease=leases[0] if leases else None,
-        answers=answers,
+        statuses=answers,
         silent={pod: str(why) for pod, why in silent.items()},
         denied=denied,
         around=outside,
@@ -73,7 +73,7 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Seen:
     )
 
 
-def _dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> Found:
+def _dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> FoundObjects:
     """Reads several kinds in one call if it can. A kind whose definition is not installed has no objects."""
     try:
         return kubectl.get(",".join(f"{plural}.{names.GROUP}" for plural in plurals), *options)
@@ -83,9 +83,9 @@ def _dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> Foun
     return _joined([_dependents(kubectl, [plural], *options) for plural in plurals if len(plurals) > 1])
 
 
-def _joined(found: Sequence[Found]) -> Found:
+def _joined(found: Sequence[FoundObjects]) -> FoundObjects:
     denied = {what: why for one in found for what, why in one.denied.items()}
-    return Found(tuple(item for one in found for item in one.items), denied)
+    return FoundObjects(tuple(item for one in found for item in one.items), denied)
 
 
 def find(kubectl: Kubectl, name: str | None) -> Manifest:
@@ -93,10 +93,10 @@ def find(kubectl: Kubectl, name: str | None) -> Manifest:
     return chosen(kubectl.get(CLUSTERS, *([name] if name else [])), name)
 
 
-def chosen(found: Found, name: str | None, orphans: Sequence[str] = ()) -> Manifest:
+def chosen(found: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -> Manifest:
     """Raises CommandError unless there is exactly one. `orphans` are objects that name a missing cluster."""
     if found.denied:
-        raise lacking(found.denied)
+        raise missing_permission(found.denied)
     if not found.items:
         which = f"no RaftCluster {name}" if name else "no RaftCluster"
         text = f"there is {which} in this namespace: choose another with -n; kubectl get raft -A lists them all"
@@ -109,7 +109,7 @@ def chosen(found: Found, name: str | None, orphans: Sequence[str] = ()) -> Manif
     return found.items[0]
 
 
-def read_around(kubectl: Kubectl) -> tuple[Around, dict[str, str]]:
+def read_around(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
     """Also what was denied, by what it would have told."""
     operators, definitions, nodes, heartbeats = together(
         [
@@ -130,7 +130,7 @@ def read_around(kubectl: Kubectl) -> tuple[Around, dict[str, str]]:
         if found.denied
     }
     definition = definitions.items[0] if definitions.items else None
-    return Around(operators.items, definition, nodes.items, heartbeats.items), denied
+    return OutsideNamespace(operators.items, definition, nodes.items, heartbeats.items), denied
 
 
 def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:

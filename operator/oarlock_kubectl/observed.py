@@ -24,7 +24,7 @@ LEASE_SECONDS, RELEASED_SECONDS = (
 
 
 @dataclass(frozen=True)
-class Around:
+class OutsideNamespace:
     """What lies outside of the cluster's namespace; only `doctor` reads it."""
 
     operators: tuple[Manifest, ...] = ()  # Deployments and pods
@@ -34,8 +34,8 @@ class Around:
 
 
 @dataclass(frozen=True)
-class Seen:
-    """`answers` are the members', by pod; `silent` says why a pod that runs gave none."""
+class ObservedCluster:
+    """`statuses` are the members', by pod; `silent` says why a pod that runs gave none."""
 
     cluster: Manifest
     now: datetime
@@ -43,10 +43,10 @@ class Seen:
     claims: tuple[Manifest, ...] = ()
     budgets: tuple[Manifest, ...] = ()  # of the whole namespace
     lease: Manifest | None = None
-    answers: Mapping[str, StatusResponse] = field(default_factory=dict)
+    statuses: Mapping[str, StatusResponse] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
     denied: Mapping[str, str] = field(default_factory=dict)  # by kind, as in `pods`
-    around: Around = field(default_factory=Around)
+    around: OutsideNamespace = field(default_factory=OutsideNamespace)
     dependents: tuple[Manifest, ...] = ()  # RaftBackups, schedules and RaftUsers of any cluster; only for `doctor`
 
     @property
@@ -97,13 +97,13 @@ class Seen:
     @cached_property
     def leader(self) -> StatusResponse | None:
         """Who leads in the highest term: another may not have heard of it yet."""
-        leading = [one for one in self.answers.values() if one.role is Role.LEADER]
+        leading = [one for one in self.statuses.values() if one.role is Role.LEADER]
         return max(leading, key=lambda one: one.term, default=None)
 
     @cached_property
     def configuration(self) -> ConfigurationModel | None:
         """The leader's; without one, that of the member with the longest log."""
-        told = [one for one in self.answers.values() if one.configuration is not None]
+        told = [one for one in self.statuses.values() if one.configuration is not None]
         best = self.leader or max(told, key=lambda one: (one.last_term, one.last_index), default=None)
         return best.configuration if best is not None else None
 
@@ -121,12 +121,12 @@ class Seen:
 
     def takes_part(self, node_id: str) -> bool:
         """Its process answers as this member, with a sound disk, and hears a leader."""
-        said = self.answers.get(names.member_name(node_id))
+        said = self.statuses.get(names.member_name(node_id))
         return said is not None and said.node_id == node_id and said.state in (State.PARTICIPATING, State.LAGGING)
 
     def places(self) -> Iterator[str]:
         """Pods that are there, or should be, or of which a member is known; by number."""
-        known = {names.member_name(one) for one in self.voters()} | set(self.answers)
+        known = {names.member_name(one) for one in self.voters()} | set(self.statuses)
         known |= {one["metadata"]["name"] for one in self.pods}
         if "pods" not in self.denied:
             known |= {names.pod(self.name, n) for n in range(self.replicas)}
@@ -140,9 +140,9 @@ def is_ready(thing: Manifest | None) -> bool:
     return any(one["type"] == "Ready" and one["status"] == "True" for one in conditions)
 
 
-def lag(seen: Seen, said: StatusResponse) -> int:
+def lag(seen: ObservedCluster, said: StatusResponse) -> int:
     """Log entries that the member has not applied, of those that are committed."""
-    committed = max((one.commit_index for one in seen.answers.values()), default=0)
+    committed = max((one.commit_index for one in seen.statuses.values()), default=0)
     return max(0, committed - said.applied_index)
 
 

@@ -16,7 +16,7 @@ import typer
 
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show_change
+from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note
 from oarlock.stdio import printable
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, Manifest
 from oarlock_kubectl.observe import find
@@ -56,7 +56,9 @@ def recover(
     """
     kubectl = connect(namespace, context, kubeconfig)
     cluster = find(kubectl, name)
-    follow = Follower(kubectl, cluster["metadata"]["name"], cluster["metadata"]["uid"], time.monotonic() + timeout)
+    follow = RecoveryTracker(
+        kubectl, cluster["metadata"]["name"], cluster["metadata"]["uid"], time.monotonic() + timeout
+    )
     if cancelling:
         _cancel(follow, cluster, output)
     else:
@@ -83,14 +85,14 @@ def detach(
     """
     kubectl = connect(namespace, context, kubeconfig)
     meta = find(kubectl, name)["metadata"]
-    follow = Follower(kubectl, meta["name"], meta["uid"], time.monotonic() + timeout)
+    follow = RecoveryTracker(kubectl, meta["name"], meta["uid"], time.monotonic() + timeout)
     if names.PAUSED_ANNOTATION not in (meta.get("annotations") or {}):
         follow.until(_is_identified)
     _request(follow, find(kubectl, meta["name"]), _not_a_copy, output, ask=not yes)
 
 
 def _request(
-    follow: Follower, cluster: Manifest, refusal: Callable[[Manifest], str], output: Output, *, ask: bool
+    follow: RecoveryTracker, cluster: Manifest, refusal: Callable[[Manifest], str], output: Output, *, ask: bool
 ) -> None:
     """Asks the operator for a recovery unless one is running, and waits for its end. Raises CommandError."""
     latch = _status(cluster).recovery
@@ -105,11 +107,11 @@ def _request(
     follow.annotate(None)
     assert done.recovery is not None, "it was waited for"
     if done.recovery.outcome != "Recovered":
-        say("enough members are back: nothing was recovered, and nothing is lost")
-    show_change(done.cluster_id, _told(done.recovery, done.cluster_id), output)
+        print_note("enough members are back: nothing was recovered, and nothing is lost")
+    print_change(done.cluster_id, _told(done.recovery, done.cluster_id), output)
 
 
-class Follower:
+class RecoveryTracker:
     """One RaftCluster, and what its operator says of it."""
 
     def __init__(self, kubectl: Kubectl, name: str, uid: str, end: float):
@@ -132,7 +134,7 @@ class Follower:
                 return status
             now = _condition(status, "Progressing")
             if now != self._said:
-                say(printable(now))
+                print_note(printable(now))
             self._said = now
             if time.monotonic() > self._end:
                 why = f"not done yet, and the operator goes on: {now} The same command follows it"
@@ -140,26 +142,26 @@ class Follower:
             time.sleep(PAUSE_SECONDS)
 
 
-def _cancel(follow: Follower, cluster: Manifest, output: Output) -> None:
+def _cancel(follow: RecoveryTracker, cluster: Manifest, output: Output) -> None:
     before = _status(cluster)
     follow.annotate(None)
     after = follow.until(lambda status: status.recovery is None)
     if before.recovery is not None and after.cluster_id not in ("", before.recovery.cluster_id):
         raise CommandError(f"it is too late: the cluster was recovered as {after.cluster_id}", reason="recovered")
-    say("nothing is recovered, and no member is frozen any more")
-    show_change("", {"name": follow.name, "cluster_id": after.cluster_id}, output)
+    print_note("nothing is recovered, and no member is frozen any more")
+    print_change("", {"name": follow.name, "cluster_id": after.cluster_id}, output)
 
 
 def _confirm(cluster: Manifest, *, ask: bool) -> None:
     """Shows the evidence, and what may be lost. Raises CommandError unless a person agrees."""
     name, status = cluster["metadata"]["name"], _status(cluster)
     if _reason(status, "Degraded") in (COPIED, RESTORED):
-        say(printable(_condition(status, "Degraded")))
-        say("the newest readable volume is kept, the others are moved to a quarantine, and revisions jump ahead")
+        print_note(printable(_condition(status, "Degraded")))
+        print_note("the newest readable volume is kept, the others are moved to a quarantine, and revisions jump ahead")
         question = f"Continue {name} as a new cluster with this data? This cannot be undone"
     else:
-        say(printable(_condition(status, "Available")))
-        say("writes that only lost members had will be lost")
+        print_note(printable(_condition(status, "Available")))
+        print_note("writes that only lost members had will be lost")
         question = f"Recover {name} from the members that are left? This cannot be undone"
     if not ask:
         return

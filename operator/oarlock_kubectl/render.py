@@ -11,13 +11,13 @@ from rich.tree import Tree
 
 from oarlock.stdio import printable
 from oarlock.wire.admin import Role
-from oarlock_kubectl.observed import EXEC, Manifest, Seen, lag, why_absent
+from oarlock_kubectl.observed import EXEC, Manifest, ObservedCluster, lag, why_absent
 from oarlock_operator import names
 
 COLOURS = {"Available": {"True": "green", "False": "bold red"}, "Degraded": {"True": "yellow"}}
 
 
-def summary(seen: Seen) -> dict[str, Any]:
+def summary(seen: ObservedCluster) -> dict[str, Any]:
     """What `status -o json` prints."""
     leader, operation, asked = seen.leader, seen.status.operation, EXEC not in seen.denied
     return {
@@ -41,9 +41,9 @@ def summary(seen: Seen) -> dict[str, Any]:
     }
 
 
-def member(seen: Seen, pod: str) -> dict[str, Any]:
+def member(seen: ObservedCluster, pod: str) -> dict[str, Any]:
     """One place of the cluster: the pod, who answers there, and on which disk."""
-    said, there, claim = seen.answers.get(pod), seen.pod(pod), seen.claim(pod)
+    said, there, claim = seen.statuses.get(pod), seen.pod(pod), seen.claim(pod)
     hidden = "pods" in seen.denied
     why = "" if hidden else why_absent(there)
     reason = said.reason if said else why or seen.silent.get(pod, "")
@@ -73,7 +73,7 @@ def member(seen: Seen, pod: str) -> dict[str, Any]:
     }
 
 
-def kind(seen: Seen, pod: str) -> str | None:
+def kind(seen: ObservedCluster, pod: str) -> str | None:
     """Voter, learner or leaving; None for who is no member."""
     now = seen.configuration
     if now is None:
@@ -102,7 +102,7 @@ def _size(count: int) -> str:
     return f"{count / 2**30:.3g}Gi" if count < 100 * 2**30 else f"{count / 2**30:.0f}Gi"
 
 
-def tolerated(seen: Seen) -> int | None:
+def tolerated(seen: ObservedCluster) -> int | None:
     """How many more voters may fail; None without a leader."""
     if seen.leader is None:
         return None
@@ -110,7 +110,7 @@ def tolerated(seen: Seen) -> int | None:
     return sum(seen.takes_part(one) for one in voters) - (len(voters) // 2 + 1)
 
 
-def blocked_by(seen: Seen) -> str:
+def blocked_by(seen: ObservedCluster) -> str:
     """Why nothing goes on, or what it waits for; empty where nothing is to be done."""
     if seen.paused:
         return f"the annotation {names.PAUSED_ANNOTATION}: kubectl raft resume {seen.name}"
@@ -128,7 +128,7 @@ def blocked_by(seen: Seen) -> str:
 # -- as a tree ---------------------------------------------------------------------------------------------------------
 
 
-def tree(seen: Seen) -> Tree:
+def tree(seen: ObservedCluster) -> Tree:
     told = summary(seen)
     root = Tree(_plain(_headline(seen, told)), guide_style="dim")
     root.add(_members(told["members"]))
@@ -149,10 +149,10 @@ def tree(seen: Seen) -> Tree:
     return root
 
 
-def _headline(seen: Seen, told: dict[str, Any]) -> str:
+def _headline(seen: ObservedCluster, told: dict[str, Any]) -> str:
     parts = [f"{seen.name} in namespace {seen.namespace}"]
     if told["leader"] is None:
-        parts.append("no leader" if seen.answers else "no member answers")
+        parts.append("no leader" if seen.statuses else "no member answers")
     else:
         parts.append(f"{told['leader']} leads in term {told['term']}")
         if (more := told["failures_tolerated"]) is not None:
@@ -175,7 +175,7 @@ def _members(members: list[dict[str, Any]]) -> Table:
     return table
 
 
-def members_rows(seen: Seen) -> list[tuple[str, ...]]:
+def members_rows(seen: ObservedCluster) -> list[tuple[str, ...]]:
     """What `members` prints: who takes part, by the ids that other commands and annotations want."""
     rows: list[tuple[str, ...]] = [("POD", "KIND", "LEADER", "NODE ID", "PEER URL")]
     for one in members(seen):
@@ -183,7 +183,7 @@ def members_rows(seen: Seen) -> list[tuple[str, ...]]:
     return rows
 
 
-def members(seen: Seen) -> list[dict[str, Any]]:
+def members(seen: ObservedCluster) -> list[dict[str, Any]]:
     now = seen.configuration
     if now is None:
         return []
@@ -212,7 +212,7 @@ def _stamp(moment: datetime | None) -> str | None:
     return moment.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ") if moment else None
 
 
-def _age(seen: Seen, since: datetime) -> str:
+def _age(seen: ObservedCluster, since: datetime) -> str:
     seconds = max(0, round((seen.now - since).total_seconds()))
     if seconds < 120:
         return f"{seconds} s"

@@ -22,7 +22,7 @@ from oarlock.ca import issue
 from oarlock.tls import TlsError, client_context, load_pair
 from oarlock.wire import admin, auth
 from oarlock.wire.problem import Problem
-from oarlock.wire.recovery_steps import Call
+from oarlock.wire.recovery_steps import AdminCall
 
 from . import names
 from .state.observed import Endpoint
@@ -35,7 +35,7 @@ CHANGE_TIMEOUT = httpx.Timeout(20.0, connect=1.0)
 COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
 """Until the first byte of a snapshot, which is taken first, and between two parts of it."""
 
-MOST_SECURE = 1000
+MAX_SECURE = 1000
 OWN_DAYS = 2  # a new one is issued each day
 
 
@@ -49,7 +49,7 @@ class MemberError(Exception):
         self.status = status
 
 
-class Members:
+class MemberClient:
     """Calls to members. One HTTP client for all that speak plain HTTP, and one for each cluster with certificates."""
 
     def __init__(self, http: httpx.AsyncClient):
@@ -82,7 +82,7 @@ class Members:
     async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetResponse:
         return await self._call("POST", "reset", endpoint, admin.ResetResponse, request)
 
-    async def step(self, endpoint: Endpoint, call: Call) -> BaseModel | None:
+    async def step(self, endpoint: Endpoint, call: AdminCall) -> BaseModel | None:
         """One call of a recovery."""
         method = "GET" if call.body is None else "POST"
         path = call.path.removeprefix("/admin/")
@@ -182,7 +182,7 @@ class Members:
                 load_pair(context, *issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, OWN_DAYS))
             self._secure[cluster] = httpx.AsyncClient(verify=context, trust_env=False)
         self._secure.move_to_end(cluster)
-        if len(self._secure) > MOST_SECURE:
+        if len(self._secure) > MAX_SECURE:
             await self._secure.popitem(last=False)[1].aclose()
         return self._secure[cluster]
 

@@ -16,7 +16,7 @@ from .planner.actions import Decision, Wait
 ACTIONS = tuple(kind.__name__ for kind in get_args(Decision) if kind is not Wait)
 
 
-class Output(Collector):
+class MetricsOutput(Collector):
     def collect(self) -> Iterator[Metric]:
         text = "Lines of the operator's log that were lost: nobody read them, or a disk was full."
         yield CounterMetricFamily("oarlock_operator_log_lines_dropped", text, value=stdio.dropped_lines())
@@ -83,7 +83,7 @@ class Metrics:
             registry=self.registry,
         )
         self._schedules: dict[tuple[int, str], frozenset[tuple[str, str, str]]] = {}  # whose series exist
-        self.registry.register(Output())
+        self.registry.register(MetricsOutput())
 
     def backups(self, namespace: str, found: Mapping[tuple[str, str], tuple[float | None, float | None]]) -> None:
         """By cluster and schedule: last success, and when the one after that was due. All of a namespace."""

@@ -136,11 +136,11 @@ def certificate_secret(cluster: str) -> str:
     return f"{cluster}-certificate"
 
 
-def authority_secret(cluster: str) -> str:
+def ca_secret(cluster: str) -> str:
     return f"{cluster}-authority"
 
 
-def authority_map(cluster: str) -> str:
+def ca_config_map(cluster: str) -> str:
     return f"{cluster}-ca"
 
 

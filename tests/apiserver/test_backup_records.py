@@ -13,9 +13,9 @@ from tests.apiserver.test_contract import cluster, manifest, refused
 
 from oarlock_operator import names
 from oarlock_operator.backups.job_manifest import RESOURCES
-from oarlock_operator.backups.job_protocol import Outcome, Taken
-from oarlock_operator.backups.observed import Record
-from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome
+from oarlock_operator.backups.observed import BackupRecord
+from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.metrics import Metrics
 
@@ -28,7 +28,7 @@ class Operator:
             return None
 
         self.now = datetime.now(UTC)
-        self._passes = BackupPasses(
+        self._passes = BackupReconciler(
             real.namespace, kube=real.kube, image="a:1", metrics=Metrics(), wall=lambda: self.now, ask=ask
         )
 
@@ -41,7 +41,7 @@ class Operator:
 async def restored(real: Port, server: ApiServer, *finalizers: str) -> Manifest:
     """Creates a RaftBackup as a backup tool does, which then owns the finalizers and the annotation."""
     made = backup(real, deletionPolicy="Delete")
-    record = Record(directory=DIRECTORY, name="one", namespace=real.namespace, kubernetes="", taken_by="old")
+    record = BackupRecord(directory=DIRECTORY, name="one", namespace=real.namespace, kubernetes="", taken_by="old")
     made["metadata"] |= {"annotations": {names.RECORD_ANNOTATION: record.model_dump_json()}}
     made["metadata"] |= {"finalizers": [names.STORED_FINALIZER, *finalizers]}
     server.make(f"/apis/{names.API_VERSION}/namespaces/{real.namespace}/{names.BACKUP_PLURAL}", made)
@@ -64,7 +64,7 @@ async def test_a_finalizer_of_another_field_manager_is_removed(
     await real.kube.delete(made, unchanged=False)
     await operator.run()
     if not namespace_ends:
-        await ends(real, "one-delete", Outcome(location="s3://here"))
+        await ends(real, "one-delete", JobOutcome(location="s3://here"))
     await operator.run()
     assert (await read(real, names.BACKUP_KIND, "one"))["metadata"]["finalizers"] == ["example.com/other"]
 
@@ -74,8 +74,8 @@ async def test_a_restored_backup_shows_its_result_and_its_cluster_names_it(real:
     await available(real)
     made, operator = await restored(real, server), Operator(real)
     await operator.run()
-    taken = Taken.model_validate({**TAKEN, "taken_at": "2026-01-01T00:00:05Z"})
-    await ends(real, "one-find", Outcome(location=f"s3://backups/{DIRECTORY}", directory=DIRECTORY, taken=taken))
+    taken = BackupManifest.model_validate({**TAKEN, "taken_at": "2026-01-01T00:00:05Z"})
+    await ends(real, "one-find", JobOutcome(location=f"s3://backups/{DIRECTORY}", directory=DIRECTORY, taken=taken))
     await operator.run()
     found = await read(real, names.BACKUP_KIND, "one")
     assert (found["status"]["sizeBytes"], found["status"]["startTime"]) == (9, taken.taken_at)
@@ -147,7 +147,7 @@ async def test_the_longest_names_give_jobs_that_are_accepted(real: Port) -> None
     longest = await real.kube.create(backup(real, "b" * 52, **spec, deletionPolicy="Delete"))
     operator.now += timedelta(days=1)
     await operator.run()
-    await ends(real, f"{'b' * 52}-find", Outcome(not_found=True))
+    await ends(real, f"{'b' * 52}-find", JobOutcome(not_found=True))
     await operator.run(1)
     await real.kube.delete(longest, unchanged=False)
     await real.kube.delete(await read(real, names.KIND, name), unchanged=False)

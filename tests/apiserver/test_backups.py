@@ -12,8 +12,8 @@ from tests.apiserver.test_contract import cluster, manifest, refused
 from tests.apiserver.test_watch import Passes, until
 
 from oarlock_operator import names
-from oarlock_operator.backups.job_protocol import Outcome, Progress, Taken
-from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome, JobProgress
+from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.manager import watches
 from oarlock_operator.manager.loops import Loops
@@ -29,7 +29,7 @@ def backup(real: Port, name: str = "one", **more: Any) -> Manifest:
     return manifest(real, names.API_VERSION, names.BACKUP_KIND, name, spec={**SPEC, **more})
 
 
-async def ends(real: Port, name: str, outcome: Outcome) -> None:
+async def ends(real: Port, name: str, outcome: JobOutcome) -> None:
     """The Job, and its pod with these last words."""
     job = await real.kube.get("batch/v1", "Job", real.namespace, name)
     assert job is not None, f"there is no Job {name}"
@@ -59,10 +59,10 @@ async def available(real: Port, name: str = "demo", cluster_id: str = "c") -> No
 async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(real: Port) -> None:
     now = datetime.now(UTC)
 
-    async def ask(ip: str) -> Progress | None:
+    async def ask(ip: str) -> JobProgress | None:
         return None
 
-    passes = BackupPasses(
+    passes = BackupReconciler(
         real.namespace, kube=real.kube, image="oarlock/operator:test", metrics=Metrics(), wall=lambda: now, ask=ask
     )
 
@@ -87,7 +87,7 @@ async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(rea
     name = made["metadata"]["name"]
     assert made["spec"]["destination"]["s3"].items() >= {**S3, "prefix": "", "region": "us-east-1"}.items()
 
-    await ends(real, f"{name}-take", Outcome(location="s3://here", taken=Taken.model_validate(TAKEN)))
+    await ends(real, f"{name}-take", JobOutcome(location="s3://here", taken=BackupManifest.model_validate(TAKEN)))
     await passes.one_pass(woken=True)
     told = (await one())["status"]
     assert [(c["type"], c["status"], c["reason"]) for c in told["conditions"]] == [("Succeeded", "True", "Verified")]
@@ -99,10 +99,10 @@ async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(rea
 
 
 async def test_what_is_stored_holds_the_object(real: Port) -> None:
-    async def ask(ip: str) -> Progress | None:
+    async def ask(ip: str) -> JobProgress | None:
         return None
 
-    passes = BackupPasses(
+    passes = BackupReconciler(
         real.namespace,
         kube=real.kube,
         image="oarlock/operator:test",
@@ -113,11 +113,11 @@ async def test_what_is_stored_holds_the_object(real: Port) -> None:
     made = await real.kube.create(backup(real, deletionPolicy="Delete"))
     for _ in range(2):
         await passes.one_pass(woken=True)
-    await ends(real, "one-find", Outcome(not_found=True))
+    await ends(real, "one-find", JobOutcome(not_found=True))
     await passes.one_pass(woken=True)
     await real.kube.delete(made, unchanged=False)
     await passes.one_pass(woken=True)
-    await ends(real, "one-delete", Outcome(location="s3://here"))
+    await ends(real, "one-delete", JobOutcome(location="s3://here"))
     await passes.one_pass(woken=True)
     assert await real.kube.get(names.API_VERSION, names.BACKUP_KIND, real.namespace, "one") is None
 
@@ -125,10 +125,10 @@ async def test_what_is_stored_holds_the_object(real: Port) -> None:
 async def test_the_last_backup_holds_a_cluster(real: Port) -> None:
     """Until nobody asks for it any more."""
 
-    async def ask(ip: str) -> Progress | None:
+    async def ask(ip: str) -> JobProgress | None:
         return None
 
-    passes = BackupPasses(
+    passes = BackupReconciler(
         real.namespace, kube=real.kube, image="a:1", metrics=Metrics(), wall=lambda: datetime.now(UTC), ask=ask
     )
     asked = {"replicas": 1, "finalBackup": "Required"}
@@ -176,7 +176,7 @@ async def test_a_backup_wakes_the_loop_of_its_namespace(real: Port) -> None:
         Loops(lambda of, _, __: found.setdefault(of, Passes()), monotonic=lambda: 0.0, rng=random.Random())
         for _ in range(2)
     )
-    watching = asyncio.create_task(watches.run(clusters, clusters.stop, real.namespace, backups=backups))
+    watching = asyncio.create_task(watches.run_watches(clusters, clusters.stop, real.namespace, backups=backups))
     try:
         await real.kube.create(backup(real))
         await until(lambda: real.namespace in found and found[real.namespace].woken == 1)

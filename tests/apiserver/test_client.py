@@ -100,7 +100,7 @@ async def test_a_cluster_is_scaled_by_its_scale_subresource(real: Port, server: 
 
 async def test_an_event_is_taken(real: Port) -> None:
     made = await real.kube.create(cluster(real))
-    happening = events.Happening("Tested", "Somebody looked.")
+    happening = events.StatusChange("Tested", "Somebody looked.")
     await events.post(real.kube, observe.cluster(made), [happening], datetime.now(UTC))
     (event,) = await real.kube.list("v1", "Event", real.namespace)
     assert (event["reason"], event["involvedObject"]["uid"]) == ("Tested", made["metadata"]["uid"])

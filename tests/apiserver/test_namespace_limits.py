@@ -17,7 +17,7 @@ from oarlock_operator.controller.namespace_limits import new_defaults
 from oarlock_operator.k8s.client import KubeError, Manifest
 from oarlock_operator.planner import rollout
 from oarlock_operator.resources.statefulset import sample_pod
-from oarlock_operator.state.observed import World
+from oarlock_operator.state.observed import ObservedState
 
 MERGE = {"content-type": "application/merge-patch+json"}
 DEFAULT = {"cpu": "100m", "memory": "128Mi"}
@@ -33,7 +33,7 @@ def add_quota(server: ApiServer, port: Port, hard: Manifest, *, counted: bool = 
 
 async def first_pod(port: Port, **spec: Manifest) -> Manifest:
     """Returns the first pod of a new cluster as the API server admits it. Raises KubeError if it is rejected."""
-    world = World(observe.cluster(await port.kube.apply(asking(port, **spec))), default_image="a:1")
+    world = ObservedState(observe.cluster(await port.kube.apply(asking(port, **spec))), default_image="a:1")
     world = replace(world, new_defaults=await new_defaults(port.kube, world))
     return await port.kube.create(sample_pod("demo", port.namespace, rollout.rendered(world)), dry_run=True)
 
@@ -76,7 +76,7 @@ async def test_a_quota_on_limits_needs_resources_in_the_spec(server: ApiServer, 
 
 async def test_no_defaults_are_chosen_before_a_new_quota_is_counted(server: ApiServer, real: Port) -> None:
     add_quota(server, real, {"pods": "9"}, counted=False)
-    world = World(observe.cluster(await real.kube.apply(asking(real))), default_image="a:1")
+    world = ObservedState(observe.cluster(await real.kube.apply(asking(real))), default_image="a:1")
     with pytest.raises(KubeError, match="status unknown for quota"):
         await new_defaults(real.kube, world)
 

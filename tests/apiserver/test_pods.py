@@ -15,11 +15,11 @@ from tests.support.releases import RELEASED, extract
 
 from oarlock_operator import crd, names
 from oarlock_operator.controller import observe
-from oarlock_operator.controller.dry_run import refusal
+from oarlock_operator.controller.dry_run import template_rejection
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.resources import statefulset
 from oarlock_operator.resources.common import covers
-from oarlock_operator.state.observed import Pod, World
+from oarlock_operator.state.observed import ObservedState, Pod
 
 DEFINITION = f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{names.PLURAL}.{names.GROUP}"
 FILE = "charts/oarlock-operator/files/raftclusters.yaml"
@@ -124,7 +124,7 @@ async def test_what_a_release_has_stored_can_be_changed_and_deleted(
 # ---- what Kubernetes says of a template
 
 
-async def world(port: Port, before: Manifest | None = None, **after: Any) -> World:
+async def world(port: Port, before: Manifest | None = None, **after: Any) -> ObservedState:
     """A cluster with one pod, whose spec changes from one thing to the other; the StatefulSet is as before."""
     first = observe.cluster(await port.kube.apply(asking(port, **(before or {}))))
     made = statefulset.statefulset(first, 1, statefulset.template(first, "a:1"), None)
@@ -132,7 +132,7 @@ async def world(port: Port, before: Manifest | None = None, **after: Any) -> Wor
     assert covers(live, made), "a quiet cluster would be written to for ever"
     second = observe.cluster(await port.kube.apply(asking(port, **after)))
     pod = Pod("demo-0", "1", 0, "", ready=True, terminating=False)
-    return World(second, statefulset=live, pods=(pod,), default_image="a:1")
+    return ObservedState(second, statefulset=live, pods=(pod,), default_image="a:1")
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ async def world(port: Port, before: Manifest | None = None, **after: Any) -> Wor
     ids=str,
 )
 async def test_pods_that_would_be_refused_are_known_before(real: Port, spec: Manifest, why: str) -> None:
-    told = await refusal(real.kube, await world(real, **spec))
+    told = await template_rejection(real.kube, await world(real, **spec))
     assert why in told if why else not told, told
     assert await real.kube.list("v1", "Pod", real.namespace) == [], "it only asked"
 
@@ -160,7 +160,9 @@ async def test_pod_security_and_a_full_quota(server: ApiServer, real: Port) -> N
     label = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}
     merge = {"content-type": "application/merge-patch+json"}
     server.http.patch(f"/api/v1/namespaces/{real.namespace}", json=label, headers=merge).raise_for_status()
-    assert "violates PodSecurity" in await refusal(real.kube, await world(real, pod={"containerSecurityContext": {}}))
+    assert "violates PodSecurity" in await template_rejection(
+        real.kube, await world(real, pod={"containerSecurityContext": {}})
+    )
     full = {"pods": "1", "requests.cpu": "1"}
     quotas = f"/api/v1/namespaces/{real.namespace}/resourcequotas"
     server.make(quotas, {"metadata": {"name": "full"}, "spec": {"hard": full}})
@@ -168,8 +170,8 @@ async def test_pod_security_and_a_full_quota(server: ApiServer, real: Port) -> N
     server.http.patch(f"{quotas}/full/status", json=status, headers=merge).raise_for_status()
     one, two = ({"resources": {"requests": {"cpu": cpu}}} for cpu in ("1", "1500m"))
     label_only = await world(real, before=one, **one, pod={"labels": {"team": "a"}})
-    assert await refusal(real.kube, label_only) == ""
-    assert "exceeded quota: full" in await refusal(real.kube, await world(real, before=one, **two))
+    assert await template_rejection(real.kube, label_only) == ""
+    assert "exceeded quota: full" in await template_rejection(real.kube, await world(real, before=one, **two))
 
 
 async def test_a_service_account_can_be_taken_away_again(real: Port) -> None:

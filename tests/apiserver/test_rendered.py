@@ -26,14 +26,14 @@ from tests.e2e.cluster import until
 
 from oarlock_operator import crd, names
 from oarlock_operator.backups import job_manifest, observed
-from oarlock_operator.backups.job_protocol import Order
+from oarlock_operator.backups.job_protocol import JobOrder
 from oarlock_operator.controller import act, observe
 from oarlock_operator.controller.namespace_limits import new_defaults
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.client import Kube, Manifest
 from oarlock_operator.planner import children
 from oarlock_operator.resources import client_secrets, pdb
-from oarlock_operator.state.observed import Cluster, World
+from oarlock_operator.state.observed import Cluster, ObservedState
 
 SEEDS = range(int(os.environ.get("OARLOCK_RENDER_SEEDS", "16")))
 APPLY = {"content-type": "application/apply-patch+yaml"}
@@ -106,7 +106,7 @@ async def create(kube: Kube, kind: str, namespace: str, name: str, spec: Manifes
     return await kube.create({"apiVersion": names.API_VERSION, "kind": kind, "metadata": meta, "spec": spec})
 
 
-async def create_children(kube: Kube, cluster: Cluster) -> World:
+async def create_children(kube: Kube, cluster: Cluster) -> ObservedState:
     """Performs the operator's own steps until nothing differs, which also shows that it does not write forever."""
     for _ in range(8):
         world = await observe.objects(kube, cluster.namespace, cluster.name, cluster.uid)
@@ -123,12 +123,12 @@ async def create_children(kube: Kube, cluster: Cluster) -> World:
 def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
     backup = observed.backup(raw)
     for action in ("take", "delete", "find"):
-        order = Order(action=action, cluster=cluster.name, destination=backup.spec.destination)
+        order = JobOrder(action=action, cluster=cluster.name, destination=backup.spec.destination)
         yield job_manifest.job(
-            observed.View(clusters={backup.spec.cluster.name: cluster}), backup, order, "oarlock/operator:1"
+            observed.ObservedBackups(clusters={backup.spec.cluster.name: cluster}), backup, order, "oarlock/operator:1"
         )
     if cluster.spec.bootstrap is not None and (restore := cluster.spec.bootstrap.restore) is not None:
-        order = Order(action="restore", cluster=cluster.name, destination=restore)
+        order = JobOrder(action="restore", cluster=cluster.name, destination=restore)
         yield job_manifest.restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)
 
 

@@ -27,7 +27,7 @@ from oarlock_kubectl.kubectl import Kubectl
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import catalog
-from oarlock_operator.backups.job_protocol import Order, Outcome
+from oarlock_operator.backups.job_protocol import JobOrder, JobOutcome
 from oarlock_operator.backups.recorded_spec import record
 from oarlock_operator.backups.worker import listing
 from oarlock_operator.backups.worker.stores import StoreError, store
@@ -67,11 +67,11 @@ class Site:
                 self._report(names.PLURAL, cluster, {"restore": done, "conditions": [AVAILABLE]})
 
     def _run(self, pod: dict[str, Any]) -> dict[str, Any]:
-        order = Order.model_validate_json(pod["spec"]["containers"][0]["env"][0]["value"])
+        order = JobOrder.model_validate_json(pod["spec"]["containers"][0]["env"][0]["value"])
         try:
             entries = asyncio.run(listing.entries(store(order.destination, "", {}, str(self.root / "claim"))))
         except StoreError as error:
-            return {"exitCode": 1, "message": Outcome(reason="StorageFailed", message=str(error)).model_dump_json()}
+            return {"exitCode": 1, "message": JobOutcome(reason="StorageFailed", message=str(error)).model_dump_json()}
         (self.root / "log").write_text("\n".join(catalog.encode(entries)))
         return {"exitCode": 0}
 

@@ -9,20 +9,20 @@ from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 
 from oarlock_operator import names
-from oarlock_operator.admin_client import Members
+from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.controller import act, observe
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.planner.actions import WriteTokens
 from oarlock_operator.resources import pvc
 from oarlock_operator.resources.admin_secret import secret, tokens_in
-from oarlock_operator.state.observed import World
+from oarlock_operator.state.observed import ObservedState
 
 
 def coded(**tokens: str) -> dict[str, str]:
     return {key: base64.b64encode(token.encode()).decode() for key, token in tokens.items()}
 
 
-async def look(port: Port) -> World:
+async def look(port: Port) -> ObservedState:
     raw = await port.kube.get(names.API_VERSION, names.KIND, port.namespace, "demo")
     assert raw is not None
     world = await observe.objects(port.kube, port.namespace, "demo", raw["metadata"]["uid"])
@@ -33,7 +33,7 @@ async def look(port: Port) -> World:
 async def write(port: Port, **tokens: str) -> dict[str, str]:
     world = await look(port)
     live = world.children["Secret/demo-admin"]
-    await act.act(WriteTokens(live, tokens, "1", "a step"), world, port.kube, Members(None))  # type: ignore[arg-type]
+    await act.act(WriteTokens(live, tokens, "1", "a step"), world, port.kube, MemberClient(None))  # type: ignore[arg-type]
     return tokens_in((await look(port)).children["Secret/demo-admin"])
 
 

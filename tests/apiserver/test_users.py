@@ -16,13 +16,13 @@ from tests.operator.fake.auth import Book
 from oarlock.wire.auth import AuthRequest, TokenModel, TokenRequest, TokensResponse
 from oarlock_operator import names
 from oarlock_operator.api.spec import Auth
-from oarlock_operator.controller.auth import Logins
+from oarlock_operator.controller.auth import AuthReconciler
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.manager import watches
 from oarlock_operator.manager.loops import Loops
 from oarlock_operator.planner.actions import IDLE, KeepRights
-from oarlock_operator.planner.rules.auth import rights
+from oarlock_operator.planner.rules.auth import reconcile_auth
 
 
 class Members:
@@ -48,7 +48,7 @@ def raftuser(real: Port, name: str = "web", **rights: list[str]) -> Manifest:
 
 async def test_a_user_gets_its_secret_and_is_told(real: Port) -> None:
     members = Members()
-    logins = Logins(real.kube, members, "", lambda: 0.0)  # type: ignore[arg-type]  # it has the calls
+    logins = AuthReconciler(real.kube, members, "", lambda: 0.0)  # type: ignore[arg-type]  # it has the calls
     says = {n: answer(n, configuration(range(3)), 0, cluster_version=2, access_rights=True) for n in range(3)}
     healthy = world(answers=says)
     diagnosis = diagnose(healthy)  # In another namespace, members with these URLs would be a copy.
@@ -59,7 +59,7 @@ async def test_a_user_gets_its_secret_and_is_told(real: Port) -> None:
         for steps in range(10):
             now = replace(healthy, access=await logins.look(healthy, diagnosis))
             await logins.tell(now, datetime.now(UTC))
-            decision = rights(now, diagnosis, IDLE)
+            decision = reconcile_auth(now, diagnosis, IDLE)
             if decision is None:
                 return steps
             assert isinstance(decision, KeepRights)
@@ -98,7 +98,7 @@ async def test_what_the_schema_refuses(real: Port) -> None:
 async def test_a_user_wakes_the_loop_of_its_cluster(real: Port) -> None:
     found: dict[str, Passes] = {}
     loops = Loops(lambda _, name, __: found.setdefault(name, Passes()), monotonic=lambda: 0.0, rng=random.Random())
-    watching = asyncio.create_task(watches.run(loops, loops.stop, real.namespace))
+    watching = asyncio.create_task(watches.run_watches(loops, loops.stop, real.namespace))
     try:
         await real.kube.apply(cluster(real))
         await until(lambda: NAME in found and found[NAME].woken == 1)

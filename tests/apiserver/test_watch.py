@@ -40,7 +40,7 @@ async def test_what_changes_while_the_server_is_away_wakes_a_loop(real: Port, se
     """All but a deletion, which a pass finds out by itself."""
     found: dict[str, Passes] = {}
     loops = Loops(lambda _, name, __: found.setdefault(name, Passes()), monotonic=lambda: 0.0, rng=random.Random())
-    watching = asyncio.create_task(watches.run(loops, loops.stop, real.namespace))
+    watching = asyncio.create_task(watches.run_watches(loops, loops.stop, real.namespace))
     try:
         await real.kube.apply(cluster(real, 3))
         await until(lambda: "demo" in found and found["demo"].woken == 1)

@@ -53,7 +53,7 @@ def messages(choice: random.Random, port: str, token: bytes) -> list[Message]:
         "ops": (ANSWERED % (405, "other"),) * 2,
     }[port]
     garbage = [choice.randbytes(choice.randrange(64, 1 << 14)) for _ in range(8)]  # fewer bytes may begin a request
-    streams = [STREAM % (token, hello) for hello in (b"", b"{}", b"garbage", b"{" * 5000)]
+    streams = [STREAM % (token, handshake) for handshake in (b"", b"{}", b"garbage", b"{" * 5000)]
     unknown = BAD_HELLO if port == "peer" else ANSWERED % (404, "other")
     made = [
         *(Message("garbage", data, malformed) for data in (*garbage, TWO_LENGTHS)),

@@ -28,7 +28,7 @@ from tests.integration.support.copied_directories import (
 from tests.support.process_cluster import PROGRAM, Cluster, MemberProcess, free_ports
 from tests.support.releases import python
 
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 
 NAMES = ("db-0", "db-1", "db-2")
 NETWORKS = {"prod": "127.38.1", "staging": "127.38.2"}
@@ -48,7 +48,7 @@ class Site:
     """Two namespaces with one token and one CA."""
 
     def __init__(self, root: pathlib.Path, *, tls: bool) -> None:
-        self.authority = Authority(root, datetime.datetime.now(datetime.UTC)) if tls else None
+        self.authority = DevCa(root, datetime.datetime.now(datetime.UTC)) if tls else None
         self.ports = free_ports(3)
         (root / "hosts").write_text("".join(f"{ip(n, m)} {host(n, m)}\n" for n in NETWORKS for m in NAMES))
         (root / "nsswitch.conf").write_text("hosts: files\n")

@@ -27,7 +27,7 @@ THREE = ("a", "b", "c")
 FLOODED_BYTES_A_SECOND = 10 << 20  # 64 MiB in one write would take six time-outs
 FLOOD_SECONDS = 6.0
 FLOODERS = 100  # with 1 MiB each: more than a member takes at once
-MOST_HELD_BYTES = 640 << 20  # ten times what may be in flight: log, two windows, state and buffers hold it too
+MAX_HELD_BYTES = 640 << 20  # ten times what may be in flight: log, two windows, state and buffers hold it too
 TWO_TIME_OUTS = 2 * 2 * ELECTION_SECONDS  # of the longest: each is drawn from [T, 2T)
 LAST_WORDS = ("Input/output error", "member_failed")  # of one whose disk has failed it: the log's, or the store's
 
@@ -210,7 +210,7 @@ async def test_flood_of_large_writes_on_the_leaders_slow_disk(tmp_path: pathlib.
                 on[leader].throttle_off()
                 now = await t.cluster.status(leader)
                 assert (now["role"], now["term"]) == ("leader", before["term"]), codes
-                assert grown < MOST_HELD_BYTES, f"{grown >> 20} MiB, {codes}"
+                assert grown < MAX_HELD_BYTES, f"{grown >> 20} MiB, {codes}"
             await t.whole()
 
 

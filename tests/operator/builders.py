@@ -11,7 +11,7 @@ from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import BootstrapStatus, Status
 from oarlock_operator.resources import statefulset
-from oarlock_operator.state.observed import Barrier, Cluster, Pod, Seen, Volume, World
+from oarlock_operator.state.observed import Barrier, Cluster, MemberObservation, ObservedState, Pod, Volume
 
 NAME, NAMESPACE, UID, CLUSTER_ID = "demo", "default", "uid-of-the-cluster", "demo-uid+nonce"
 REVISION, NOW = "demo-revision", 1_000_000.0
@@ -96,7 +96,7 @@ def world(
     gone: Iterable[int] = (),
     status: Mapping[str, Any] | None = None,
     now: float = NOW,
-) -> World:
+) -> ObservedState:
     """`idle` pods stand beside the members; `answers` replaces what a pod says (None: it does not answer).
 
     `live_image` is in the StatefulSet's template when it is another than the spec's; `pods` changes pods, `gone` are
@@ -128,13 +128,14 @@ def world(
         "spec": {"replicas": live, "template": template.body},
         "status": {"observedGeneration": 1, "updateRevision": REVISION},
     }
-    return World(
+    return ObservedState(
         cluster=cluster,
         statefulset=sts,
         pods=tuple(changed.values()),
         volumes=tuple(volumes) if volumes is not None else tuple(volume(o) for o in sorted(said)),
         seen=tuple(
-            Seen(one, said[o], "" if said[o] else one.why or "connection refused") for o, one in changed.items()
+            MemberObservation(one, said[o], "" if said[o] else one.why or "connection refused")
+            for o, one in changed.items()
         ),
         barrier=Barrier(node_id(leader), 1) if barrier and leader is not None else None,
         token="token",

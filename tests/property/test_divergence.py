@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from oarlock.raft.types import Configuration, Member
-from oarlock.runtime.replica.divergence import Finding, States, compare
+from oarlock.runtime.replica.divergence import DivergenceFinding, StateHashes, compare
 
 STEPS = 4
 Strays = int | None  # at which step, or never
@@ -39,19 +39,19 @@ def lives_of(lives: tuple[Life, ...]) -> list[list[str]]:
     return states
 
 
-def told(lives: tuple[Life, ...]) -> list[States]:
+def told(lives: tuple[Life, ...]) -> list[StateHashes]:
     """What each has noted, since it began: at the log's first entry, or at what it copied."""
     tables, all_states = [], lives_of(lives)
     for states, life in zip(all_states, lives, strict=True):
         since, source = (life.copies[0] - 1, all_states[life.copies[1]]) if life.copies is not None else (0, states)
-        table = States(since)
+        table = StateHashes(since)
         for step in range(max(since, 1), STEPS):
             table.note(step, source[step] if step == since else states[step])
         tables.append(table)
     return tables
 
 
-def findings(lives: tuple[Life, ...], voters: int) -> Iterator[tuple[int, Finding]]:
+def findings(lives: tuple[Life, ...], voters: int) -> Iterator[tuple[int, DivergenceFinding]]:
     """Of each voter as the leader."""
     tables = told(lives)
     ids = [f"m{number}-{number:016x}" for number in range(len(lives))]
@@ -62,7 +62,7 @@ def findings(lives: tuple[Life, ...], voters: int) -> Iterator[tuple[int, Findin
         yield leader, compare(ids[leader], tables[leader], reports, set(ids), configuration, {})
 
 
-def judged(finding: Finding) -> set[int]:
+def judged(finding: DivergenceFinding) -> set[int]:
     return {int(id.partition("-")[0][1:]) for id in finding.odd}
 
 

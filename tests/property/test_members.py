@@ -71,7 +71,7 @@ def test_every_kind_of_end_is_reached() -> None:
     missing = {"superseded", "forward_broken", "stopping", "no_leader", "snapshot_installed", "leadership_lost"}
     results = readable = 0
     for cluster in map(life, range(100)):
-        missing -= {refused.code for refused in cluster.refusals.values()}
+        missing -= {refused.code for refused in cluster.rejections.values()}
         results += len(cluster.results)
         readable += len(cluster.readable)
         if not missing and results > 100 and readable > 40:
@@ -86,10 +86,10 @@ def test_the_oracle_fires() -> None:
     cluster.submit(leader, b"x")
     cluster.run(0.5)
     cluster.judge()
-    cluster.refusals[b"x"] = RequestError("superseded", "a lie")
+    cluster.rejections[b"x"] = RequestError("superseded", "a lie")
     with pytest.raises(AssertionError, match="refused as not_applied"):
         cluster.judge()
-    del cluster.refusals[b"x"]
+    del cluster.rejections[b"x"]
     cluster.results[b"y"] = cluster.results[b"x"]
     with pytest.raises(AssertionError, match="acknowledged"):
         cluster.judge()

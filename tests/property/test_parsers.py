@@ -32,7 +32,7 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders, fence_of
 from oarlock.api.kv import keys, listing, parameters, watch
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client.responses import error_of
 from oarlock.errors import Error as OarlockError
 from oarlock.kv import KvMachine
@@ -42,9 +42,9 @@ from oarlock.machine.auth import AuthState, Token, digest_of
 from oarlock.machine.command import Batch, Command, decode_batch, encode_batch
 from oarlock.machine.permissions import Permissions
 from oarlock.peers.asgi import _stream_kind
-from oarlock.peers.client import Address, _refused
+from oarlock.peers.client import DialAddress, _refused
 from oarlock.peers.frames import FrameError, FrameReader, encode_frame
-from oarlock.peers.handshake import BadHello, Hello, HelloKind, decode_hello, encode_hello
+from oarlock.peers.handshake import BadHandshake, Handshake, HandshakeKind, decode_handshake, encode_handshake
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message, encode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
@@ -57,7 +57,7 @@ from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.frame import (
     ORIGIN,
     Frame,
-    Position,
+    LogPosition,
     decode_frame,
     decode_header,
     encode_header,
@@ -67,7 +67,7 @@ from oarlock.storage.frame import (
 from oarlock.storage.identity import Identity, decode_identity, encode_identity
 from oarlock.storage.segment import decode_segment_header, encode_segment_header
 from oarlock.storage.snapshots import decode_meta, encode_meta
-from oarlock.tls import shown_by
+from oarlock.tls import certificate_infos
 from oarlock.typed import TypedMachine
 from oarlock.typed.calls import payload_of
 from oarlock.wire.admin import (
@@ -84,14 +84,16 @@ MEMBER = Member("a-00000000000000ff", "http://a:2380", "http://a:2379")
 PLACED = PlacedConfiguration(3, 1, Configuration((MEMBER,)))
 META = SnapshotMeta(7, 2, 1000, PLACED, 1, 4096, "0" * 64)
 ENTRY = Entry(8, 2, 0, 1001, encode_batch(Batch(5, (Command(encode_put(b"key", b"value"), "idem", bytes(16)),))))
-HELLO = Hello(1, "c+1", MEMBER.id, MEMBER.peer_url, "10.0.0.1", "b-00000000000000fe", 1, HelloKind.DATA)
+HELLO = Handshake(1, "c+1", MEMBER.id, MEMBER.peer_url, "10.0.0.1", "b-00000000000000fe", 1, HandshakeKind.DATA)
 NONCE = bytes(range(16))
-MOST_BYTES = 8 << 20
+MAX_BYTES = 8 << 20
 
 
 def wal_bytes() -> bytes:
     payload = encode_payload(Frame(HardState(2, MEMBER.id, 7), (ENTRY,), META))
-    header, _ = encode_header(NONCE, Position(1, 64), ORIGIN, ORIGIN, 0, Frame(HardState(2), (ENTRY,)), False, payload)
+    header, _ = encode_header(
+        NONCE, LogPosition(1, 64), ORIGIN, ORIGIN, 0, Frame(HardState(2), (ENTRY,)), False, payload
+    )
     return bytes(64) + header + payload
 
 
@@ -130,15 +132,15 @@ QUERY_READERS: dict[str, Callable[[Mapping[str, bytes]], object]] = {
 
 def read_query(data: bytes) -> None:
     """Each parameter by itself, so that one that is refused hides no other; the first refusal is raised."""
-    given, refusals = parsing.parse_query(data, frozenset(QUERY_READERS)), []
+    given, rejections = parsing.parse_query(data, frozenset(QUERY_READERS)), []
     for read in QUERY_READERS.values():
         try:
             read(given)
         except ApiError as error:
-            refusals.append(error)
-    assert {(error.status, error.code) for error in refusals} <= DOCUMENTED, refusals
-    if refusals:
-        raise refusals[0]
+            rejections.append(error)
+    assert {(error.status, error.code) for error in rejections} <= DOCUMENTED, rejections
+    if rejections:
+        raise rejections[0]
 
 
 DOCUMENTED = {(400, "invalid_argument"), (400, "empty_key"), (413, "request_too_large")}
@@ -170,15 +172,15 @@ CONDITION_READERS: dict[bytes, Callable[[RequestHeaders], object]] = {
 
 def read_conditions(data: bytes) -> None:
     """As each of these headers. What all refuse is refused."""
-    refusals = []
+    rejections = []
     for name, read in CONDITION_READERS.items():
         try:
             read(RequestHeaders({name: data}))
         except ApiError as error:
-            refusals.append(error)
-    assert {(error.status, error.code) for error in refusals} <= DOCUMENTED, refusals
-    if len(refusals) == len(CONDITION_READERS):
-        raise refusals[0]
+            rejections.append(error)
+    assert {(error.status, error.code) for error in rejections} <= DOCUMENTED, rejections
+    if len(rejections) == len(CONDITION_READERS):
+        raise rejections[0]
 
 
 CONDITIONS = b'"42", W/"43", "44"'
@@ -245,9 +247,9 @@ def read_answer(data: bytes) -> None:
 
 
 def read_refusal(data: bytes) -> None:
-    refusal = _refused(410, data, None)
-    assert refusal.status == 410
-    assert refusal.code
+    rejection = _refused(410, data, None)
+    assert rejection.status == 410
+    assert rejection.code
 
 
 VOTER = MemberModel(id=MEMBER.id, peer_url=MEMBER.peer_url, client_url=MEMBER.client_url)
@@ -267,7 +269,7 @@ def read_request(model: type[BaseModel]) -> Callable[[bytes], object]:
 
 def certificate() -> bytes:
     with tempfile.TemporaryDirectory() as directory:
-        files = Authority(Path(directory), datetime.datetime.now(datetime.UTC)).issue("a", ["a", "::1"])
+        files = DevCa(Path(directory), datetime.datetime.now(datetime.UTC)).issue("a", ["a", "::1"])
         return files.certificate.read_bytes()
 
 
@@ -284,7 +286,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes], object], tuple[type[Exception]
     "answer": (ANSWER, read_answer, (StreamBroken, FrameError)),
     "refusal": (REFUSAL, read_refusal, ()),
     "kind": (b"kind=control", _stream_kind, ()),
-    "hello": (encode_hello(HELLO), decode_hello, (BadHello,)),
+    "hello": (encode_handshake(HELLO), decode_handshake, (BadHandshake,)),
     "range": (b"bytes=0-99", lambda data: answer_range(1000, "d", None, data.decode("latin-1")), ()),
     "log": (wal_bytes(), read_wal, ()),
     "segment": (encode_segment_header(3, NONCE), lambda d: decode_segment_header(d, 3), (Corrupt, NewerFormat)),
@@ -299,7 +301,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes], object], tuple[type[Exception]
     "conditions": (CONDITIONS, read_conditions, (ApiError,)),
     "credentials": (b"web.secret", read_credentials, ()),
     "token": ("token\r\n".encode("utf-16"), decode_token, (ValueError,)),
-    "certificate": (CERTIFICATE, shown_by, (ValueError,)),
+    "certificate": (CERTIFICATE, certificate_infos, (ValueError,)),
     "error": (REFUSAL.replace(b'"removed"}', b'"held","outcome":"not_applied","owner":"me"}'), read_error, ()),
     **{
         f"admin {name}": (request.model_dump_json().encode(), read_request(type(request)), REFUSED)
@@ -351,7 +353,7 @@ def test_a_parser_answers_whatever_it_is_given(name: str, how: list[tuple[str, i
     finally:
         _, most = tracemalloc.get_traced_memory()
         tracemalloc.stop()
-    assert most < MOST_BYTES
+    assert most < MAX_BYTES
 
 
 @pytest.mark.parametrize("name", PARSERS)
@@ -409,25 +411,27 @@ class Owner:
         self.ended = asyncio.Event()
 
     @asynccontextmanager
-    async def open_stream(self, address: Address, path: str, hello: Hello) -> AsyncIterator[tuple[Owner, Hello]]:
-        yield self, msgspec.structs.replace(hello, node_id=hello.target_node_id)
+    async def open_stream(
+        self, address: DialAddress, path: str, handshake: Handshake
+    ) -> AsyncIterator[tuple[Owner, Handshake]]:
+        yield self, msgspec.structs.replace(handshake, node_id=handshake.target_node_id)
 
     async def read(self, on_chunk: Callable[[bytes], None]) -> None:
         on_chunk(self.data)
 
-    def hello_for(self, peer: str, kind: HelloKind) -> Hello:
+    def handshake_for(self, peer: str, kind: HandshakeKind) -> Handshake:
         return msgspec.structs.replace(HELLO, target_node_id=peer, kind=kind)
 
-    def addresses_of(self, peer: str) -> list[Address]:
-        return [Address("http://a:1", "a", 1, "a:1", "a")]
+    def addresses_of(self, peer: str) -> list[DialAddress]:
+        return [DialAddress("http://a:1", "a", 1, "a:1", "a")]
 
     def deliver(self, message: PeerMessage) -> None:
         self.delivered.append(message)
 
-    def admit_answer(self, answer: Hello) -> None:
+    def admit_answer(self, answer: Handshake) -> None:
         pass
 
-    def heard_hello(self, hello: Hello) -> None:
+    def received_handshake(self, handshake: Handshake) -> None:
         pass
 
     def unheard(self, peer: str, kind: StreamKind) -> None:

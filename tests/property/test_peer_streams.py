@@ -8,9 +8,9 @@ from itertools import product
 
 import pytest
 
-from oarlock.peers.client import OpeningRefused, check_answer
+from oarlock.peers.client import HandshakeRejected, check_response
 from oarlock.peers.frames import HEADER_BYTES, FrameError, FrameReader, encode_frame
-from oarlock.peers.handshake import Hello, HelloKind, LocalIdentity, Verdict, judge_identity
+from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult, LocalIdentity, check_identity
 from oarlock.peers.messages import StreamKind
 from oarlock.peers.options import PeerCounters
 from oarlock.peers.outgoing import Outbox
@@ -20,8 +20,8 @@ CLUSTERS = ("", "one", "two")
 WINDOW, CHUNK = 1000, 300
 
 
-def hello_of(sender: str, target: str, cluster_id: str) -> Hello:
-    return Hello(1, cluster_id, sender, "http://b:2380", "", target, 1, HelloKind.CONTROL)
+def hello_of(sender: str, target: str, cluster_id: str) -> Handshake:
+    return Handshake(1, cluster_id, sender, "http://b:2380", "", target, 1, HandshakeKind.CONTROL)
 
 
 @pytest.mark.parametrize("mine", CLUSTERS)
@@ -30,9 +30,9 @@ def test_every_opener_and_whom_it_means(mine: str) -> None:
     belong to none."""
     me = LocalIdentity(A, mine, "http://a:2380", "", 1)
     for sender, target, theirs in product((A, B), (A, B, C, ""), CLUSTERS):
-        verdict = judge_identity(me, hello_of(sender, target, theirs))
+        verdict = check_identity(me, hello_of(sender, target, theirs))
         fits = target == A and sender != A and theirs != "" and mine in ("", theirs)
-        assert (verdict is Verdict.OK) == fits, (sender, target, theirs, verdict)
+        assert (verdict is HandshakeResult.OK) == fits, (sender, target, theirs, verdict)
 
 
 def test_every_member_that_may_answer() -> None:
@@ -40,9 +40,9 @@ def test_every_member_that_may_answer() -> None:
     for asked, answering in product((A, B, C), repeat=2):
         refused = False
         try:
-            check_answer(hello_of(C, asked, "one"), hello_of(answering, C, "one"))
-        except OpeningRefused as refusal:
-            refused = refusal.code == "wrong_target"
+            check_response(hello_of(C, asked, "one"), hello_of(answering, C, "one"))
+        except HandshakeRejected as rejection:
+            refused = rejection.code == "wrong_target"
         assert refused == (asked != answering)
 
 

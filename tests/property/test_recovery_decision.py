@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 import pytest
 
 from oarlock.wire.admin import ConfigurationModel, FrozenResponse, MemberModel
-from oarlock.wire.recovery_decision import judge
+from oarlock.wire.recovery_decision import decide_recovery
 
 NAMES = "abcd"
 
@@ -69,7 +69,7 @@ def test_two_recoveries_without_a_common_member_never_both_go_on() -> None:
         going_on = []
         for here in subsets(names):
             for gone in subsets([n for n in names if n not in here]):
-                if judge([frozen(n, one) for n in sorted(here)], ids(gone)).may_go_on:
+                if decide_recovery([frozen(n, one) for n in sorted(here)], ids(gone)).may_go_on:
                     going_on.append((here, gone))
         for (here, gone), (there, lost) in itertools.combinations(going_on, 2):
             both += 1
@@ -82,16 +82,16 @@ def test_who_is_missing_could_decide_nothing_and_is_named() -> None:
     """In particular not as a majority of the half that a joint configuration leaves behind."""
     joint = configuration("ad", outgoing="abc", at="3.7", committed=False)
     told = [frozen("a", configuration("abc"), joint)]
-    assert {m.id for m in judge(told, ids("d")).missing} == ids("bc")
-    assert judge(told, ids("bcd")).may_go_on
+    assert {m.id for m in decide_recovery(told, ids("d")).missing} == ids("bc")
+    assert decide_recovery(told, ids("bcd")).may_go_on
 
 
 def test_the_latest_committed_configuration_counts_and_all_after_it() -> None:
     """One member may not have heard yet that another has taken a third one's place."""
     old, new = configuration("abc", at="1.1"), configuration("abd", at="2.5")
     behind, ahead = frozen("a", old), frozen("b", new, configuration("ab", at="2.8", committed=False))
-    assert {m.id for m in judge([behind, ahead], ()).missing} == ids("d")
-    assert {m.id for m in judge([behind], ids("b")).missing} == ids("c")
+    assert {m.id for m in decide_recovery([behind, ahead], ()).missing} == ids("d")
+    assert {m.id for m in decide_recovery([behind], ids("b")).missing} == ids("c")
 
 
 @pytest.mark.parametrize(
@@ -103,26 +103,32 @@ def test_the_latest_committed_configuration_counts_and_all_after_it() -> None:
     ],
 )
 def test_survivor_is_whom_raft_would_elect(logs: dict[str, tuple[int, int]], survivor: str | None) -> None:
-    found = judge([frozen(name, last=last) for name, last in logs.items()], ()).survivor
+    found = decide_recovery([frozen(name, last=last) for name, last in logs.items()], ()).survivor
     assert (found and found.node_id) == (survivor and member(survivor).id)
 
 
 def test_who_is_not_to_be_relied_upon_is_named() -> None:
     one = configuration("abc")
     damaged = frozen("b", failure="damaged")
-    found = judge([frozen("a", one), damaged], ids("c"))
+    found = decide_recovery([frozen("a", one), damaged], ids("c"))
     assert found.may_go_on
     assert found.unreadable == (damaged,)
-    assert judge([damaged], ids("ac")).may_go_on is False
+    assert decide_recovery([damaged], ids("ac")).may_go_on is False
     outdated = damaged.model_copy(update={"outdated": True})
-    assert judge([frozen("a", one), outdated], ids("c")).may_go_on is False, "a newer version can read what it holds"
-    returned = judge([frozen("a", one), frozen("b", one)], ids("bc"))
+    assert decide_recovery([frozen("a", one), outdated], ids("c")).may_go_on is False, (
+        "a newer version can read what it holds"
+    )
+    returned = decide_recovery([frozen("a", one), frozen("b", one)], ids("bc"))
     assert (returned.may_go_on, set(returned.returned)) == (False, ids("b"))
-    contested = judge([frozen("a", one, before=False), frozen("b", one)], ids("c"))
+    contested = decide_recovery([frozen("a", one, before=False), frozen("b", one)], ids("c"))
     assert (contested.may_go_on, set(contested.contested)) == (False, ids("a"))
     earlier = frozen("b", one).model_copy(update={"survivor": member("a").id})
-    assert judge([earlier], ids("ac")).chosen == (member("a").id,), "a cluster may have come of it, and have grown"
-    assert judge([earlier], ids("ac"), start_over=True).may_go_on
-    assert judge([frozen("a", one), earlier], ids("c")).may_go_on, "who is frozen still has founded no other cluster"
+    assert decide_recovery([earlier], ids("ac")).chosen == (member("a").id,), (
+        "a cluster may have come of it, and have grown"
+    )
+    assert decide_recovery([earlier], ids("ac"), start_over=True).may_go_on
+    assert decide_recovery([frozen("a", one), earlier], ids("c")).may_go_on, (
+        "who is frozen still has founded no other cluster"
+    )
     with pytest.raises(ValueError, match="several clusters"):
-        judge([frozen("a"), frozen("b").model_copy(update={"cluster_id": "other+1"})], ())
+        decide_recovery([frozen("a"), frozen("b").model_copy(update={"cluster_id": "other+1"})], ())

@@ -19,7 +19,7 @@ from oarlock.wire.admin import (
     StatusResponse,
     UnfreezeRequest,
 )
-from oarlock.wire.recovery_steps import Call, Refusal, Said, Steps, cancel, freeze, recover
+from oarlock.wire.recovery_steps import AdminCall, AdminFailure, AdminReply, RecoverySteps, cancel, freeze, recover
 
 CLUSTER = "main+1"
 ANONYMOUS = configuration("abc")
@@ -40,27 +40,27 @@ class Model:
     def id(self) -> str:
         return member(self.name).id
 
-    def serve(self, call: Call, *, readable: bool = True) -> Said:
+    def serve(self, call: AdminCall, *, readable: bool = True) -> AdminReply:
         body = call.body
         if not self.up:
-            return Refusal("", "no answer")
+            return AdminFailure("", "no answer")
         if isinstance(body, FreezeRequest):
             return self._freeze(body, readable)
         if isinstance(body, UnfreezeRequest):
             if self.request != body.request_id:
-                return Refusal("frozen_by_another", "")
+                return AdminFailure("frozen_by_another", "")
             self.request, self.survivor = "", None
             return None
         if isinstance(body, RecoverRequest):
             if (self.request, self.survivor) != (body.request_id, self.id):
-                return Refusal("not_frozen", "")
+                return AdminFailure("not_frozen", "")
             self.cluster, self.request = f"main+{body.request_id}", ""
             return RecoverResponse(cluster_id=self.cluster, node_id=f"{self.name}-new", quarantine="q")
-        return Refusal("not_leader", "") if "barrier" in call.path else self._status()
+        return AdminFailure("not_leader", "") if "barrier" in call.path else self._status()
 
-    def _freeze(self, body: FreezeRequest, readable: bool) -> Said:
+    def _freeze(self, body: FreezeRequest, readable: bool) -> AdminReply:
         if self.cluster != body.cluster_id:
-            return Refusal("wrong_cluster", "")
+            return AdminFailure("wrong_cluster", "")
         before, self.request = self.request == body.request_id, body.request_id
         if before and body.survivor:
             self.survivor = body.survivor
@@ -89,8 +89,8 @@ def three() -> dict[str, Model]:
     return {member(name).peer_url: Model(name, last) for name, last in (("a", 9), ("b", 8), ("c", 7))}
 
 
-def drive(steps: Steps[Any], serve: Callable[[Call], Said]) -> Any:
-    said: Said = None
+def drive(steps: RecoverySteps[Any], serve: Callable[[AdminCall], AdminReply]) -> Any:
+    said: AdminReply = None
     while True:
         try:
             said = serve(steps.send(said))
@@ -98,7 +98,7 @@ def drive(steps: Steps[Any], serve: Callable[[Call], Said]) -> Any:
             return end.value
 
 
-def recovering(request_id: str, urls: Collection[str], gone: Collection[str] = ()) -> Steps[Any]:
+def recovering(request_id: str, urls: Collection[str], gone: Collection[str] = ()) -> RecoverySteps[Any]:
     everybody = yield from freeze(request_id, CLUSTER, urls)
     if everybody.judge(gone).may_go_on:
         return (yield from recover(request_id, CLUSTER, everybody))
@@ -111,9 +111,9 @@ def test_two_recoveries_at_once_make_one_cluster() -> None:
     for seed in range(3000):
         rng, models = random.Random(seed), three()
         ending = rng.random() < 0.3
-        steps: list[Steps[Any]] = [recovering("1", models)]
+        steps: list[RecoverySteps[Any]] = [recovering("1", models)]
         steps.append(cancel("2", CLUSTER, models, ()) if ending else recovering("2", models))
-        said: list[Said] = [None, None]
+        said: list[AdminReply] = [None, None]
         running, one = [0, 1], 0
         while running:
             if one not in running or rng.random() < 0.15:
@@ -138,9 +138,9 @@ def test_whose_data_was_chosen_is_not_forgotten(how: str) -> None:
     models = three()
     chosen, *others = models.values()
 
-    def serve(call: Call) -> Said:
+    def serve(call: AdminCall) -> AdminReply:
         said = models[call.url].serve(call) if how == "recovered" or not isinstance(call.body, RecoverRequest) else None
-        return said or Refusal("", "no answer")
+        return said or AdminFailure("", "no answer")
 
     drive(recovering("1", models), serve)
     chosen.up = False
@@ -162,8 +162,10 @@ def test_who_cannot_be_woken_is_named() -> None:
         other.up = False
     left.request = "1"
 
-    def serve(call: Call) -> Said:
-        return Refusal("out_of_space", "") if isinstance(call.body, FreezeRequest) else models[call.url].serve(call)
+    def serve(call: AdminCall) -> AdminReply:
+        return (
+            AdminFailure("out_of_space", "") if isinstance(call.body, FreezeRequest) else models[call.url].serve(call)
+        )
 
     assert [*drive(cancel("2", CLUSTER, models, [other.id for other in others]), serve)] == [member("a").peer_url]
     assert left.request == "1"

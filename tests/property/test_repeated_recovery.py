@@ -24,7 +24,7 @@ from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.divergence import CHECKPOINT_ENTRIES
-from oarlock.runtime.snapshots.snapshotter import MOST_READERS
+from oarlock.runtime.snapshots.snapshotter import MAX_READERS
 from oarlock.wire.auth import AuthRequest
 
 
@@ -54,7 +54,7 @@ async def test_each_backup_has_the_writes_before_it(tmp_path: Path) -> None:
     """There are more backups than reader slots, the later ones span several chunks, and some follow no write."""
     rng, wanted = random.Random(0), {}
     async with running_member(tmp_path / "data") as member:
-        for number in range(2 * MOST_READERS + 2):
+        for number in range(2 * MAX_READERS + 2):
             if number % 3 != 2:
                 key = f"key{number % 4}"
                 wanted[key] = rng.randbytes(number * CHUNK_BYTES // 8)

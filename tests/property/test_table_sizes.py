@@ -27,7 +27,7 @@ from oarlock.typed.value_codec import pack
 @pytest.mark.parametrize("seed", range(3))
 def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """A grant, a key with a TTL and a lock each take one slot, and every way to end them frees it."""
-    monkeypatch.setattr(session, "MOST_LEASES", 5)
+    monkeypatch.setattr(session, "MAX_LEASES", 5)
     rng, living, rejected = random.Random(seed), {}, 0
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
         driver.version(2)
@@ -87,15 +87,15 @@ def test_stored_results_count_against_their_limit_until_they_expire(
 
 def test_more_request_heads_than_the_cache_holds_are_never_confused() -> None:
     heads, rng, hits = header_cache.HeaderCache(), random.Random(0), 0
-    for _ in range(8 * header_cache.MOST_HEADS):
-        header = (b"authorization", b"Bearer %d" % rng.randrange(2 * header_cache.MOST_HEADS))
+    for _ in range(8 * header_cache.MAX_HEADS):
+        header = (b"authorization", b"Bearer %d" % rng.randrange(2 * header_cache.MAX_HEADS))
         request = b"GET /v1/kv/a HTTP/1.1\r\n%s: %s\r\n\r\n" % header
         if heads.find(request) is None:
             heads.remember(request, {"headers": [header]})
         else:
             hits += 1
         assert heads.find(request) == ({"headers": [header], "raw_path": b"/v1/kv/a"}, b"")
-    assert header_cache.MOST_HEADS < hits < 4 * header_cache.MOST_HEADS, "the cache must be used, and must evict"
+    assert header_cache.MAX_HEADS < hits < 4 * header_cache.MAX_HEADS, "the cache must be used, and must evict"
 
 
 async def test_the_last_of_the_most_etags_counts(tmp_path: Path) -> None:

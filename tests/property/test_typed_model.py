@@ -140,7 +140,7 @@ def test_a_machine_holds_what_plain_dicts_hold(
             total = 0
             for row, value in state._rows.scan():
                 total = add_digests(total, digest(row, value))
-            assert metadata.read_head(trees).digest == total.to_bytes(16, "big")
+            assert metadata.read_metadata(trees).digest == total.to_bytes(16, "big")
         hashes.append(environment.state_hash)
         environment.close()
     assert hashes[0] == hashes[1]

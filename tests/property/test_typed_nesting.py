@@ -250,7 +250,7 @@ def test_a_command_that_changes_thousands_of_rows() -> None:
 
 
 def test_the_longest_key_and_the_longest_message() -> None:
-    longest = key_codec.MOST_BYTES - len(b"rows\0" + key_codec.encode(""))
+    longest = key_codec.MAX_BYTES - len(b"rows\0" + key_codec.encode(""))
     with LocalMember(Sizes) as member:
         member.do(Sizes.put, "k" * longest)
         with pytest.raises(Rejected, match="at most"):

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 PATIENCE_SECONDS = (0.3, 4.0, 4.0, 4.0, 4.0)  # a member's is in between
 SHARES = {"put": 58, "delete": 8, "read": 26, "list": 3, "stream": 2, "count": 3}
-MOST_TRIES = 6
+MAX_TRIES = 6
 EXPIRED, COMPACTED = "idempotency_expired", "compacted"
 SERVES_NOBODY = ("idle", "removed", "unreachable")
 
@@ -148,9 +148,9 @@ class Clients:
         """Without an answer there was no connection."""
         if op.answered or op.tries != attempt:
             return
-        refusal = hear(op, answer) if answer is not None else Refusal("unreachable", "not_applied")
-        if refusal is not None:
-            self._refused(client, op, refusal)
+        rejection = hear(op, answer) if answer is not None else Refusal("unreachable", "not_applied")
+        if rejection is not None:
+            self._refused(client, op, rejection)
         elif op.next:
             self.world.reach("client: asked for the next page")
             self._send(client, op)
@@ -158,21 +158,21 @@ class Clients:
             op.outcome = "acknowledged"
             self._finish(client, op)
 
-    def _refused(self, client: int, op: Operation, refusal: Refusal) -> None:
-        self.world.reach(f"client: refused, {refusal.code}")
-        if refusal.code in SERVES_NOBODY:
+    def _refused(self, client: int, op: Operation, rejection: Refusal) -> None:
+        self.world.reach(f"client: refused, {rejection.code}")
+        if rejection.code in SERVES_NOBODY:
             self._avoided[op.member] = self.world.now + self.world.rng.uniform(0.0, 1.0)
-        if refusal.code == COMPACTED and (op.revision or op.pinned) >= self.ledger.floor:
+        if rejection.code == COMPACTED and (op.revision or op.pinned) >= self.ledger.floor:
             raise violated("read", f"{op} is above the floor, {self.ledger.floor}, and was refused as compacted")
-        if refusal.outcome == "unknown" or op.outcome == "unsettled":
-            self._retry(client, op, refusal.code)
+        if rejection.outcome == "unknown" or op.outcome == "unsettled":
+            self._retry(client, op, rejection.code)
             return
-        op.outcome, op.code = "not_applied", refusal.code
+        op.outcome, op.code = "not_applied", rejection.code
         self._finish(client, op)
 
     def _retry(self, client: int, op: Operation, why: str) -> None:
         op.outcome, op.code = "unsettled", why
-        if op.idempotency and op.tries < MOST_TRIES and why != EXPIRED and not self.stopped:
+        if op.idempotency and op.tries < MAX_TRIES and why != EXPIRED and not self.stopped:
             self.world.reach("client: retried under its key")
             self._send(client, op)
             return

@@ -16,7 +16,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.support.disk.fake_filesystem import crash_at, failing, healthy
 
-from oarlock.kv.metadata import read_head, write_head
+from oarlock.kv.metadata import read_metadata, write_metadata
 from oarlock.machine.protocol import Trees
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 
@@ -425,8 +425,8 @@ class Faults:
         environment = driver.environment
         with environment._env.begin(write=True) as txn:
             trees = Trees(txn, environment._named)
-            head = read_head(trees)
-            write_head(trees, msgspec.structs.replace(head, digest=bytes(255 - byte for byte in head.digest)))
+            head = read_metadata(trees)
+            write_metadata(trees, msgspec.structs.replace(head, digest=bytes(255 - byte for byte in head.digest)))
             environment._now = environment._now._replace(head=environment.machine.head(trees))
         self.world.astray[process.node.node_id] = environment
         self.world.strayed.add(process.node.node_id)

@@ -28,7 +28,7 @@ from oarlock.kv import KvMachine, get
 from oarlock.runtime.node import Node
 
 T = TypeVar("T")
-MOST_EVENTS = 2_000_000
+MAX_EVENTS = 2_000_000
 
 
 @dataclass
@@ -102,10 +102,10 @@ class Cluster:
         return self.world.now
 
     def sleep(self, seconds: float) -> None:
-        self.world.run(MOST_EVENTS, max(0.0, seconds))
+        self.world.run(MAX_EVENTS, max(0.0, seconds))
 
     def until(self, condition: Callable[[], object], seconds: float = 30.0) -> None:
-        met = condition() or self.world.run(MOST_EVENTS, seconds, lambda: bool(condition()))
+        met = condition() or self.world.run(MAX_EVENTS, seconds, lambda: bool(condition()))
         assert met, f"the condition was not met within {seconds:g} s of virtual time"
 
     # -- members

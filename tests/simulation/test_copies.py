@@ -16,7 +16,7 @@ from tests.simulation.scripted import Cluster, running_cluster
 from oarlock.kv.commands import encode_put
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.runtime.status import MemberStatus
+from oarlock.runtime.status import NodeStatus
 from oarlock.storage.identity import FreezeRecord
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES, list_segments, segment_path
 
@@ -37,7 +37,7 @@ def test_a_copy_never_affects_its_original(first: int) -> None:
 @pytest.mark.parametrize(
     ("check", "result", "finding"),
     [
-        ("oarlock.runtime.copy_detection.look_before_opening", None, "takes part"),
+        ("oarlock.runtime.copy_detection.check_before_opening", None, "takes part"),
         ("oarlock.peers.handshake.scopes_differ", False, "has accepted a copy"),
     ],
 )
@@ -52,12 +52,12 @@ def test_the_oracle_fires(monkeypatch: pytest.MonkeyPatch, check: str, result: o
         [tell(seed, EVENTS, kind=Copies) for seed in range(20)]
 
 
-def status(member: Process) -> MemberStatus:
+def status(member: Process) -> NodeStatus:
     assert member.node is not None
     return member.node.status()
 
 
-def start(cluster: Cluster, member: Process) -> MemberStatus:
+def start(cluster: Cluster, member: Process) -> NodeStatus:
     member.start()
     cluster.until(lambda: member.node is not None and status(member).state != "Replaying")
     return status(member)
@@ -82,7 +82,7 @@ def scoped_cluster(scope: str = ORIGINAL) -> Iterator[Cluster]:
                     process.kill()
 
 
-def urls_in(found: MemberStatus) -> set[str]:
+def urls_in(found: NodeStatus) -> set[str]:
     assert found.placed is not None
     return {url for member in found.placed.configuration.voters for url in (member.peer_url, member.client_url)}
 

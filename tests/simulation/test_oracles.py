@@ -19,7 +19,7 @@ from tests.simulation.scenario import Story, opened
 
 from oarlock.kv import KeyValue
 from oarlock.machine.command import Result
-from oarlock.peers.addresses import Places
+from oarlock.peers.addresses import PeerAddresses
 from oarlock.peers.transport import _Peer
 from oarlock.raft.core import Core
 from oarlock.runtime.errors import StateDiverged, disabled_by
@@ -368,7 +368,7 @@ def test_a_guest_that_stays(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     quiet.oracles.look_at_guests(quiet.processes)
-    process.node.transport._peers["m9-1"] = _Peer("m9-1", Places("http://m9:2380"))
+    process.node.transport._peers["m9-1"] = _Peer("m9-1", PeerAddresses("http://m9:2380"))
     with found_by("guests"):
         quiet.oracles.look_at_guests(quiet.processes)
 
@@ -411,7 +411,7 @@ def test_a_history_that_no_order_explains(searched: Story) -> None:
 
 
 def test_a_history_that_the_search_cannot_decide(searched: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(linearizability, "MOST_STEPS", 3)
+    monkeypatch.setattr(linearizability, "MAX_STEPS", 3)
     with found_by("search"):
         searched.clients.judge_at_end()
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import blake2b
 
-from oarlock.machine import ApplyContext, Head, Result, SessionWithoutVersions, Status, Trees, WithoutVersions
+from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, StateSummary, Status, Trees, WithoutVersions
 
 MODULUS = 1 << 128
 
@@ -25,9 +25,9 @@ class CounterMachine(WithoutVersions):
     def begin(self, trees: Trees) -> CounterSession:
         return CounterSession(trees)
 
-    def head(self, trees: Trees) -> Head:
+    def head(self, trees: Trees) -> StateSummary:
         data = trees.txn.get(b"total", bytes(24), db=trees.named["totals"])
-        return Head(int.from_bytes(data[:8], "big"), data[8:])
+        return StateSummary(int.from_bytes(data[:8], "big"), data[8:])
 
     def query(self, trees: Trees, request: bytes) -> bytes:
         return trees.txn.get(request, b"0", db=trees.named["counts"])

@@ -21,7 +21,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
 from oarlock.kv import KvMachine
-from oarlock.machine import Batch, Command, Environment, Machine, encode_batch
+from oarlock.machine import Batch, Command, Environment, StateMachine, encode_batch
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
@@ -64,7 +64,7 @@ async def running_member(
     bootstrap: bool = True,
     min_voters: int = 1,
     limits: Limits | None = None,
-    machine: Machine | None = None,
+    machine: StateMachine | None = None,
 ) -> AsyncIterator[RunningMember]:
     failures: list[str] = []
     node = await Node.start(settings(directory), machine or KvMachine(), failures.append)

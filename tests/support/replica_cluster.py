@@ -43,12 +43,12 @@ from oarlock.raft.types import (
 )
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.replica.types import Limits, Turn
+from oarlock.runtime.replica.types import IterationWork, ReplicaLimits
 
 LATENCY = 0.001
-MOST_EVENTS = 1000  # in one instant
-MOST_HOPS = 20  # of one write, each the first: more is a member that asks the same again at once
-MOST_TURNS = 50  # in one instant: more is a member that spins
+MAX_EVENTS = 1000  # in one instant
+MAX_HOPS = 20  # of one write, each the first: more is a member that asks the same again at once
+MAX_TURNS = 50  # in one instant: more is a member that spins
 
 
 @dataclass
@@ -128,25 +128,25 @@ class Cluster:
         *,
         seed: int = 0,
         options: Options | None = None,
-        limits: Limits | None = None,
+        limits: ReplicaLimits | None = None,
         min_voters: int = 0,
         loss: float = 0.0,
     ) -> None:
         self.now = 1000.0
         self.rng = random.Random(seed)
-        self.options, self.limits, self.loss = options or Options(), limits or Limits(), loss
+        self.options, self.limits, self.loss = options or Options(), limits or ReplicaLimits(), loss
         self.sites: dict[NodeId, Site] = {}
         self.network: list[tuple[float, int, PeerMessage]] = []
         self._sequence = 0
         self.cut: set[frozenset[NodeId]] = set()
         self.streams: set[tuple[NodeId, NodeId]] = set()
         self.eat: Callable[[PeerMessage], bool] = lambda _: False  # True: it is lost, and nobody is told
-        self.refuse: Callable[[PeerMessage], bool] = lambda _: False  # True: the window is full
+        self.reject: Callable[[PeerMessage], bool] = lambda _: False  # True: the window is full
         self.sent: list[PeerMessage] = []
         self.hops: Counter[bytes] = Counter()
         self.asked: dict[bytes, NodeId] = {}  # who was asked for a write
         self.results: dict[bytes, Result] = {}
-        self.refusals: dict[bytes, RequestError] = {}
+        self.rejections: dict[bytes, RequestError] = {}
         self.readable: dict[bytes, int] = {}
         self.truth: dict[int, Entry] = {}
         self.snapshots: dict[str, Toy] = {}
@@ -197,7 +197,7 @@ class Cluster:
         """A clean stop, without a hand-over."""
         site = self.site(name)
         site.replica.stop()
-        self._deliver(site, site.replica.answers.take())
+        self._deliver(site, site.replica.outputs.take())
         self.kill(name)
 
     # -- links ------------------------------------------------------------------------------------------------------
@@ -214,7 +214,7 @@ class Cluster:
     def heal(self) -> None:
         self.cut.clear()
         self.loss = 0.0
-        self.eat = self.refuse = lambda _: False
+        self.eat = self.reject = lambda _: False
         for site in self.sites.values():
             site.disk_hangs = site.apply_waits = False
         for site in list(self.sites.values()):
@@ -238,7 +238,7 @@ class Cluster:
         self._turns()
 
     def _send(self, message: PeerMessage) -> bool:
-        if (message.sender, message.to) not in self.streams or self.refuse(message):
+        if (message.sender, message.to) not in self.streams or self.reject(message):
             return False
         self.sent.append(message)
         if isinstance(message, Forward):
@@ -246,7 +246,7 @@ class Cluster:
                 asked = self.asked.get(command.payload, message.sender)
                 assert asked == message.sender, f"{command.payload!r} is forwarded again"
                 self.hops[command.payload] += 1
-                assert self.hops[command.payload] <= MOST_HOPS, f"{command.payload!r} goes round and round"
+                assert self.hops[command.payload] <= MAX_HOPS, f"{command.payload!r} goes round and round"
         carried = isinstance(message, Forward | ForwardReply)
         if self.eat(message) or (not carried and self.rng.random() < self.loss):
             return True
@@ -281,7 +281,7 @@ class Cluster:
             if at > self._end:
                 return False
             instant = instant + 1 if at <= self.now else 0
-            assert instant < MOST_EVENTS, "time stands still: some member wants a tick, and again, and again"
+            assert instant < MAX_EVENTS, "time stands still: some member wants a tick, and again, and again"
             self._advance(max(at, self.now))
         return True
 
@@ -337,7 +337,7 @@ class Cluster:
             turns = 0
             while site.up and site.replica.has_work():
                 turns += 1
-                assert turns <= MOST_TURNS, f"{site.id} spins"
+                assert turns <= MAX_TURNS, f"{site.id} spins"
                 self._turn(site)
 
     def _turn(self, site: Site) -> None:
@@ -372,12 +372,12 @@ class Cluster:
             size = sum(len(c.payload) for c in (*commands, left[0].command))
             assert len(commands) == limits.batch_commands or size > limits.batch_bytes, f"{site.id} leaves some behind"
 
-    def _deliver(self, site: Site, turn: Turn) -> None:
-        answered = [w for w, _ in turn.answers] + [w for w, _ in turn.refusals] + turn.readable
+    def _deliver(self, site: Site, turn: IterationWork) -> None:
+        answered = [w for w, _ in turn.results] + [w for w, _ in turn.rejections] + turn.readable
         for waiter in answered:
-            assert waiter not in {**self.results, **self.refusals, **self.readable}, f"{waiter!r} is answered twice"
-        self.results.update(turn.answers)
-        self.refusals.update(turn.refusals)
+            assert waiter not in {**self.results, **self.rejections, **self.readable}, f"{waiter!r} is answered twice"
+        self.results.update(turn.results)
+        self.rejections.update(turn.rejections)
         for waiter in turn.readable:
             self.readable[waiter] = site.machine.index
 
@@ -417,7 +417,7 @@ class Cluster:
         if entries:
             site.replica.cluster_version = site.machine.version
             site.replica.applied(entries, results)
-            self._deliver(site, site.replica.answers.take())
+            self._deliver(site, site.replica.outputs.take())
 
     def snapshot(self, name: str) -> SnapshotMeta:
         """Takes one and cuts the log behind it. Only where all it covers is on the disk (rule 6)."""
@@ -463,7 +463,7 @@ class Cluster:
             assert times == 1, f"{payload!r} was acknowledged and is there {times} times"
             batch = decode_batch(self.truth[result.revision].data).commands
             assert payload in [c.payload for c in batch], f"{payload!r} is not where it was said to be"
-        for payload, refused in self.refusals.items():
+        for payload, refused in self.rejections.items():
             most = 0 if refused.outcome == "not_applied" else 1
             assert committed.count(payload) <= most, f"{payload!r} was refused as {refused.outcome}, and is there"
 

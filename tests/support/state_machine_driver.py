@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from oarlock.machine import Batch, Command, Environment, Machine, Result, encode_batch
+from oarlock.machine import Batch, Command, Environment, Result, StateMachine, encode_batch
 from oarlock.raft.types import Configuration, Entry, EntryKind, SnapshotMeta
 from oarlock.storage.files import FileSystem
 from oarlock.storage.snapshots import SnapshotStore, digest_file
@@ -34,7 +34,7 @@ class TickingClock:
 class Driver:
     """`entries` is the log so far; every `commands`, `noop`, ... appends to it and applies at once."""
 
-    def __init__(self, path: Path, machine: Machine) -> None:
+    def __init__(self, path: Path, machine: StateMachine) -> None:
         self.path = path
         self.machine = machine
         self.environment = Environment.open(path, machine)

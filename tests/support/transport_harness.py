@@ -18,10 +18,18 @@ import httpx
 import uvicorn
 
 from oarlock.peers.client import PeerClient
-from oarlock.peers.handshake import HEADER_NAME, Hello, HelloKind, LocalIdentity, Verdict, encode_hello, make_hello
+from oarlock.peers.handshake import (
+    HEADER_NAME,
+    Handshake,
+    HandshakeKind,
+    HandshakeResult,
+    LocalIdentity,
+    encode_handshake,
+    make_handshake,
+)
 from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import Member, NodeId
 
@@ -63,7 +71,7 @@ class TestMember:
     ip: str = "127.0.0.1"
     token: str = TOKEN
     options: PeerOptions = FAST
-    verdict: Verdict = Verdict.OK
+    verdict: HandshakeResult = HandshakeResult.OK
     tombstones: set[NodeId] = field(default_factory=set)
     port: int = 0
     peer_url: str = ""  # advertised; the loopback address unless a test says otherwise
@@ -71,7 +79,7 @@ class TestMember:
     events: list[tuple[str, NodeId]] = field(default_factory=list)
     unheard: list[NodeId] = field(default_factory=list)
     gone: list[NodeId] = field(default_factory=list)
-    hellos: dict[NodeId, Hello] = field(default_factory=dict)
+    handshakes: dict[NodeId, Handshake] = field(default_factory=dict)
     further: tuple[str, ...] = ()
     files: dict[str, Path] = field(default_factory=dict)
     progress: Counter[tuple[NodeId, str]] = field(default_factory=Counter)
@@ -82,7 +90,7 @@ class TestMember:
 
     def __post_init__(self) -> None:
         self.id = f"{self.name}-{self.name.encode().hex():0>16}"
-        self.tokens = Tokens(self.token)
+        self.tokens = ClusterTokens(self.token)
 
     @property
     def url(self) -> str:
@@ -96,9 +104,9 @@ class TestMember:
         url = self.peer_url or self.url
         return LocalIdentity(self.id, self.cluster_id, url, self.ip, 1, scope=self.scope, process_id=self.process_id)
 
-    async def judge(self, hello: Hello) -> Verdict:
-        if self.verdict is Verdict.OK and not self.cluster_id and hello.kind in ("control", "data"):
-            self.cluster_id = hello.cluster_id  # an Idle member believes the first cluster that means it
+    async def judge(self, handshake: Handshake) -> HandshakeResult:
+        if self.verdict is HandshakeResult.OK and not self.cluster_id and handshake.kind in ("control", "data"):
+            self.cluster_id = handshake.cluster_id  # an Idle member believes the first cluster that means it
         return self.verdict
 
     def _take(self, message: PeerMessage) -> None:
@@ -125,9 +133,9 @@ class TestMember:
             on_gone=self.gone.append,
             on_removed=lambda by: self.events.append(("removed", by)),
             on_stale=lambda by: self.events.append(("stale", by)),
-            on_double=lambda hello: self.events.append(("double", hello.node_id)),
+            on_double=lambda handshake: self.events.append(("double", handshake.node_id)),
             further=self.further,
-            on_hello=lambda hello: self.hellos.__setitem__(hello.node_id, hello),
+            on_handshake=lambda handshake: self.handshakes.__setitem__(handshake.node_id, handshake),
             snapshot_file=self.files.get,
             on_snapshot_progress=lambda peer, digest: self.progress.update([(peer, digest)]),
             options=self.options,
@@ -156,8 +164,8 @@ class TestMember:
         self._server.should_exit = True
         await self._serving
 
-    def hello_to(self, other: TestMember, kind: HelloKind) -> Hello:
-        return make_hello(self.identity(), other.id, kind)
+    def hello_to(self, other: TestMember, kind: HandshakeKind) -> Handshake:
+        return make_handshake(self.identity(), other.id, kind)
 
 
 @asynccontextmanager
@@ -181,13 +189,13 @@ async def meet(*members: TestMember) -> None:
 
 
 async def ask(
-    target: TestMember, path: str, hello: Hello | None, token: str | None = TOKEN, **headers: str
+    target: TestMember, path: str, handshake: Handshake | None, token: str | None = TOKEN, **headers: str
 ) -> httpx.Response:
     """One raw request, as a stranger might send it; a stream's body is not waited for."""
     if token is not None:
         headers["authorization"] = f"Bearer {token}"
-    if hello is not None:
-        headers[HEADER_NAME] = encode_hello(hello).decode()
+    if handshake is not None:
+        headers[HEADER_NAME] = encode_handshake(handshake).decode()
     async with (
         httpx.AsyncClient(trust_env=False, verify=False, timeout=5.0) as client,
         client.stream("GET", target.url + path, headers=headers) as response,
@@ -197,13 +205,15 @@ async def ask(
         return response
 
 
-async def open_raw(target: TestMember, path: str, hello: Hello) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def open_raw(
+    target: TestMember, path: str, handshake: Handshake
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Open a request, read the answer's head, and leave the rest to the test; the reader takes little of its own."""
     tls = ssl.create_default_context(cafile=target.certificate) if target.certificate else None
     name = urlsplit(target.peer_url).hostname if tls else None
     reader, writer = await asyncio.open_connection("127.0.0.1", target.port, limit=4096, ssl=tls, server_hostname=name)
     lines = (f"GET {path} HTTP/1.1", "host: test", f"authorization: Bearer {TOKEN}", f"{HEADER_NAME}: ")
-    writer.write("\r\n".join(lines).encode() + encode_hello(hello) + b"\r\n\r\n")
+    writer.write("\r\n".join(lines).encode() + encode_handshake(handshake) + b"\r\n\r\n")
     head = await reader.readuntil(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200 "), head
     return reader, writer

@@ -10,12 +10,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
-from oarlock.ca import Pair
+from oarlock.ca import KeyPair
 
 
 def certificate(
     now: datetime,
-    signer: Pair | None = None,
+    signer: KeyPair | None = None,
     hosts: Sequence[str] = (),
     *,
     ca: str = "",
@@ -24,7 +24,7 @@ def certificate(
     key: Any = None,
     encoding: serialization.PrivateFormat = serialization.PrivateFormat.PKCS8,
     extensions: Sequence[x509.ExtensionType] = (),
-) -> Pair:
+) -> KeyPair:
     """Returns a CA named `ca`, or a certificate for `hosts` with an empty subject. Without a signer it signs itself."""
     key = key or ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(x509.OID_COMMON_NAME, ca)] if ca else [])
@@ -39,4 +39,4 @@ def certificate(
         made = made.add_extension(extension, critical=False)
     signed = made.sign(signing, None if isinstance(signing, ed25519.Ed25519PrivateKey) else hashes.SHA256())
     pem = serialization.Encoding.PEM
-    return Pair(signed.public_bytes(pem), key.private_bytes(pem, encoding, serialization.NoEncryption()))
+    return KeyPair(signed.public_bytes(pem), key.private_bytes(pem, encoding, serialization.NoEncryption()))

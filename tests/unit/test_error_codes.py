@@ -41,7 +41,7 @@ def codes_in_sources() -> set[str]:
 
 def test_the_table_has_exactly_the_codes_that_members_return() -> None:
     computed = {code for code, _, _ in STATUS_ERRORS.values()} | {disk_error("", OSError()).code, "rejected"}
-    computed |= {Disabled(state, "").refusal.code for state in ("Corrupt", "Outdated", "Frozen", "Copied")}
+    computed |= {Disabled(state, "").rejection.code for state in ("Corrupt", "Outdated", "Frozen", "Copied")}
     assert codes_in_sources() | computed == {row.code for row in ROWS}
     assert len({(row.code, row.variant) for row in ROWS}) == len(ROWS)
 

@@ -17,7 +17,7 @@ import oarlock
 from oarlock.embedded import member as embedded
 from oarlock.errors import CallError, Error
 from oarlock.peers import asgi, handshake
-from oarlock.peers.client import OpeningRefused
+from oarlock.peers.client import HandshakeRejected
 from oarlock.raft.types import Member
 from oarlock.runtime.admin import membership
 from oarlock.runtime.errors import RequestError
@@ -118,7 +118,7 @@ def test_errors_from_tables_that_ask_for_a_retry_are_retryable() -> None:
 @pytest.mark.parametrize(("status", "code", "retryable"), [(503, "not_ready", True), (409, "wrong_cluster", False)])
 async def test_member_refused_is_retryable_if_the_new_members_error_is(status: int, code: str, retryable: bool) -> None:
     async def dial(_: Member) -> None:
-        raise OpeningRefused(status, code, "why", None)
+        raise HandshakeRejected(status, code, "why", None)
 
     with pytest.raises(RequestError) as caught:
         await membership._dial(SimpleNamespace(transport=SimpleNamespace(dial=dial)), Member("m", "http://m:2380", ""))

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from oarlock.peers.client import OpeningRefused, removed_by, stale_by
+from oarlock.peers.client import HandshakeRejected, removed_by, stale_by
 from oarlock.peers.duplicates import MAX_TRACKED, Duplicates
-from oarlock.peers.handshake import Hello, HelloKind, LocalIdentity, Process, make_hello
+from oarlock.peers.handshake import Handshake, HandshakeKind, LocalIdentity, Process, make_handshake
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.origin import foreign_origin, without_original_urls
@@ -117,20 +117,22 @@ def test_a_copy_reports_no_url_of_the_original() -> None:
     assert (own.peer_url, may_follow(HOST, other.peer_url), may_follow(HOST, other.client_url)) == (HOST, False, False)
 
 
-HELLO = make_hello(LocalIdentity("b-00", "c+1", HOST, "", 1, scope="prod", process_id="2"), "a-00", HelloKind.DATA)
+HELLO = make_handshake(
+    LocalIdentity("b-00", "c+1", HOST, "", 1, scope="prod", process_id="2"), "a-00", HandshakeKind.DATA
+)
 
 
 def test_a_rejection_from_another_scope_proves_nothing() -> None:
     for scope, believed in (("prod", True), ("staging", False)):
         answer = replace(HELLO, node_id="a-00", scope=scope)
-        assert bool(removed_by(HELLO, OpeningRefused(410, "removed", "", answer))) == believed
-        assert stale_by(HELLO, OpeningRefused(409, "wrong_cluster", "", replace(answer, cluster_id="x"))) == believed
+        assert bool(removed_by(HELLO, HandshakeRejected(410, "removed", "", answer))) == believed
+        assert stale_by(HELLO, HandshakeRejected(409, "wrong_cluster", "", replace(answer, cluster_id="x"))) == believed
 
 
 class Records:
     def __init__(self) -> None:
         self.connected: Process | None = (HOST, "", "1")
-        self.found: list[Hello] = []
+        self.found: list[Handshake] = []
         self.duplicates = Duplicates(lambda _: self.connected, self.found.append, confirm_ticks=4, keep_ticks=10)
 
     def tick(self, count: int) -> None:
@@ -150,16 +152,20 @@ def test_a_process_that_outlasts_a_silent_stream_is_no_duplicate() -> None:
 @pytest.mark.parametrize("process_id", ["2", ""], ids=["current", "release"])
 def test_a_duplicate_is_rejected_while_it_retries_and_forgotten_later(process_id: str) -> None:
     """A later process of a release cannot be told from the duplicate, so its retries do not renew the record."""
-    records, hello = Records(), replace(HELLO, process_id=process_id)
-    assert records.duplicates.rejects(hello)
+    records, handshake = Records(), replace(HELLO, process_id=process_id)
+    assert records.duplicates.rejects(handshake)
     records.tick(4)
     records.connected = None
     records.tick(9)
-    assert (records.duplicates.rejects(hello), records.duplicates.recent, records.found) == (True, ("b-00",), [hello])
+    assert (records.duplicates.rejects(handshake), records.duplicates.recent, records.found) == (
+        True,
+        ("b-00",),
+        [handshake],
+    )
     records.tick(9)
     assert bool(records.duplicates.recent) == bool(process_id)
     records.tick(1)
-    assert (records.duplicates.recent, records.duplicates.rejects(hello)) == ((), False)
+    assert (records.duplicates.recent, records.duplicates.rejects(handshake)) == ((), False)
 
 
 def test_the_records_of_duplicates_are_bounded() -> None:

@@ -149,7 +149,7 @@ def test_member_warns_once_if_full_sync_is_rejected(kernel: Kernel, handle: int,
 def test_replaced_files_and_downloads_use_full_sync_for_file_and_directory(kernel: Kernel, tmp_path: Path) -> None:
     kernel.add_full_sync()
     replace_file(RealFiles(), tmp_path / "identity", b"id")
-    with download_target.opened(str(tmp_path / "download")) as out:
+    with download_target.open_target(str(tmp_path / "download")) as out:
         out.write(b"snapshot")
     assert kernel.calls == ["pwritev", "full", "full", "full", "full"]
 

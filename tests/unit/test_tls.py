@@ -22,22 +22,32 @@ from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, TlsPolicy
 from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.peer_port import RequireCertificate
-from oarlock.ca import Pair, issue, new_authority, vouched_for
-from oarlock.cli.commands.dev_ca import Authority
-from oarlock.cli.process.cert_reload import Certificates
-from oarlock.peers.handshake import HEADER_NAME, Hello, HelloKind, encode_hello
-from oarlock.tls import Mode, TlsError, TlsFiles, is_for, names_of, read_credentials, read_shown, shown_by, trusting
+from oarlock.ca import KeyPair, is_signed_by_any, issue, new_ca
+from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.process.cert_reload import CertificateReloader
+from oarlock.peers.handshake import HEADER_NAME, Handshake, HandshakeKind, encode_handshake
+from oarlock.tls import (
+    Mode,
+    TlsError,
+    TlsFiles,
+    certificate_infos,
+    is_for,
+    names_of,
+    read_credentials,
+    read_shown,
+    trusting,
+)
 
 NOW = datetime.datetime.now(datetime.UTC)
 
 
 @pytest.fixture(scope="module")
-def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
-    return Authority(tmp_path_factory.mktemp("tls"), NOW)
+def authority(tmp_path_factory: pytest.TempPathFactory) -> DevCa:
+    return DevCa(tmp_path_factory.mktemp("tls"), NOW)
 
 
 @pytest.fixture(scope="module")
-def files(authority: Authority) -> TlsFiles:
+def files(authority: DevCa) -> TlsFiles:
     return authority.issue("m1", ["m1.example", "*.peers.example", "127.0.0.1", "::1"])
 
 
@@ -81,14 +91,14 @@ def test_a_damaged_certificate_is_none(files: TlsFiles) -> None:
             changed = bytes([*der[:place], der[place] ^ 1 << bit, *der[place + 1 :]])
             pem = ssl.DER_cert_to_PEM_cert(changed).encode()
             with suppress(ValueError):
-                shown_by(pem)
+                certificate_infos(pem)
             with suppress(ValueError):
-                vouched_for(sound, pem)
-            ca.belongs(Pair(pem, key))
-    assert vouched_for(sound, authority)
+                is_signed_by_any(sound, pem)
+            ca.key_matches(KeyPair(pem, key))
+    assert is_signed_by_any(sound, authority)
 
 
-def test_what_cannot_be_used_is_named(authority: Authority, files: TlsFiles, tmp_path: Path) -> None:
+def test_what_cannot_be_used_is_named(authority: DevCa, files: TlsFiles, tmp_path: Path) -> None:
     other = authority.issue("other", ["other"])
     nothing, nowhere = tmp_path / "empty.pem", tmp_path / "nowhere.pem"
     nothing.write_text("")
@@ -120,7 +130,7 @@ async def listening(
     files: TlsFiles, mode: Mode, seconds: float = 10, *, to_openers: bool = False
 ) -> AsyncIterator[tuple[int, list[int]]]:
     """Its port, and who got no connection. `to_openers`: as the peer port does."""
-    certificates, refused = Certificates(files), []
+    certificates, refused = CertificateReloader(files), []
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
         door = TlsPolicy(mode, lambda: certificates.now.to_openers if to_openers else certificates.now.to_clients)
@@ -193,11 +203,11 @@ async def test_weak_ciphers_are_refused(files: TlsFiles) -> None:
 @pytest.fixture
 def stranger(tmp_path: Path) -> TlsFiles:
     """Of another authority, for the same name."""
-    return Authority(tmp_path, NOW).issue("m1", ["127.0.0.1"])
+    return DevCa(tmp_path, NOW).issue("m1", ["127.0.0.1"])
 
 
 async def test_a_certificate_that_is_shown_to_a_member_is_verified(
-    authority: Authority, files: TlsFiles, stranger: TlsFiles
+    authority: DevCa, files: TlsFiles, stranger: TlsFiles
 ) -> None:
     """Administrators need show none, as they have the token."""
     expired = authority.issue("expired", ["127.0.0.1"], days=-0.5)
@@ -212,9 +222,7 @@ async def test_a_certificate_that_is_shown_to_a_member_is_verified(
         assert refused == [1, 1]
 
 
-async def test_a_member_believes_no_other_certificate(
-    authority: Authority, files: TlsFiles, stranger: TlsFiles
-) -> None:
+async def test_a_member_believes_no_other_certificate(authority: DevCa, files: TlsFiles, stranger: TlsFiles) -> None:
     """As a client of its peers: not one that has expired, of another authority, or for another name."""
     wrong = (authority.issue("old", ["127.0.0.1"], days=-0.5), stranger, authority.issue("other", ["other.example"]))
     for shown in wrong:
@@ -225,7 +233,7 @@ async def test_a_member_believes_no_other_certificate(
 
 async def test_an_authority_that_another_one_has_signed_is_believed_alone(tmp_path: Path) -> None:
     """cert-manager writes such a one into ca.crt where it does not know who stands above."""
-    above, key = new_authority("above", NOW, 9), ec.generate_private_key(ec.SECP256R1())
+    above, key = new_ca("above", NOW, 9), ec.generate_private_key(ec.SECP256R1())
     signer = serialization.load_pem_private_key(above.key, None)
     assert isinstance(signer, ec.EllipticCurvePrivateKey)
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "between")])
@@ -237,7 +245,7 @@ async def test_an_authority_that_another_one_has_signed_is_believed_alone(tmp_pa
     made = made.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     made = made.add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)
     encoding, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
-    between = Pair(
+    between = KeyPair(
         made.sign(signer, hashes.SHA256()).public_bytes(encoding),
         key.private_bytes(encoding, form, serialization.NoEncryption()),
     )
@@ -248,8 +256,8 @@ async def test_an_authority_that_another_one_has_signed_is_believed_alone(tmp_pa
     async with listening(files, Mode.REQUIRED, to_openers=True) as (port, refused):
         assert await said(port, b"x", read_credentials(files).to_members) == b"x"
         assert refused == []
-    assert vouched_for(shown.certificate + between.certificate, above.certificate)
-    assert not vouched_for(shown.certificate, above.certificate)
+    assert is_signed_by_any(shown.certificate + between.certificate, above.certificate)
+    assert not is_signed_by_any(shown.certificate, above.certificate)
 
 
 @pytest.mark.parametrize(
@@ -260,7 +268,7 @@ async def test_who_speaks_as_a_member_shows_that_member_s_certificate(
     names: tuple[str, ...] | None, status: int
 ) -> None:
     """One that the same authority has issued to a client does not do, nor does the token alone."""
-    hello = Hello(1, "c", "m1", "https://m1.example:2380", "", "m2", 2, HelloKind.HELLO)
+    handshake = Handshake(1, "c", "m1", "https://m1.example:2380", "", "m2", 2, HandshakeKind.HELLO)
     shown = None if names is None else {"subjectAltName": tuple(("DNS", name) for name in names)}
     told: list[Message] = []
 
@@ -273,7 +281,7 @@ async def test_who_speaks_as_a_member_shows_that_member_s_certificate(
     async def receive() -> Message:
         raise AssertionError("nothing is read")
 
-    scope = {"type": "http", "headers": [(HEADER_NAME.encode(), encode_hello(hello))], CERTIFICATE: shown}
+    scope = {"type": "http", "headers": [(HEADER_NAME.encode(), encode_handshake(handshake))], CERTIFICATE: shown}
     await RequireCertificate(member)(scope, receive, send)
     assert told[0]["status"] == status
 
@@ -286,7 +294,7 @@ async def test_nobody_stands_at_the_door_for_long(files: TlsFiles, monkeypatch: 
             assert await asyncio.wait_for(reader.read(), 10) == b""
             writer.close()
         assert refused == [1, 1, 1]
-    monkeypatch.setattr(accepting, "MOST_AT_THE_DOOR", 2)
+    monkeypatch.setattr(accepting, "MAX_AT_THE_DOOR", 2)
     async with listening(files, Mode.REQUIRED, seconds=60) as (port, _):
         first, *others = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3)]
         assert await asyncio.wait_for(first[0].read(), 10) == b"", "the first one makes room"
@@ -295,11 +303,11 @@ async def test_nobody_stands_at_the_door_for_long(files: TlsFiles, monkeypatch: 
 
 
 async def test_a_new_certificate_is_shown_to_the_next_client(
-    authority: Authority, files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    authority: DevCa, files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("oarlock.cli.process.cert_reload.EVERY_SECONDS", 0.01)
     used = TlsFiles(*[Path(shutil.copy(path, tmp_path)) for path in files])
-    certificates = Certificates(used)
+    certificates = CertificateReloader(used)
     told: list[object] = []
     certificates.changed = told.append
     following = asyncio.create_task(certificates.follow())
@@ -321,9 +329,9 @@ async def test_a_program_that_runs_on_hears_of_a_new_authority(tmp_path: Path, b
     old.mkdir()
     new.mkdir()
     believed = tmp_path / "ca.pem"
-    shutil.copy(Authority(old, NOW).file, believed)
+    shutil.copy(DevCa(old, NOW).file, believed)
     context = trusting(believed)
-    files = Authority(new, NOW, "another").issue("m1", ["127.0.0.1"])
+    files = DevCa(new, NOW, "another").issue("m1", ["127.0.0.1"])
     async with listening(files, Mode.REQUIRED) as (port, _):
 
         async def greet() -> None:

@@ -16,11 +16,11 @@ import pytest
 from tests.support.openssl_certificates import NAMES, NEW_KEY, openssl, plain_ca, signed
 
 from oarlock import pem, tls
-from oarlock.ca import issue, new_authority
+from oarlock.ca import issue, new_ca
 from oarlock.cli.process import cert_reload
-from oarlock.cli.process.cert_reload import Certificates
+from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.peers.client import PeerClient
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.tls import TlsError, TlsFiles, read_credentials, read_shown, trusting
 from oarlock_operator import admin_client
 
@@ -59,7 +59,7 @@ def install(source: TlsFiles, target: TlsFiles) -> TlsFiles:
 def dated(files: TlsFiles, *, ca_days: int = 0, own_days: int = 0) -> TlsFiles:
     """Writes a CA and a certificate that are valid from one day before to five days after now plus these days."""
     now = datetime.datetime.now(datetime.UTC)
-    authority = new_authority("dated", now + ca_days * DAY, 5)
+    authority = new_ca("dated", now + ca_days * DAY, 5)
     contents = (*issue(authority, "m1", HOSTS, now + own_days * DAY, 5), authority.certificate)
     for path, content in zip(files, contents, strict=True):
         path.write_bytes(content)
@@ -103,7 +103,7 @@ def test_every_context_accepts_a_plain_openssl_ca(first: TlsFiles, monkeypatch: 
     for client in (
         trusting(first.authority),
         trusting(None),
-        PeerClient(Tokens("secret"))._tls,
+        PeerClient(ClusterTokens("secret"))._tls,
         admin_client._trusting(first.authority.read_text()),
     ):
         handshake(client, member.to_clients)
@@ -112,7 +112,7 @@ def test_every_context_accepts_a_plain_openssl_ca(first: TlsFiles, monkeypatch: 
 
 
 def test_a_certificate_without_extensions_serves_clients_and_names_what_members_need(ca: Path) -> None:
-    certificates = Certificates(signed(ca, "m1.example"), "m1.example", "m1.example")
+    certificates = CertificateReloader(signed(ca, "m1.example"), "m1.example", "m1.example")
     handshake(trusting(ca), certificates.now.to_clients)
     (problem,) = certificates.now.problems
     assert "has no subjectAltName, but the host of --peer-url is m1.example" in problem
@@ -219,7 +219,7 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
 }
 
 
-def assert_rejected(certificates: Certificates, files: TlsFiles, good: TlsFiles, cause: str) -> str:
+def assert_rejected(certificates: CertificateReloader, files: TlsFiles, good: TlsFiles, cause: str) -> str:
     """Checks that the reload fails and changes nothing, and that good files are loaded afterwards."""
     before = certificates.now
     with pytest.raises(TlsError, match=re.escape(cause)) as caught:
@@ -234,17 +234,17 @@ def assert_rejected(certificates: Certificates, files: TlsFiles, good: TlsFiles,
 @pytest.mark.parametrize("which", range(3), ids=TlsFiles._fields)
 @pytest.mark.parametrize("cause", DAMAGES)
 def test_an_error_names_the_file_and_the_cause(files: TlsFiles, second: TlsFiles, which: int, cause: str) -> None:
-    certificates = Certificates(files, *HOSTS)
+    certificates = CertificateReloader(files, *HOSTS)
     DAMAGES[cause](files[which])
     with pytest.raises(TlsError, match=cause):
-        Certificates(files)
+        CertificateReloader(files)
     message = assert_rejected(certificates, files, second, cause)
     assert [path for path in files if str(path) in message] == [files[which]]
 
 
 @pytest.mark.parametrize("form", ["", "-traditional"])
 def test_an_encrypted_key_is_rejected_without_a_prompt(files: TlsFiles, second: TlsFiles, form: str) -> None:
-    certificates = Certificates(files)
+    certificates = CertificateReloader(files)
     files.key.write_bytes(converted(files.key, f"{form} -aes128 -passout pass:secret"))
     assert_rejected(certificates, files, second, f"{files.key} is encrypted with a password")
 
@@ -279,7 +279,7 @@ def test_files_that_do_not_fit_together_are_named(first: TlsFiles, second: TlsFi
 def test_a_reload_rejects_wrong_usages_and_names(
     files: TlsFiles, second: TlsFiles, extensions: tuple[str, ...], cause: str
 ) -> None:
-    certificates = Certificates(files, *HOSTS)
+    certificates = CertificateReloader(files, *HOSTS)
     install(signed(second.authority, "wrong", *extensions), files)
     assert_rejected(certificates, files, second, cause)
 
@@ -294,13 +294,13 @@ def test_a_reload_rejects_wrong_usages_and_names(
     ],
 )
 def test_a_reload_rejects_wrong_dates(files: TlsFiles, second: TlsFiles, days: dict[str, int], cause: str) -> None:
-    certificates = Certificates(files, *HOSTS)
+    certificates = CertificateReloader(files, *HOSTS)
     dated(files, **days)
     assert_rejected(certificates, files, second, cause)
 
 
 def test_a_reload_rejects_a_chain_that_does_not_reach_the_ca(files: TlsFiles, second: TlsFiles, tmp_path: Path) -> None:
-    certificates = Certificates(files, *HOSTS)
+    certificates = CertificateReloader(files, *HOSTS)
     shutil.copy(plain_ca(tmp_path, "other"), files.authority)
     assert_rejected(certificates, files, second, f"cannot be verified with the CAs in {files.authority}")
 
@@ -312,7 +312,7 @@ def test_a_reload_rejects_a_chain_that_does_not_reach_the_ca(files: TlsFiles, se
 
 
 def test_a_reload_rejects_a_ca_that_is_for_servers_only(files: TlsFiles, second: TlsFiles) -> None:
-    certificates = Certificates(files, *HOSTS)
+    certificates = CertificateReloader(files, *HOSTS)
     limited = signed(second.authority, "limited", "basicConstraints = CA:TRUE", "extendedKeyUsage = serverAuth")
     below = signed(limited.certificate, "below-limited", NAMES)._replace(authority=second.authority)
     below.certificate.write_bytes(below.certificate.read_bytes() + limited.certificate.read_bytes())
@@ -321,13 +321,13 @@ def test_a_reload_rejects_a_ca_that_is_for_servers_only(files: TlsFiles, second:
 
 
 def test_a_problem_that_does_not_matter_or_is_not_new_does_not_block_a_renewal(files: TlsFiles, ca: Path) -> None:
-    without_peer_tls = Certificates(files, None, "m1.example")
+    without_peer_tls = CertificateReloader(files, None, "m1.example")
     install(signed(ca, "server", NAMES, "extendedKeyUsage = serverAuth"), files)
     assert without_peer_tls.reload()
     assert without_peer_tls.now.problems == ()
 
-    server_only = Certificates(files, *HOSTS)
-    expired = Certificates(dated(files, own_days=-9), *HOSTS)
+    server_only = CertificateReloader(files, *HOSTS)
+    expired = CertificateReloader(dated(files, own_days=-9), *HOSTS)
     install(signed(ca, "server", NAMES, "extendedKeyUsage = serverAuth"), files)
     for certificates in (server_only, expired):
         assert certificates.reload()
@@ -340,7 +340,7 @@ def test_a_renewed_self_signed_certificate_must_be_in_the_ca_file_if_there_are_p
 
     self_sign()
     shutil.copy(files.certificate, files.authority)
-    alone, clustered = Certificates(files), Certificates(files)
+    alone, clustered = CertificateReloader(files), CertificateReloader(files)
     clustered.has_peers = lambda: True
     self_sign()
     assert alone.reload()
@@ -359,7 +359,7 @@ def test_the_bytes_that_were_checked_are_used(
         dated(files, own_days=-9)
         return found
 
-    certificates = Certificates(files, *HOSTS)
+    certificates = CertificateReloader(files, *HOSTS)
     install(second, files)
     monkeypatch.setattr(cert_reload, "read_pem", read_then_change)
     assert certificates.reload()
@@ -369,10 +369,10 @@ def test_the_bytes_that_were_checked_are_used(
 
 async def test_a_certificate_is_loaded_when_it_becomes_valid(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cert_reload, "EVERY_SECONDS", 0.05)
-    certificates, loaded = Certificates(files, *HOSTS), asyncio.Event()
+    certificates, loaded = CertificateReloader(files, *HOSTS), asyncio.Event()
     certificates.changed = lambda _: loaded.set()
     now = datetime.datetime.now(datetime.UTC).replace(microsecond=0)
-    start, authority = now + datetime.timedelta(seconds=2), new_authority("next", now, 5)
+    start, authority = now + datetime.timedelta(seconds=2), new_ca("next", now, 5)
     for path, content in zip(files, (*issue(authority, "m1", HOSTS, start + DAY, 5), authority[0]), strict=True):
         path.write_bytes(content)
     following = asyncio.create_task(certificates.follow())

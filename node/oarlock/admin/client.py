@@ -38,8 +38,8 @@ POLL_SECONDS = 0.3
 SILENT_SECONDS = 2.0  # an election takes about as long; then the command says what it waits for
 STATUS_SECONDS = 5.0  # a member answers it from memory
 SEARCH_SECONDS = 1.0  # The first timeout for a member while the leader is searched. It grows with each miss.
-MOST_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
-MOST_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
+MAX_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
+MAX_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
 
 OUTSIDE = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, State.OUTDATED, State.FROZEN, State.COPIED)
 """States without a leader, however long one waits."""
@@ -72,7 +72,7 @@ class AdminClient:
     ) -> None:
         self.urls = list(urls)
         self.client = client
-        self.seconds = min(timeout_seconds, MOST_SECONDS)
+        self.seconds = min(timeout_seconds, MAX_SECONDS)
         self.deadline = time.monotonic() + self.seconds
         self.token_file = token_file
         self._on_pause, self._on_waiting = on_pause, on_waiting
@@ -183,7 +183,7 @@ class AdminClient:
                 "learners": [m.model_dump() for m in learners],
                 "if_config": configuration.id,
             }
-            left = min(max(1.0, self.deadline - time.monotonic()), MOST_CHANGE_SECONDS)
+            left = min(max(1.0, self.deadline - time.monotonic()), MAX_CHANGE_SECONDS)
             try:
                 response = self.client.put(
                     f"{url}/admin/configuration?timeout_seconds={left:.0f}", json=body, timeout=left + 2.0

@@ -32,7 +32,7 @@ from oarlock.service.errors import error_for
 from oarlock.service.types import PreparedWrite
 from oarlock.typed import TypedMachine
 from oarlock.typed.definition import Call
-from oarlock.typed.entries import Called, decode_refusal, encode
+from oarlock.typed.entries import CommandEntry, decode_failure, encode
 from oarlock.typed.value_codec import pack
 
 COMMANDS, QUERIES = b"/v1/commands/", b"/v1/queries/"
@@ -88,7 +88,7 @@ class MachineApp(RawApp):
     def _prepare(self, call: Call, headers: RequestHeaders, body: bytes) -> PreparedWrite[tuple[Any, int]]:
         headers.context.caller.check_call(call.name)
         arguments, context = _arguments(call, body), headers.write_context(fences=False)
-        payload = encode(Called(call.name, pack(arguments), bool(context.idempotency_key)))
+        payload = encode(CommandEntry(call.name, pack(arguments), bool(context.idempotency_key)))
         key, fingerprint = idempotency_of(context, payload)
         return PreparedWrite(payload, key, fingerprint, context.caller.number, partial(self._finish, call))
 
@@ -100,11 +100,11 @@ class MachineApp(RawApp):
 
     def _error(self, call: Call, result: Result) -> Exception:
         if result.status == Status.REJECTED:
-            failure = decode_refusal(result.body)
+            failure = decode_failure(result.body)
             status = 400 if failure.code == "invalid_argument" else 409
             return ApiError(failure.code, failure.message, status=status, revision=result.revision)
         if result.status == Status.FAILED:
-            failure = decode_refusal(result.body)
+            failure = decode_failure(result.body)
             why = (
                 f"{call.name} raised {failure.message} and changed nothing; the logs say where (index {failure.index})"
             )

@@ -19,7 +19,7 @@ from oarlock.kv.leases import read_lease_metadata
 from oarlock.raft.errors import REMOTE_ERRORS
 from oarlock.runtime.metrics import Histogram
 from oarlock.runtime.node import Node
-from oarlock.runtime.status import MemberStatus
+from oarlock.runtime.status import NodeStatus
 from oarlock.typed import TypedMachine
 from oarlock.version import __version__
 from oarlock.wire.admin import Role, State
@@ -82,7 +82,7 @@ def _one_hot(name: str, text: str, label: str, values: list[str], current: str) 
     return family
 
 
-def _raft(node: Node, status: MemberStatus) -> Iterator[Metric]:
+def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
     counters = node.metrics
     info = GaugeMetricFamily("oarlock_build_info", "Always 1", labels=["version", "node_id"])
     info.add_metric([__version__, status.node_id], 1.0)
@@ -149,7 +149,7 @@ def _raft(node: Node, status: MemberStatus) -> Iterator[Metric]:
     yield _histogram("oarlock_apply_seconds", "One batch applied", counters.apply_seconds)
 
 
-def _quorum(node: Node, status: MemberStatus) -> Iterator[Metric]:
+def _quorum(node: Node, status: NodeStatus) -> Iterator[Metric]:
     """What the leader alone can tell, so that it is known of a member that nobody can scrape any more."""
     answers = GaugeMetricFamily(
         "oarlock_raft_peer_in_contact", "On the leader: 1 if a member answers it, else 0", labels=["peer"]
@@ -171,14 +171,14 @@ def _quorum(node: Node, status: MemberStatus) -> Iterator[Metric]:
     yield _gauge("oarlock_raft_commit_wait_seconds", text, waited)
 
 
-def _leader_contact_age(node: Node, status: MemberStatus) -> float:
+def _leader_contact_age(node: Node, status: NodeStatus) -> float:
     """Never NaN once the member works: an alert on a member that has found no leader at all must fire."""
     if status.leader_contact_age_seconds is not None:
         return status.leader_contact_age_seconds
     return node.host.monotonic() - node.driver.since if node.driver is not None else NEVER
 
 
-def _storage(node: Node, status: MemberStatus) -> Iterator[Metric]:
+def _storage(node: Node, status: NodeStatus) -> Iterator[Metric]:
     counters = node.metrics
     storage = status.storage
     yield _histogram("oarlock_wal_fsync_seconds", "One write to the log with its sync", counters.wal_fsync)

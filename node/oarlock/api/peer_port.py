@@ -21,7 +21,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.parsing import parse_query
 from oarlock.api.http.response_writer import SCOPE_KEY
 from oarlock.logs import log
-from oarlock.peers.handshake import HEADER_NAME, BadHello, decode_hello, split_url
+from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
 from oarlock.peers.outgoing import DIRECT_KEY
 from oarlock.runtime.node import Node
 from oarlock.tls import is_for, names_of
@@ -81,8 +81,8 @@ class RequireCertificate:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         shown = names_of(scope.get(CERTIFICATE) or {})
         try:
-            host = split_url(decode_hello(dict(scope["headers"]).get(HEADER_NAME.encode(), b"")).peer_url)[1]
-        except BadHello:
+            host = split_url(decode_handshake(dict(scope["headers"]).get(HEADER_NAME.encode(), b"")).peer_url)[1]
+        except BadHandshake:
             host = ""  # which is refused for that, further on
         if host and not is_for(shown, host):
             names = ", ".join(shown) or "no name"

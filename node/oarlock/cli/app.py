@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from oarlock.cli.command_base import Command, Root
+from oarlock.cli.command_base import OutputCommand, RootGroup
 from oarlock.tls import CA_VARIABLE
 from oarlock.version import __version__
 
@@ -36,7 +36,7 @@ def make(wanted: str = "") -> typer.Typer:
     """The whole tree; or with `wanted` alone, if it is in there: loading the others takes longer than most commands."""
     app = typer.Typer(
         name="oarlock",
-        cls=Root,
+        cls=RootGroup,
         help="A Raft consensus service: a durable, linearizable key-value store over HTTP.",
         no_args_is_help=True,
         pretty_exceptions_enable=False,
@@ -56,7 +56,7 @@ def make(wanted: str = "") -> typer.Typer:
 
             app.command(name, cls=WrapperCommand)(found)
         else:
-            app.command(name, cls=Command)(found)
+            app.command(name, cls=OutputCommand)(found)
     return app
 
 

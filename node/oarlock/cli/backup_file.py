@@ -18,22 +18,22 @@ from oarlock.cli.inputs import read_up_to, stdin, stdin_is_terminal
 from oarlock.cli.output import USAGE, CommandError
 
 if TYPE_CHECKING:  # they take a third of a second
-    from oarlock.machine.verify import Inspected
+    from oarlock.machine.verify import StateReport
 
 HEAD_BYTES = 64
 PIECE_BYTES = 1 << 20
 LMDB_MAGIC = (0xBEEFC0DE).to_bytes(4, "little")  # Every backup has it within its first HEAD_BYTES.
 
 
-class Backup(NamedTuple):
+class BackupFile(NamedTuple):
     path: Path
     size: int
     sha256: str
-    found: Inspected
+    found: StateReport
 
 
 @contextlib.contextmanager
-def checked(name: str, prefix: str = "") -> Iterator[Backup]:
+def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
     """The backup at `name`, `-` for stdin, after all of it was read. It stays as long as the block runs. Raises
     CommandError."""
     try:
@@ -42,14 +42,14 @@ def checked(name: str, prefix: str = "") -> Iterator[Backup]:
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()
                 size = file.tell()
-            yield Backup(path, size, digest, found)
+            yield BackupFile(path, size, digest, found)
     except OSError as e:
         raise CommandError(f"{name} cannot be read: {e.strerror or e}", reason="file_error") from None
 
 
-def _inspect(name: str, path: Path, prefix: str) -> Inspected:
+def _inspect(name: str, path: Path, prefix: str) -> StateReport:
     from oarlock.kv import KvMachine
-    from oarlock.machine.errors import CannotApply, CannotRestore, OutOfSpace, WrongState
+    from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
     from oarlock.machine.protocol import Inspector
     from oarlock.machine.verify import inspect_any
     from oarlock.typed.restore import AnyMachine
@@ -61,7 +61,7 @@ def _inspect(name: str, path: Path, prefix: str) -> Inspected:
         return inspect_any(path, machine_of, prefix.encode())
     except (WrongState, CannotApply, CannotRestore) as e:
         raise CommandError(f"{name}: {e}", reason="bad_backup") from None
-    except OutOfSpace as e:
+    except StateOutOfSpace as e:
         raise CommandError(f"{name} cannot be read: {e}", reason="file_error") from None
 
 

@@ -25,7 +25,7 @@ _GUARD = "\0"  # hides the dash from the parser; no argument of a process can ha
 _MAY_BE_INFINITE = ("timeout", "wait")
 
 
-class Root(TyperGroup):
+class RootGroup(TyperGroup):
     """The top of a tree of commands. Every usage error passes through it, and loses the tokens that it repeats."""
 
     def make_context(self, *args: Any, **kwargs: Any) -> Any:
@@ -58,7 +58,7 @@ def _printing_help() -> Iterator[None]:
         fail(CommandError(f"stdout cannot be written: {e.strerror}"))
 
 
-class Command(TyperCommand):
+class OutputCommand(TyperCommand):
     """For commands with an option `output` (`options.OutputOption`)."""
 
     def make_parser(self, ctx: Any) -> Any:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from oarlock.cli.output import USAGE, CommandError, say
+from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.process.token_reload import read_token
 from oarlock.cli.redaction import HIDDEN
 from oarlock.tls import TlsError
@@ -35,7 +35,7 @@ def connect_admin(peers: Sequence[str], token_file: Path, timeout_seconds: float
     from oarlock.admin.client import AdminClient, http_client
 
     urls = split_endpoints(peers)
-    return AdminClient(urls, http_client(read_token(token_file)), timeout_seconds, token_file, on_waiting=say)
+    return AdminClient(urls, http_client(read_token(token_file)), timeout_seconds, token_file, on_waiting=print_note)
 
 
 def split_endpoints(values: Sequence[str]) -> list[str]:

@@ -27,7 +27,7 @@ POLL_SECONDS = 0.1
 
 
 @contextlib.contextmanager
-def opened(name: str) -> Iterator[BinaryIO]:
+def open_target(name: str) -> Iterator[BinaryIO]:
     """What to write into, for the target `name`; `-` is stdout. A file gets its new content when the block has ended
     without an error. Raises CommandError, also for an OSError in the block: only writing may raise one there."""
     if not os.path.basename(name):

@@ -10,7 +10,7 @@ import typer
 from oarlock.cli.output import Output
 
 
-class Either(list[str]):
+class EnvironmentNames(list[str]):
     """Environment variables of one option, in order; an error shows them as it shows a single one, within quotes."""
 
     def __str__(self) -> str:
@@ -51,7 +51,7 @@ TokenFileOption = Annotated[
     Path,
     typer.Option(
         "--token-file",
-        envvar=Either(["OARLOCK_TOKEN_FILE", "OARLOCK_CLUSTER_TOKEN_FILE"]),
+        envvar=EnvironmentNames(["OARLOCK_TOKEN_FILE", "OARLOCK_CLUSTER_TOKEN_FILE"]),
         help="File with the cluster's token, the same as the members' --cluster-token-file.",
     ),
 ]

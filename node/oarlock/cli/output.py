@@ -63,7 +63,7 @@ def error_json(error: CallError) -> str:
     return json.dumps({name: redacted(one) if isinstance(one, str) else one for name, one in body.items()})
 
 
-def say(text: str) -> None:
+def print_note(text: str) -> None:
     """Prints progress or a remark on stderr, as one line."""
     _to_stderr(printable(redacted(text)))
 
@@ -82,7 +82,7 @@ def stdout_is_terminal() -> bool:
     return sys.stdout is not None and sys.stdout.isatty()
 
 
-def show(result: str | bytes, *, changed: bool = False) -> None:
+def print_result(result: str | bytes, *, changed: bool = False) -> None:
     """A result, on stdout. `changed`: it tells of a change that is done, so that a failure here is none of the change.
 
     Raises CommandError.
@@ -112,12 +112,12 @@ def _to_stdout(data: bytes) -> None:
     raw.flush()
 
 
-def show_change(text: str, data: Mapping[str, Any], output: Output) -> None:
+def print_change(text: str, data: Mapping[str, Any], output: Output) -> None:
     """What a change that is done has made; as text, there may be nothing to say."""
     if output is Output.JSON:
-        show(json.dumps(data), changed=True)
+        print_result(json.dumps(data), changed=True)
     elif text:
-        show(printable(text), changed=True)
+        print_result(printable(text), changed=True)
 
 
 def fail(error: CallError, output: Output = Output.TEXT) -> NoReturn:

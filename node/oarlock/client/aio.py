@@ -14,13 +14,13 @@ import httpx
 
 from oarlock.client.aio_leases import Lease, Lock, Term
 from oarlock.client.aio_steps import cancellable, perform
-from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
+from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource
 from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS
-from oarlock.client.pools import Pools, headers_of, inherited
+from oarlock.client.pools import Pools, default_headers, inherited
 from oarlock.client.responses import Change, Item
 from oarlock.client.retries import Steps
-from oarlock.client.txn_buffer import Draft
-from oarlock.client.watches import Reconnect, Watch
+from oarlock.client.txn_buffer import TxnBuffer
+from oarlock.client.watches import Reconnect, WatchState
 from oarlock.client.with_blocks import fence_of, lease_id
 from oarlock.errors import Error
 from oarlock.tls import trusted
@@ -48,7 +48,7 @@ class AsyncClient:
         Raises ValueError for an unusable URL, timeout or token.
         """
         self._calls = Calls(endpoints, timeout)
-        headers, context = headers_of(token), trusted(ca_file)
+        headers, context = default_headers(token), trusted(ca_file)
         self._pools = Pools(lambda: httpx.AsyncClient(headers=headers, verify=context, trust_env=False))
         self._background: set[asyncio.Task[Any]] = set()  # releases and abandoned attempts, for which `close` waits
 
@@ -81,7 +81,7 @@ class AsyncClient:
         lease: Lease | str | None = None,
         ttl: float | None = None,
         if_revision: int | None = None,
-        fence: Fence | None = None,
+        fence: FenceSource | None = None,
     ) -> int:
         """The new revision. `lease`: the key goes with it; `ttl`: the key ends after so many seconds. `if_revision`:
         only if the key is at that one, 0 if there is none, or Conflict. `fence`: only while that lock is held, or Lost.
@@ -92,11 +92,11 @@ class AsyncClient:
         """`revision`: as it was then."""
         return await self.run(self._calls.get(key, revision))
 
-    async def delete(self, key: str, *, if_revision: int | None = None, fence: Fence | None = None) -> bool:
+    async def delete(self, key: str, *, if_revision: int | None = None, fence: FenceSource | None = None) -> bool:
         """Whether there was one."""
         return await self.run(self._calls.delete(key, if_revision, fence_of(fence)))
 
-    async def delete_prefix(self, prefix: str, *, fence: Fence | None = None) -> int:
+    async def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Deletes all keys below it at once; how many there were."""
         return await self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
@@ -116,7 +116,7 @@ class AsyncClient:
         """Changes of a key, or of all keys below a prefix, without end: in order, none missing, none twice, whichever
         member answers. `since`: from this revision on, or Compacted. `current`: first what there is. `previous`: with
         what was there before."""
-        watch = Watch(self._calls, key, prefix, since, previous, current)
+        watch = WatchState(self._calls, key, prefix, since, previous, current)
         while True:
             try:
                 for change in await self.run(watch.prepare()):
@@ -129,7 +129,7 @@ class AsyncClient:
             else:
                 watch.ended(None)
 
-    async def _stream(self, watch: Watch) -> AsyncGenerator[Change, None]:
+    async def _stream(self, watch: WatchState) -> AsyncGenerator[Change, None]:
         pid, http, request = os.getpid(), self._pools.create(), watch.request()
         answer = pieces = None
         try:
@@ -203,7 +203,7 @@ class Transaction:
     """Keys as a dictionary of texts. `await t[key]` raises KeyError where there is none."""
 
     def __init__(self, client: AsyncClient) -> None:
-        self._client, self.draft = client, Draft()
+        self._client, self.draft = client, TxnBuffer()
 
     async def get(self, key: str, default: str | None = None) -> str | None:
         draft = self.draft

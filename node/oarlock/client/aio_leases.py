@@ -15,14 +15,14 @@ from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
 from oarlock.client.calls import Calls
-from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, Claim, LockClaim
+from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, LeaseLifecycle, LockLifecycle
 from oarlock.client.retries import Steps
-from oarlock.client.with_blocks import Block, LockBlock
+from oarlock.client.with_blocks import LeaseBlock, LockBlock
 
 T = TypeVar("T")
 
 
-class Runner(Protocol):
+class AsyncStepRunner(Protocol):
     _calls: Calls
     _background: set[asyncio.Task[Any]]
 
@@ -30,16 +30,16 @@ class Runner(Protocol):
     def _run_even_if_closed(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
 
 
-class Lease(Block):
+class Lease(LeaseBlock):
     """A lease that is renewed in the background during its `async with` block, and revoked at the end.
 
     `lost` becomes true if the lease has expired or may have. The end of the block then raises Lost.
     """
 
-    def __init__(self, client: Runner, ttl: float) -> None:
-        super().__init__(partial(Claim, client._calls, ttl))
+    def __init__(self, client: AsyncStepRunner, ttl: float) -> None:
+        super().__init__(partial(LeaseLifecycle, client._calls, ttl))
         self._client = client
-        self._renewals: dict[Claim, asyncio.Task[None]] = {}
+        self._renewals: dict[LeaseLifecycle, asyncio.Task[None]] = {}
 
     async def __aenter__(self) -> Self:
         claim = self._new_claim()
@@ -66,14 +66,14 @@ class Lease(Block):
         if kind is None:
             claim.check_ended_well(released=released)
 
-    async def _renew(self, claim: Claim) -> None:
+    async def _renew(self, claim: LeaseLifecycle) -> None:
         with contextlib.suppress(RuntimeError):  # the client has been closed, so the lease expires
             while True:
                 await asyncio.sleep(claim.until_renewal)
                 if claim.inherited or not await self._client.run(claim.renew()):
                     return
 
-    async def _release(self, claim: Claim, cause: type[BaseException] | None) -> bool:
+    async def _release(self, claim: LeaseLifecycle, cause: type[BaseException] | None) -> bool:
         """Starts the release, and waits for it for a limited time. Returns whether it has a result."""
         claim.end()
         if not claim.needs_release or claim.inherited:
@@ -95,7 +95,7 @@ class Lease(Block):
             raise cancellation
         return released.done()
 
-    def _start_release(self, claim: Claim, released: asyncio.Future[None]) -> asyncio.Task[None]:
+    def _start_release(self, claim: LeaseLifecycle, released: asyncio.Future[None]) -> asyncio.Task[None]:
         async def release() -> None:
             await self._client._run_even_if_closed(claim.release())
             released.set_result(None)
@@ -111,11 +111,11 @@ class Lock(Lease, LockBlock):
     """A lock that is held during its block. Give `token` to the protected system, or `fence=lock` to a write."""
 
     def __init__(
-        self, client: Runner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
+        self, client: AsyncStepRunner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
     ) -> None:
         super().__init__(client, ttl)
         self.name = name
-        self._new_claim = partial(LockClaim, client._calls, ttl, kind, name, said, wait)
+        self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, said, wait)
 
 
 class Term(Lock):

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import httpx
 
 from oarlock.client.pools import Pools
-from oarlock.client.retries import Reply, Request, Steps
+from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
 T = TypeVar("T")
 
@@ -18,7 +18,7 @@ async def perform(
     steps: Steps[T], pools: Pools[httpx.AsyncClient], background: set[asyncio.Task[Any]], check: Callable[[], None]
 ) -> T:
     """`check` is called before each step. Abandoned attempts stay in `background` until their connection is closed."""
-    attempts: dict[asyncio.Task[httpx.Response | httpx.HTTPError], Request] = {}
+    attempts: dict[asyncio.Task[httpx.Response | httpx.HTTPError], AttemptStep] = {}
     reply, call = None, None
 
     def abandon() -> None:
@@ -39,7 +39,7 @@ async def perform(
             if step.call is not call:
                 abandon()
             reply, call = None, step.call
-            if isinstance(step, Request):
+            if isinstance(step, AttemptStep):
                 attempts[asyncio.create_task(_attempt(step, pools))] = step
             if not attempts:
                 await asyncio.sleep(step.seconds)
@@ -48,12 +48,12 @@ async def perform(
             if ended:
                 task = ended.pop()
                 outcome = httpx.ReadError("the attempt was cancelled") if task.cancelled() else task.result()
-                reply = Reply(attempts.pop(task), outcome)
+                reply = AttemptResult(attempts.pop(task), outcome)
     finally:
         abandon()
 
 
-async def _attempt(request: Request, pools: Pools[httpx.AsyncClient]) -> httpx.Response | httpx.HTTPError:
+async def _attempt(request: AttemptStep, pools: Pools[httpx.AsyncClient]) -> httpx.Response | httpx.HTTPError:
     loop = asyncio.get_running_loop()
     if loop not in pools.own():
         _drop_closed_loops(pools)

@@ -20,9 +20,9 @@ from oarlock.client.encoding import (
 )
 from oarlock.client.endpoints import Endpoints, parse_urls
 from oarlock.client.responses import Item, checked, error_of, found, item_in, item_of, result_of, text_in
-from oarlock.client.retries import Attempts, Steps, Write, sent_at, uuid7
+from oarlock.client.retries import Retrier, Steps, WriteIdentity, sent_at, uuid7
 
-__all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "Fence", "Listing", "Place", "uuid7"]
+__all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
 TIMEOUT_SECONDS = 10.0
 ATTEMPTS_PER_TTL = 8  # a keepalive or a release has to reach a healthy member before the lease expires
@@ -30,7 +30,7 @@ ELECTION_SECONDS = 4.0  # a keepalive outlasts an election, because the new lead
 JSON = {"content-type": "application/json"}
 
 
-class Fence(Protocol):
+class FenceSource(Protocol):
     """A lock or a won election."""
 
     @property
@@ -39,7 +39,7 @@ class Fence(Protocol):
     def token(self) -> int: ...
 
 
-class Place(NamedTuple):
+class LockEntry(NamedTuple):
     """An entry in the queue of a lock or an election. The first entry is the holder's."""
 
     name: str
@@ -47,7 +47,7 @@ class Place(NamedTuple):
     lease: str
 
 
-class Listing(NamedTuple):
+class KeyListing(NamedTuple):
     items: list[Item]
     revision: int
     cluster: str  # empty if the member is too old to report it
@@ -58,35 +58,43 @@ class Calls:
         self.endpoints = Endpoints(parse_urls(endpoints))
         self.urls, self.timeout = self.endpoints.urls, timeout
         self.waiters: set[object] = set()  # the claims that are in the queue of a lock
-        self.send = Attempts(self.endpoints, timeout).send
+        self.send = Retrier(self.endpoints, timeout).send
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
     def put(
-        self, key: str, value: str | bytes, lease: str, ttl: float | None, if_revision: int | None, fence: Fence | None
+        self,
+        key: str,
+        value: str | bytes,
+        lease: str,
+        ttl: float | None,
+        if_revision: int | None,
+        fence: FenceSource | None,
     ) -> Steps[int]:
         parameters = {"lease": lease} if lease else {}
         if ttl is not None:
             parameters["ttl_seconds"] = str(ttl)
         headers = conditions(if_revision, fence)
-        answer = yield from self.send("PUT", key_path(key, parameters), to_bytes(value), headers, write=Write())
+        answer = yield from self.send("PUT", key_path(key, parameters), to_bytes(value), headers, write=WriteIdentity())
         revision: int = checked(answer).json()["revision"]
         return revision
 
     def get(self, key: str, revision: int | None) -> Steps[Item | None]:
         return item_of(key, (yield from self.send("GET", key_path(key, _at(revision)))))
 
-    def delete(self, key: str, if_revision: int | None, fence: Fence | None) -> Steps[bool]:
-        answer = yield from self.send("DELETE", key_path(key), b"", conditions(if_revision, fence), write=Write())
+    def delete(self, key: str, if_revision: int | None, fence: FenceSource | None) -> Steps[bool]:
+        answer = yield from self.send(
+            "DELETE", key_path(key), b"", conditions(if_revision, fence), write=WriteIdentity()
+        )
         return found(answer, "key_not_found")
 
-    def delete_below(self, prefix: str, fence: Fence | None) -> Steps[int]:
+    def delete_below(self, prefix: str, fence: FenceSource | None) -> Steps[int]:
         path = "/v1/kv" + query_of({"prefix": prefix} if to_bytes(prefix) else {"all": "true"})
-        answer = yield from self.send("DELETE", path, b"", conditions(None, fence), write=Write())
+        answer = yield from self.send("DELETE", path, b"", conditions(None, fence), write=WriteIdentity())
         count: int = checked(answer).json()["deleted"]
         return count
 
-    def listing(self, prefix: str, revision: int | None = None, *, only_first: bool = False) -> Steps[Listing]:
+    def listing(self, prefix: str, revision: int | None = None, *, only_first: bool = False) -> Steps[KeyListing]:
         """Reads the keys below a prefix at one revision. Each page has the full timeout."""
         items: list[Item] = []
         path = "/v1/kv" + query_of({"prefix": prefix, **_at(revision), **({"limit": "1"} if only_first else {})})
@@ -96,7 +104,7 @@ class Calls:
             items += map(item_in, body["items"])
             path = body.get("next", "")
             if only_first or not path:
-                return Listing(items, body["revision"], answer.headers.get("oarlock-cluster", ""))
+                return KeyListing(items, body["revision"], answer.headers.get("oarlock-cluster", ""))
 
     def snapshot_of(self, key: str, revision: int | None) -> Steps[tuple[Item | None, int]]:
         """Returns the key, and the revision of the store at which it was read."""
@@ -106,14 +114,16 @@ class Calls:
     def transact(self, body: dict[str, Any] | bytes) -> Steps[dict[str, Any]]:
         """A body of bytes is sent unchanged."""
         content = body if isinstance(body, bytes) else to_json(body)
-        answer = yield from self.send("POST", "/v1/txn", content, JSON, write=Write())
+        answer = yield from self.send("POST", "/v1/txn", content, JSON, write=WriteIdentity())
         result: dict[str, Any] = checked(answer).json()
         return result
 
     # -- leases -----------------------------------------------------------------------------------------------------
 
-    def grant(self, ttl: float, write: Write | None = None) -> Steps[str]:
-        answer = yield from self.send("POST", "/v1/leases", to_json({"ttl_seconds": ttl}), JSON, write=write or Write())
+    def grant(self, ttl: float, write: WriteIdentity | None = None) -> Steps[str]:
+        answer = yield from self.send(
+            "POST", "/v1/leases", to_json({"ttl_seconds": ttl}), JSON, write=write or WriteIdentity()
+        )
         lease: str = checked(answer).json()["lease"]
         return lease
 
@@ -125,10 +135,10 @@ class Calls:
         timeout = min(self.timeout, max(ttl, ELECTION_SECONDS))
         return sent_at(checked((yield from self.send("POST", path, longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout))))
 
-    def revoke(self, lease: str, write: Write | None = None, ttl: float = inf) -> Steps[bool]:
+    def revoke(self, lease: str, write: WriteIdentity | None = None, ttl: float = inf) -> Steps[bool]:
         """Returns False if the lease had already expired or been revoked."""
         answer = yield from self.send(
-            "DELETE", lease_path(lease), write=write or Write(), longest=ttl / ATTEMPTS_PER_TTL
+            "DELETE", lease_path(lease), write=write or WriteIdentity(), longest=ttl / ATTEMPTS_PER_TTL
         )
         return found(answer, "lease_not_found")
 
@@ -160,15 +170,15 @@ class Calls:
                 return answer
         return (yield from self.send(method, last, content, headers, **options))
 
-    def leave(self, kind: str, place: Place, write: Write, ttl: float) -> Steps[bool]:
+    def leave(self, kind: str, place: LockEntry, write: WriteIdentity, ttl: float) -> Steps[bool]:
         """Releases a lock. Returns False if this token no longer held it."""
         options = {"write": write, "longest": ttl / ATTEMPTS_PER_TTL}
         answer = yield from self.send_to_lock("DELETE", kind, place.name, b"", _if_token(place), **options)
         return found(answer, "stale_fence")
 
-    def proclaim(self, place: Place, value: str) -> Steps[None]:
+    def proclaim(self, place: LockEntry, value: str) -> Steps[None]:
         content, headers = to_json({"value": value}), _if_token(place) | JSON
-        checked((yield from self.send_to_lock("PUT", "elections", place.name, content, headers, write=Write())))
+        checked((yield from self.send_to_lock("PUT", "elections", place.name, content, headers, write=WriteIdentity())))
 
     def leader(self, name: str) -> Steps[str | None]:
         answer = yield from self.send_to_lock("GET", "elections", name)
@@ -178,13 +188,13 @@ class Calls:
 
     def do(self, command: str, arguments: dict[str, Any]) -> Steps[Any]:
         path = call_path("commands", command)
-        return result_of((yield from self.send("POST", path, to_json(arguments), JSON, write=Write())))
+        return result_of((yield from self.send("POST", path, to_json(arguments), JSON, write=WriteIdentity())))
 
     def query(self, query: str, arguments: dict[str, Any]) -> Steps[Any]:
         return result_of((yield from self.send("POST", call_path("queries", query), to_json(arguments), JSON)))
 
 
-def conditions(if_revision: int | None, fence: Fence | None) -> dict[str, str]:
+def conditions(if_revision: int | None, fence: FenceSource | None) -> dict[str, str]:
     """An `if_revision` of 0 requires that the key does not exist."""
     headers: dict[str, str] = {}
     if if_revision is not None:
@@ -196,7 +206,7 @@ def conditions(if_revision: int | None, fence: Fence | None) -> dict[str, str]:
     return headers
 
 
-def _if_token(place: Place) -> dict[str, str]:
+def _if_token(place: LockEntry) -> dict[str, str]:
     return {"if-match": f'"{place.token}"'}
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 
 from oarlock.errors import CallError, WrongEndpoint
-from oarlock.tls import NOT_TLS, REMEDIES, TlsError, shown_by, trusted
+from oarlock.tls import NOT_TLS, REMEDIES, TlsError, certificate_infos, trusted
 
 CONNECT_SECONDS = 3.0
 GATEWAY = (502, 503, 504)  # A proxy responds with these when it cannot reach the member.
@@ -115,7 +115,7 @@ def _not_trusted(url: str, error: ssl.SSLCertVerificationError) -> str:
     remedy = REMEDIES.get(error.verify_code, "--ca-file, or OARLOCK_CA_FILE, names the authority's certificate")
     try:
         pem = ssl.get_server_certificate((place.host, place.port or 443), timeout=CONNECT_SECONDS)
-        return f"Its certificate is {shown_by(pem.encode())[0]}. {remedy}"
+        return f"Its certificate is {certificate_infos(pem.encode())[0]}. {remedy}"
     except (OSError, ValueError):
         return remedy
 

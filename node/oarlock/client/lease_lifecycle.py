@@ -16,10 +16,17 @@ from typing import Any
 
 import httpx
 
-from oarlock.client.calls import JSON, Calls, Place
+from oarlock.client.calls import JSON, Calls, LockEntry
 from oarlock.client.encoding import invalid, to_json
 from oarlock.client.responses import checked, error_of, is_members_error, is_temporary
-from oarlock.client.retries import HEARTBEAT_SECONDS, LAST_PAUSE_SECONDS, PATIENCE_SECONDS, Pause, Steps, Write
+from oarlock.client.retries import (
+    HEARTBEAT_SECONDS,
+    LAST_PAUSE_SECONDS,
+    PATIENCE_SECONDS,
+    PauseStep,
+    Steps,
+    WriteIdentity,
+)
 from oarlock.errors import Error, Held, Lost
 
 log = logging.getLogger("oarlock.client")
@@ -27,7 +34,7 @@ log = logging.getLogger("oarlock.client")
 INTERRUPTED_SECONDS = 3.0
 """How long a cancellation, Ctrl-C or `close` waits for a release, which then continues in the background."""
 RETRY_RELEASE_SECONDS = 60.0
-MOST_WAIT_SECONDS = 7 * 24 * 3600
+MAX_WAIT_SECONDS = 7 * 24 * 3600
 LEAST_WAIT_SECONDS = 0.001  # with 0, a repeat would be a different request under the same idempotency key
 OLD_MEMBER_WAIT_SECONDS = 4.0  # a member without heartbeats renews a queue entry after a request has waited for 3 s
 POLLS_PER_SECOND = 25  # of all waiters of a client together; more waiters ask for longer heartbeat intervals
@@ -35,7 +42,7 @@ LONGEST_HEARTBEAT_SECONDS = 60
 KEY_LIFETIME_SECONDS = 240.0  # a younger idempotency key is reported as expired only if a clock is wrong
 
 
-class Claim:
+class LeaseLifecycle:
     """A lease."""
 
     def __init__(self, calls: Calls, ttl: float) -> None:
@@ -45,8 +52,8 @@ class Claim:
         self.failure: Error | None = None  # of the latest attempt to release
         self._calls, self._ttl = calls, ttl
         self._pid = os.getpid()
-        self._acquiring = Write()
-        self._releasing: Write | None = None
+        self._acquiring = WriteIdentity()
+        self._releasing: WriteIdentity | None = None
         self._valid_until = self._renew_at = 0.0
         self._lost = self._renewal_fails = False
 
@@ -129,12 +136,12 @@ class Claim:
         """Continues after an outage: a request that a frozen member received may be applied when the member resumes."""
         deadline = time.monotonic() + RETRY_RELEASE_SECONDS
         while self.failure is not None and is_temporary(self.failure) and time.monotonic() < deadline:
-            yield Pause(LAST_PAUSE_SECONDS)
+            yield PauseStep(LAST_PAUSE_SECONDS)
             yield from self.release()
 
-    def _release_write(self) -> Write:
+    def _release_write(self) -> WriteIdentity:
         """It is created on first use, because members reject an idempotency key that is older than five minutes."""
-        self._releasing = self._releasing or Write()
+        self._releasing = self._releasing or WriteIdentity()
         return self._releasing
 
     def _find_lease(self) -> Steps[None]:
@@ -155,7 +162,7 @@ class Claim:
             raise self.failure
 
 
-class LockClaim(Claim):
+class LockLifecycle(LeaseLifecycle):
     """An entry in the queue of a lock or an election. The member creates its lease."""
 
     def __init__(
@@ -175,8 +182,8 @@ class LockClaim(Claim):
         self._member_waits: float = HEARTBEAT_SECONDS
 
     @property
-    def place(self) -> Place:
-        return Place(self._name, self.token, self.lease)
+    def place(self) -> LockEntry:
+        return LockEntry(self._name, self.token, self.lease)
 
     def _obtain(self) -> Steps[None]:
         """A member returns 202 after each heartbeat interval, so a member that stays silent is frozen."""
@@ -200,7 +207,7 @@ class LockClaim(Claim):
                 yield from self._calls.revoke(self.lease)
             start_again = error.code == "place_lost" or (error.code == "idempotency_expired" and old_key)
             if start_again or error.outcome == "not_applied":
-                self.lease, self.token, self._acquiring = "", 0, Write()
+                self.lease, self.token, self._acquiring = "", 0, WriteIdentity()
             if isinstance(error, Held):
                 error.message = f"{self._name!r} is held by {error.owner!r}; allow a longer wait, or try again later"
                 error.args = (error.message,)
@@ -220,7 +227,7 @@ class LockClaim(Claim):
         return self._calls.send_to_lock("POST", self._kind, self._name, self._body, headers, **options)
 
     def _body(self) -> bytes:
-        left = min(MOST_WAIT_SECONDS, max(LEAST_WAIT_SECONDS, self._wait_until - time.monotonic()))
+        left = min(MAX_WAIT_SECONDS, max(LEAST_WAIT_SECONDS, self._wait_until - time.monotonic()))
         return to_json({**self._fields, "wait_seconds": left if self._waits else 0})
 
     def _note_entry(self, answer: httpx.Response) -> None:
@@ -241,7 +248,7 @@ class LockClaim(Claim):
         if not self._warned:
             log.warning("Still waiting for %r, but the cluster is unavailable: %s", self._name, error)
         self._warned = True
-        yield Pause(min(left, LAST_PAUSE_SECONDS))
+        yield PauseStep(min(left, LAST_PAUSE_SECONDS))
 
     def _cluster_responds(self, seconds: float) -> Steps[bool]:
         """Distinguishes frozen members from members of an older version, which wait without heartbeats."""

@@ -29,7 +29,7 @@ inherited: list[object] = []
 """Objects of a parent process that hold its sockets."""
 
 
-def headers_of(token: str | None) -> dict[str, str]:
+def default_headers(token: str | None) -> dict[str, str]:
     """Returns the headers of every request. Raises ValueError for an unusable token."""
     given = clean_token(os.environ.get("OARLOCK_CLIENT_TOKEN", "") if token is None else token)
     headers = {"user-agent": USER_AGENT, "accept-encoding": "identity"}  # a compressing proxy would delay watch events

@@ -47,7 +47,7 @@ _BEFORE_THE_LOG = (401, 403, 507)
 """A member returns these statuses without looking up the idempotency key, so they say nothing about other attempts."""
 
 
-class Request(NamedTuple):
+class AttemptStep(NamedTuple):
     """Starts an attempt, and waits for at most `seconds` until any open attempt of the same `call` ends."""
 
     method: str
@@ -66,23 +66,23 @@ class Request(NamedTuple):
         return http.build_request(self.method, self.url, headers=self.headers, content=self.content, timeout=timeout)
 
 
-class Pause(NamedTuple):
-    """Waits like a Request, without starting an attempt."""
+class PauseStep(NamedTuple):
+    """Waits like a AttemptStep, without starting an attempt."""
 
     seconds: float
     call: object = None
 
 
-class Reply(NamedTuple):
-    request: Request
+class AttemptResult(NamedTuple):
+    request: AttemptStep
     result: httpx.Response | httpx.HTTPError
 
 
-Steps: TypeAlias = Generator[Request | Pause, Reply | None, T]
+Steps: TypeAlias = Generator[AttemptStep | PauseStep, AttemptResult | None, T]
 """Yields what to do next. It is sent the end of an attempt, or None if the step's time has passed without one."""
 
 
-class Write:
+class WriteIdentity:
     """The identity of one write across its attempts."""
 
     def __init__(self) -> None:
@@ -91,7 +91,7 @@ class Write:
         self.may_be_applied = False  # true while an attempt is in flight, so it is also correct after a cancellation
 
 
-class Attempts:
+class Retrier:
     def __init__(self, endpoints: Endpoints, timeout: float) -> None:
         if not isinstance(timeout, (int, float)) or not timeout > 0:
             raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
@@ -104,7 +104,7 @@ class Attempts:
         content: bytes | Callable[[], bytes] = b"",
         headers: dict[str, str] | None = None,
         *,
-        write: Write | None = None,
+        write: WriteIdentity | None = None,
         wait: float = 0.0,
         longest: float = LONGEST_SECONDS,
         timeout: float | None = None,
@@ -121,7 +121,7 @@ class Attempts:
         if len(self.endpoints.urls) == 1:  # a load balancer may choose the same frozen member several times in a row
             patience = min(patience, PATIENCE_SECONDS / 2)
         call, pause = _Call(self.endpoints, write, patience), FIRST_PAUSE_SECONDS
-        reply: Reply | None = None
+        reply: AttemptResult | None = None
         while True:
             for url in self.endpoints.in_order():
                 left = deadline - time.monotonic()
@@ -130,7 +130,7 @@ class Attempts:
                 # Without jitter, clients that retry in lockstep would each meet the same member behind a round robin.
                 patience = jittered(min(call.patience, longest))
                 body, seconds = content() if callable(content) else content, max(0.001, min(wait + patience, left))
-                request = Request(method, url + path, headers, body, seconds, deadline, call)
+                request = AttemptStep(method, url + path, headers, body, seconds, deadline, call)
                 call.started(url, request)
                 if (reply := (yield request)) is None:
                     call.silent(url)
@@ -142,33 +142,33 @@ class Attempts:
                 break
             if reply is None:  # waiting for the silent member was the pause
                 continue
-            if (reply := (yield Pause(jittered(pause), call))) and (response := call.ended(reply)) is not None:
+            if (reply := (yield PauseStep(jittered(pause), call))) and (response := call.ended(reply)) is not None:
                 return response
             pause = min(2 * pause, LAST_PAUSE_SECONDS)
         while call.open and (left := deadline + LATE_SECONDS - time.monotonic()) > 0:
-            reply = yield Pause(min(left, LONGEST_SECONDS), call)
+            reply = yield PauseStep(min(left, LONGEST_SECONDS), call)
             if reply and (response := call.ended(reply)) is not None:
                 return response
-        raise call.with_outcome(most_telling(list(call.errors.values())))
+        raise call.with_outcome(most_informative(list(call.errors.values())))
 
 
 class _Call:
     """What is known about the attempts of one request."""
 
-    def __init__(self, endpoints: Endpoints, write: Write | None, patience: float) -> None:
+    def __init__(self, endpoints: Endpoints, write: WriteIdentity | None, patience: float) -> None:
         self._endpoints, self._write, self.patience = endpoints, write, patience
-        self.open: dict[int, tuple[Request, str, float]] = {}  # by the request's id: it, its endpoint and its start
+        self.open: dict[int, tuple[AttemptStep, str, float]] = {}  # by the request's id: it, its endpoint and its start
         self.errors: dict[str, Error] = {}  # the latest one of each endpoint, the newest last
         self._unknown = write is not None and write.may_be_applied
 
-    def started(self, url: str, request: Request) -> None:
+    def started(self, url: str, request: AttemptStep) -> None:
         self.open[id(request)] = request, url, time.monotonic()
         self._update_write()
 
     def silent(self, url: str) -> None:
         self._failed(url, unreachable(url, httpx.ReadTimeout("timed out")), timed_out=True)
 
-    def ended(self, reply: Reply) -> httpx.Response | None:
+    def ended(self, reply: AttemptResult) -> httpx.Response | None:
         """Returns the response if it is final. Raises Error for a rejection that says nothing about other attempts."""
         _, url, started_at = self.open.pop(id(reply.request))
         result = reply.result
@@ -218,7 +218,7 @@ def sent_at(response: httpx.Response) -> float:
     return moment
 
 
-def most_telling(errors: list[Error]) -> Error:
+def most_informative(errors: list[Error]) -> Error:
     """Returns the latest error, but prefers a member's own explanation to a network error or a proxy's error page."""
     if not errors:
         return Error("no endpoint is given; pass the URL of a member, or set OARLOCK_ENDPOINTS", code="no_endpoint")

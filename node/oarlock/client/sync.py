@@ -11,14 +11,14 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 import httpx
 
-from oarlock.client.calls import TIMEOUT_SECONDS, Calls, Fence
-from oarlock.client.pools import Pools, headers_of, inherited
+from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource
+from oarlock.client.pools import Pools, default_headers, inherited
 from oarlock.client.responses import Change, Item
 from oarlock.client.retries import Steps
 from oarlock.client.sync_leases import Lease, Lock, Term, finish_releases
-from oarlock.client.sync_steps import Performer
-from oarlock.client.txn_buffer import Draft
-from oarlock.client.watches import Reconnect, Watch
+from oarlock.client.sync_steps import StepExecutor
+from oarlock.client.txn_buffer import TxnBuffer
+from oarlock.client.watches import Reconnect, WatchState
 from oarlock.client.with_blocks import fence_of, lease_id
 from oarlock.errors import Error
 from oarlock.tls import trusted
@@ -46,9 +46,9 @@ class Client:
         Raises ValueError for an unusable URL, timeout or token.
         """
         self._calls = Calls(endpoints, timeout)
-        headers, context = headers_of(token), trusted(ca_file)
+        headers, context = default_headers(token), trusted(ca_file)
         self._pools = Pools(lambda: httpx.Client(headers=headers, verify=context, trust_env=False))
-        self._performer = Performer(self._pools)
+        self._performer = StepExecutor(self._pools)
 
     def __enter__(self) -> Self:
         return self
@@ -77,7 +77,7 @@ class Client:
         lease: Lease | str | None = None,
         ttl: float | None = None,
         if_revision: int | None = None,
-        fence: Fence | None = None,
+        fence: FenceSource | None = None,
     ) -> int:
         """The new revision. `lease`: the key goes with it; `ttl`: the key ends after so many seconds. `if_revision`:
         only if the key is at that one, 0 if there is none, or Conflict. `fence`: only while that lock is held, or Lost.
@@ -88,11 +88,11 @@ class Client:
         """`revision`: as it was then."""
         return self.run(self._calls.get(key, revision))
 
-    def delete(self, key: str, *, if_revision: int | None = None, fence: Fence | None = None) -> bool:
+    def delete(self, key: str, *, if_revision: int | None = None, fence: FenceSource | None = None) -> bool:
         """Whether there was one."""
         return self.run(self._calls.delete(key, if_revision, fence_of(fence)))
 
-    def delete_prefix(self, prefix: str, *, fence: Fence | None = None) -> int:
+    def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Deletes all keys below it at once; how many there were."""
         return self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
@@ -112,7 +112,7 @@ class Client:
         """Changes of a key, or of all keys below a prefix, without end: in order, none missing, none twice, whichever
         member answers. `since`: from this revision on, or Compacted. `current`: first what there is. `previous`: with
         what was there before."""
-        watch = Watch(self._calls, key, prefix, since, previous, current)
+        watch = WatchState(self._calls, key, prefix, since, previous, current)
         while True:
             try:
                 yield from self.run(watch.prepare())
@@ -122,7 +122,7 @@ class Client:
             else:
                 watch.ended(None)
 
-    def _stream(self, watch: Watch) -> Iterator[Change]:
+    def _stream(self, watch: WatchState) -> Iterator[Change]:
         pid, http, request = os.getpid(), self._pools.create(), watch.request()
         answer = pieces = None
         try:
@@ -194,7 +194,7 @@ class Transaction:
     """Keys as a dictionary of texts. `t[key]` raises KeyError where there is none."""
 
     def __init__(self, client: Client) -> None:
-        self._client, self.draft = client, Draft()
+        self._client, self.draft = client, TxnBuffer()
 
     def get(self, key: str, default: str | None = None) -> str | None:
         draft = self.draft

@@ -17,24 +17,24 @@ from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
 from oarlock.client.calls import Calls
-from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, Claim, LockClaim
+from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, LeaseLifecycle, LockLifecycle
 from oarlock.client.retries import Steps
-from oarlock.client.with_blocks import Block, LockBlock
+from oarlock.client.with_blocks import LeaseBlock, LockBlock
 
 T = TypeVar("T")
 
 
-class Runner(Protocol):
+class StepRunner(Protocol):
     _calls: Calls
 
     def run(self, steps: Steps[T]) -> T: ...
     def _run_even_if_closed(self, steps: Steps[T]) -> T: ...
 
 
-class Keeper:
+class RenewalThread:
     """The thread of one claim."""
 
-    def __init__(self, client: Runner, claim: Claim) -> None:
+    def __init__(self, client: StepRunner, claim: LeaseLifecycle) -> None:
         self.client, self.claim, self.owner = client, claim, threading.get_ident()
         self.released = False
         self._wake: queue.SimpleQueue[None] = queue.SimpleQueue()
@@ -80,10 +80,10 @@ class Keeper:
             return False
 
 
-_keepers: dict[Claim, Keeper] = {}
+_keepers: dict[LeaseLifecycle, RenewalThread] = {}
 
 
-def finish_releases(ends: Callable[[Keeper], bool]) -> None:
+def finish_releases(ends: Callable[[RenewalThread], bool]) -> None:
     """Ends the selected claims of this process, and waits briefly until they are released."""
     keepers = [keeper for keeper in _keepers.copy().values() if not keeper.claim.inherited and ends(keeper)]
     for keeper in keepers:
@@ -97,20 +97,20 @@ def finish_releases(ends: Callable[[Keeper], bool]) -> None:
 atexit.register(finish_releases, lambda keeper: keeper.claim.ending or not keeper.claim.acquired)
 
 
-class Lease(Block):
+class Lease(LeaseBlock):
     """A lease that is renewed in the background during its `with` block, and revoked at the end.
 
     `lost` becomes true if the lease has expired or may have. The end of the block then raises Lost.
     """
 
-    def __init__(self, client: Runner, ttl: float) -> None:
-        super().__init__(partial(Claim, client._calls, ttl))
+    def __init__(self, client: StepRunner, ttl: float) -> None:
+        super().__init__(partial(LeaseLifecycle, client._calls, ttl))
         self._client = client
-        self._keepers: dict[Claim, Keeper] = {}
+        self._keepers: dict[LeaseLifecycle, RenewalThread] = {}
 
     def __enter__(self) -> Self:
         claim = self._new_claim()
-        keeper = Keeper(self._client, claim)
+        keeper = RenewalThread(self._client, claim)
         try:
             keeper.start()
             self._client.run(claim.acquire())
@@ -135,11 +135,11 @@ class Lease(Block):
         if keeper is not None and kind is None:
             keeper.claim.check_ended_well(released=keeper.released)
 
-    def _closing_keeper(self, *, failed: bool) -> Keeper | None:
+    def _closing_keeper(self, *, failed: bool) -> RenewalThread | None:
         claim = self._closing(failed=failed)
         return self._keepers.get(claim) if claim else None
 
-    def _end(self, keeper: Keeper | None, cause: type[BaseException] | None) -> None:
+    def _end(self, keeper: RenewalThread | None, cause: type[BaseException] | None) -> None:
         if keeper is not None:
             keeper.end()
             self._forget(keeper.claim)
@@ -151,11 +151,11 @@ class Lock(Lease, LockBlock):
     """A lock that is held during its `with` block. Give `token` to the protected system, or `fence=lock` to a write."""
 
     def __init__(
-        self, client: Runner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
+        self, client: StepRunner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
     ) -> None:
         super().__init__(client, ttl)
         self.name = name
-        self._new_claim = partial(LockClaim, client._calls, ttl, kind, name, said, wait)
+        self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, said, wait)
 
 
 class Term(Lock):

@@ -16,19 +16,19 @@ from typing import TypeVar
 import httpx
 
 from oarlock.client.pools import Pools
-from oarlock.client.retries import Reply, Request, Steps
+from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
 T = TypeVar("T")
 
 
-class Performer:
+class StepExecutor:
     def __init__(self, pools: Pools[httpx.Client]) -> None:
         self._pools = pools
         self._latency = float("inf")  # in seconds, of the latest attempt; infinite if it timed out
 
     def run(self, steps: Steps[T], check: Callable[[], None]) -> T:
         """`check` is called before each step. An abandoned attempt ends by its own deadline."""
-        replies: queue.SimpleQueue[Reply | Exception] = queue.SimpleQueue()
+        replies: queue.SimpleQueue[AttemptResult | Exception] = queue.SimpleQueue()
         reply, call = None, None
         while True:
             check()
@@ -40,14 +40,14 @@ class Performer:
             is_first, call = step.call is not call, step.call
             if is_first:
                 replies = queue.SimpleQueue()
-            if isinstance(step, Request):
+            if isinstance(step, AttemptStep):
                 is_fast = is_first and self._latency < step.seconds / 4
                 if is_fast or not self._start(step, replies):
                     reply = self._attempt(step, step.seconds)
                     continue
             reply = _next(replies, step.seconds)
 
-    def _start(self, request: Request, replies: queue.SimpleQueue[Reply | Exception]) -> bool:
+    def _start(self, request: AttemptStep, replies: queue.SimpleQueue[AttemptResult | Exception]) -> bool:
         """Returns False if no thread can be started, as during the interpreter's shutdown."""
 
         def attempt() -> None:
@@ -63,7 +63,7 @@ class Performer:
             return False
         return True
 
-    def _attempt(self, request: Request, seconds: float | None) -> Reply:
+    def _attempt(self, request: AttemptStep, seconds: float | None) -> AttemptResult:
         began, http = time.monotonic(), self._pools.borrow()
         unused = [http]
         try:
@@ -71,17 +71,17 @@ class Performer:
             self._latency = time.monotonic() - began
             unused = []  # an interrupt must not close a client that another thread has already borrowed
             unused = self._pools.give_back(http)
-            return Reply(request, response)
+            return AttemptResult(request, response)
         except httpx.HTTPError as error:
             if isinstance(error, httpx.TimeoutException):
                 self._latency = float("inf")
-            return Reply(request, error)
+            return AttemptResult(request, error)
         finally:
             for one in unused:
                 one.close()
 
 
-def _next(replies: queue.SimpleQueue[Reply | Exception], seconds: float) -> Reply | None:
+def _next(replies: queue.SimpleQueue[AttemptResult | Exception], seconds: float) -> AttemptResult | None:
     try:
         reply = replies.get(timeout=seconds)
     except queue.Empty:
@@ -91,7 +91,7 @@ def _next(replies: queue.SimpleQueue[Reply | Exception], seconds: float) -> Repl
     return reply
 
 
-def _exchange(http: httpx.Client, request: Request, seconds: float | None) -> httpx.Response:
+def _exchange(http: httpx.Client, request: AttemptStep, seconds: float | None) -> httpx.Response:
     """httpx limits only the time between two reads, so the deadline is checked after each of them."""
     answer, pieces = http.send(request.build(http, seconds), stream=True), []
     for piece in answer.iter_raw():

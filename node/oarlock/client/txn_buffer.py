@@ -8,7 +8,7 @@ from oarlock.client.encoding import to_base64, to_bytes
 from oarlock.client.responses import Item
 
 
-class Draft:
+class TxnBuffer:
     def __init__(self) -> None:
         self.revision: int | None = None  # of the store, with the first read
         self.read: dict[str, Item | None] = {}

@@ -14,7 +14,7 @@ from typing import Any
 import httpx
 import msgspec
 
-from oarlock.client.calls import Calls, Listing
+from oarlock.client.calls import Calls, KeyListing
 from oarlock.client.encoding import query_of, to_base64, to_bytes
 from oarlock.client.responses import (
     Change,
@@ -32,11 +32,11 @@ from oarlock.client.retries import (
     FIRST_PAUSE_SECONDS,
     HEARTBEAT_SECONDS,
     LAST_PAUSE_SECONDS,
-    Pause,
-    Request,
+    AttemptStep,
+    PauseStep,
     Steps,
     jittered,
-    most_telling,
+    most_informative,
 )
 from oarlock.errors import Compacted, Error
 
@@ -52,7 +52,7 @@ class Reconnect(Exception):
     """The stream is closed on purpose, because the watch has to check something first."""
 
 
-class Watch:
+class WatchState:
     """For each connection, the caller runs `prepare`, sends `request`, and calls `opened`, `take` and `ended`."""
 
     def __init__(
@@ -80,7 +80,7 @@ class Watch:
         """Returns the changes to report before the stream is opened."""
         self._url = ""
         if self._pause:
-            yield Pause(jittered(self._pause))
+            yield PauseStep(jittered(self._pause))
         self._pause = min(2 * self._pause, LAST_PAUSE_SECONDS) or FIRST_PAUSE_SECONDS
         if self._must_verify:
             self._verify((yield from self._calls.listing(self._key, only_first=True)))
@@ -88,7 +88,7 @@ class Watch:
             return []
         return self._listed((yield from self._calls.listing(self._key, only_first=not self._is_prefix)))
 
-    def _verify(self, now: Listing) -> None:
+    def _verify(self, now: KeyListing) -> None:
         """A member reported an earlier revision than expected. This linearizable read shows whether it only lags."""
         self._must_verify = False
         if now.revision < self._seen:
@@ -109,7 +109,7 @@ class Watch:
         if self._known is not None:
             self._known = dict.fromkeys(self._known, 0)
 
-    def _listed(self, now: Listing) -> list[Change]:
+    def _listed(self, now: KeyListing) -> list[Change]:
         """Returns the differences between the reported keys and the current keys."""
         if now.cluster != self._cluster and now.cluster and self._cluster:
             self._forget_revisions()
@@ -124,10 +124,10 @@ class Watch:
         self._must_list, self._reached_cluster = False, True
         return changes
 
-    def request(self) -> Request:
+    def request(self) -> AttemptStep:
         urls = self._calls.endpoints.in_order()
         if not urls:
-            raise most_telling([])
+            raise most_informative([])
         self._url = next((url for url in urls if url not in self._errors), urls[0])
         self._partial, self._lines = bytearray(), 0
         parameters = {"prefix_b64" if self._is_prefix else "key_b64": to_base64(to_bytes(self._key))}
@@ -140,7 +140,7 @@ class Watch:
             left = self._failing_since + self._calls.timeout - time.monotonic()
             share = self._calls.timeout / 3 * (1 + len(self._errors))
             seconds = max(FIRST_PAUSE_SECONDS, min(seconds, share, left))
-        return Request("GET", f"{self._url}/v1/watch{query_of(parameters)}", HEADERS, b"", seconds)
+        return AttemptStep("GET", f"{self._url}/v1/watch{query_of(parameters)}", HEADERS, b"", seconds)
 
     # -- during a connection ----------------------------------------------------------------------------------------
 
@@ -230,7 +230,7 @@ class Watch:
         errors = list(self._errors.values())
         tried_all = len(errors) >= len(self._calls.urls) or not self._url
         overdue = time.monotonic() + self._pause >= self._failing_since + self._calls.timeout
-        error = most_telling(errors)
+        error = most_informative(errors)
         if not self._reached_cluster:
             if tried_all and all(map(is_wrong_address, errors)):
                 raise error from None

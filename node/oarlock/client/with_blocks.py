@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextvars import ContextVar
 
-from oarlock.client.calls import Fence, Place
-from oarlock.client.lease_lifecycle import Claim, log
+from oarlock.client.calls import FenceSource, LockEntry
+from oarlock.client.lease_lifecycle import LeaseLifecycle, log
 from oarlock.errors import Lost
 
-_entered: ContextVar[tuple[tuple[Block, Claim], ...]] = ContextVar("oarlock_blocks", default=())
+_entered: ContextVar[tuple[tuple[LeaseBlock, LeaseLifecycle], ...]] = ContextVar("oarlock_blocks", default=())
 """The blocks around the running code. A task that is created within a block inherits them."""
 
 
-class Block:
+class LeaseBlock:
     """One object may be entered again, and by several threads or tasks. Each of them sees its own claim."""
 
-    def __init__(self, new_claim: Callable[[], Claim]) -> None:
+    def __init__(self, new_claim: Callable[[], LeaseLifecycle]) -> None:
         self._new_claim = new_claim
-        self._open: dict[Claim, None] = {}
-        self._latest: Claim | None = None
+        self._open: dict[LeaseLifecycle, None] = {}
+        self._latest: LeaseLifecycle | None = None
 
     @property
     def id(self) -> str:
@@ -33,21 +33,21 @@ class Block:
         claim = self._claim()
         return claim is None or claim.lost
 
-    def _claim(self, *, open_only: bool = False) -> Claim | None:
+    def _claim(self, *, open_only: bool = False) -> LeaseLifecycle | None:
         """Outside of any block, such as in a worker thread, this is the oldest open claim. If a newer claim holds the
         lock, the oldest is lost, so a fenced write is rejected instead of borrowing the newer token."""
         own = [claim for block, claim in _entered.get() if block is self and (claim in self._open or not open_only)]
         return own[-1] if own else next(iter(self._open.copy()), self._latest)
 
-    def _opened(self, claim: Claim) -> None:
+    def _opened(self, claim: LeaseLifecycle) -> None:
         self._latest, self._open[claim] = claim, None
         _entered.set((*(one for one in _entered.get() if not one[1].ending), (self, claim)))
 
-    def _forget(self, claim: Claim) -> None:
+    def _forget(self, claim: LeaseLifecycle) -> None:
         self._open.pop(claim, None)
         _entered.set(tuple(one for one in _entered.get() if one[1] is not claim))
 
-    def _closing(self, *, failed: bool) -> Claim | None:
+    def _closing(self, *, failed: bool) -> LeaseLifecycle | None:
         """Returns the claim that this process has to release, if there is one."""
         claim = self._claim(open_only=True)
         if claim is not None and claim.inherited:
@@ -57,7 +57,7 @@ class Block:
             return None
         return claim
 
-    def _own_claim(self) -> Claim | None:
+    def _own_claim(self) -> LeaseLifecycle | None:
         """Raises Lost in a forked child."""
         claim = self._claim()
         if claim is not None and claim.inherited:
@@ -65,7 +65,7 @@ class Block:
         return claim
 
 
-class LockBlock(Block):
+class LockBlock(LeaseBlock):
     name: str
 
     @property
@@ -75,21 +75,21 @@ class LockBlock(Block):
         return claim.token if claim else 0
 
     @property
-    def _place(self) -> Place:
+    def _place(self) -> LockEntry:
         claim = self._own_claim()
-        return Place(self.name, claim.token, claim.lease) if claim else Place(self.name, 0, "")
+        return LockEntry(self.name, claim.token, claim.lease) if claim else LockEntry(self.name, 0, "")
 
 
-def lease_id(lease: Block | str | None) -> str:
+def lease_id(lease: LeaseBlock | str | None) -> str:
     """Returns the ID of the lease that a put is attached to, or "" for none."""
     if lease is None or isinstance(lease, str):
         return lease or ""
-    if isinstance(lease, Block):
+    if isinstance(lease, LeaseBlock):
         lease._own_claim()
     if not lease.id:
         raise ValueError("this lease has not been granted yet; use it within its `with` block")
     return lease.id
 
 
-def fence_of(fence: Fence | None) -> Fence | None:
+def fence_of(fence: FenceSource | None) -> FenceSource | None:
     return fence._place if isinstance(fence, LockBlock) else fence

@@ -21,7 +21,7 @@ from oarlock.runtime.node import Node
 from oarlock.wire.admin import State, StatusResponse
 
 PAUSE_SECONDS = 0.5  # after the first look for a cluster, and ...
-MOST_PAUSE_SECONDS = 3.0  # ... after later ones: the others may not be there for days
+MAX_PAUSE_SECONDS = 3.0  # ... after later ones: the others may not be there for days
 CHANGE_SECONDS = 30.0
 JOIN_SECONDS = 3.0  # for one try: it is tried again, but not once the member stops
 
@@ -71,7 +71,7 @@ async def _join(node: Node, urls: Sequence[str], client: httpx.Client, over: Eve
         except Stopped:
             return
         await asyncio.sleep(pause)
-        pause = min(pause * 1.2, MOST_PAUSE_SECONDS)
+        pause = min(pause * 1.2, MAX_PAUSE_SECONDS)
 
 
 async def _step(node: Node, url: str, others: Sequence[str], client: httpx.Client, over: Event, *, first: bool) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from oarlock.raft.types import Configuration
-from oarlock.runtime.status import MemberStatus
+from oarlock.runtime.status import NodeStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class MemberRemoved:
 Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | MemberAdded | MemberPromoted | MemberRemoved
 
 
-def changes(before: MemberStatus | None, now: MemberStatus) -> Iterator[Event]:
+def changes(before: NodeStatus | None, now: NodeStatus) -> Iterator[Event]:
     """From one look to the next. `before` is None at the first: everything is new then."""
     if before is None or (before.state, before.reason) != (now.state, now.reason):
         yield StateChanged(now.state, now.reason)
@@ -77,7 +77,7 @@ def changes(before: MemberStatus | None, now: MemberStatus) -> Iterator[Event]:
         yield Committed(now.commit_index)
 
 
-def _voting(status: MemberStatus | None) -> dict[str, bool]:
+def _voting(status: NodeStatus | None) -> dict[str, bool]:
     configuration = status.placed.configuration if status is not None and status.placed is not None else Configuration()
     return {m.id: False for m in configuration.learners} | {m.id: True for m in configuration.voters}
 

@@ -27,7 +27,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.peer_port import PeerApp
 from oarlock.embedded.discovery import administer, join
 from oarlock.embedded.events import Event, changes
-from oarlock.embedded.state_view import Reading
+from oarlock.embedded.state_view import StateView
 from oarlock.error_codes import http_status
 from oarlock.errors import CallError, Error, Outcome
 from oarlock.machine import Result, Status
@@ -274,7 +274,7 @@ class Member(Generic[M]):
                 why = f"no majority confirmed the read within {self._timeout:g} s"
                 raise Error(why, code="timeout", retryable=True, status=504) from None
 
-        return Reading(self._machine, confirmed)
+        return StateView(self._machine, confirmed)
 
     # -- the cluster --------------------------------------------------------------------------------------------------
 

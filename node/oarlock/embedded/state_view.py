@@ -19,7 +19,7 @@ M = TypeVar("M", bound=Machine)
 TOO_LATE = "the state was read in an earlier turn of the loop: no `await` inside `async with member.read()`"
 
 
-class Reading(Generic[M]):
+class StateView(Generic[M]):
     """`async with` gives the machine, for reading."""
 
     def __init__(self, machine: TypedMachine, confirmed: Callable[[], Awaitable[Environment]]) -> None:

@@ -30,8 +30,8 @@ from oarlock.kv.encoding import (
     revision_of,
     version_digest,
 )
-from oarlock.kv.leases import Leases
-from oarlock.kv.metadata import KEYS, REVISIONS, StoreHead, read_head, write_head
+from oarlock.kv.leases import LeaseTable
+from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata, write_metadata
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status, Trees
 
 # An enum's members are slow to look up; these three are on the hot path.
@@ -46,7 +46,7 @@ Work: TypeAlias = Generator[None, None, Result]
 """A command that may take long: it yields where its slice may end."""
 
 
-class PlainSession(SessionWithoutVersions):
+class BaseSession(SessionWithoutVersions):
     """What `head` remembers is kept here, and written once."""
 
     __slots__ = (
@@ -65,18 +65,18 @@ class PlainSession(SessionWithoutVersions):
         self._trees = trees
         self._cursor = trees.txn.cursor(trees.named[KEYS])
         self._appending = trees.txn.cursor(trees.named[REVISIONS])
-        head = read_head(trees)
+        head = read_metadata(trees)
         self._revision = head.revision
         self._floor = head.floor
         self._changed_ms = head.changed_ms
         self._sampled_ms = head.sampled_ms
         self._digest = _number(head.digest)  # `finish` takes the modulus
-        self._leases: Leases | None = None  # until a command needs them
+        self._leases: LeaseTable | None = None  # until a command needs them
 
     @property
-    def leases(self) -> Leases:
+    def leases(self) -> LeaseTable:
         if self._leases is None:
-            self._leases = Leases(self._trees)
+            self._leases = LeaseTable(self._trees)
         return self._leases
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result | Work:
@@ -102,7 +102,9 @@ class PlainSession(SessionWithoutVersions):
         if self._leases is not None:
             self._leases.finish()
         digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
-        write_head(self._trees, StoreHead(self._revision, self._floor, self._changed_ms, self._sampled_ms, digest))
+        write_metadata(
+            self._trees, StoreMetadata(self._revision, self._floor, self._changed_ms, self._sampled_ms, digest)
+        )
 
     def _put(self, put: Put, time_ms: int) -> Result:
         key, value = put.key, put.value

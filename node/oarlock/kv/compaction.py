@@ -16,21 +16,21 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from oarlock.kv.encoding import LAST_SUB, REVISION_BYTES, TOMBSTONE, escape, inverted, pack_revision, record_key
-from oarlock.kv.metadata import KEYS, KV, REVISIONS, read_head
+from oarlock.kv.metadata import KEYS, KV, REVISIONS, read_metadata
 from oarlock.machine import Trees
 
 _SWEPT = b"swept"
 
 
 def sweep_due(trees: Trees) -> bool:
-    floor = read_head(trees).floor
+    floor = read_metadata(trees).floor
     return floor > 0 and swept_to(trees) < pack_revision(floor, LAST_SUB)
 
 
 def sweep(trees: Trees, enough: Callable[[], bool]) -> None:
     """Works until all is swept or `enough` says True; one revision at least."""
     txn, revisions = trees.txn, trees.named[REVISIONS]
-    end = pack_revision(read_head(trees).floor, LAST_SUB)
+    end = pack_revision(read_metadata(trees).floor, LAST_SUB)
     swept = swept_to(trees)
     with txn.cursor(revisions) as cursor:
         while True:

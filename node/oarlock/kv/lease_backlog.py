@@ -34,10 +34,10 @@ from oarlock.kv.commands import (
 from oarlock.kv.leases import LeaseRecord, keys_of, token_of
 from oarlock.machine import Trees
 
-MOST_KEYS: Final = 16  # of a lease, among which one is looked for that no command removes
+MAX_KEYS: Final = 16  # of a lease, among which one is looked for that no command removes
 
 
-class Kind(Enum):
+class SubjectKind(Enum):
     REVOKE = auto()  # of a lease
     REMAIN = auto()  # of a lease and its order; the value is the checkpointed time
     WRITE = auto()  # of a key; the value is its lease afterwards, or 0
@@ -46,10 +46,10 @@ class Kind(Enum):
     HOLD = auto()  # of a queue entry, by its token; the value is the new TTL
 
 
-Subject: TypeAlias = tuple[Kind, int] | tuple[Kind, bytes] | tuple[Kind, int, int]
+Subject: TypeAlias = tuple[SubjectKind, int] | tuple[SubjectKind, bytes] | tuple[SubjectKind, int, int]
 
 
-class Backlog:
+class LeaseBacklog:
     def __init__(self) -> None:
         self._values: dict[Subject, dict[int, int]] = {}  # each value with its last log index, the newest last
         self._added: deque[tuple[int, Subject, int]] = deque()  # in the order of the log
@@ -62,7 +62,7 @@ class Backlog:
             values.pop(value, None)
             values[value] = index
             self._added.append((index, subject, value))
-            if subject[0] is Kind.PREFIX and isinstance(subject[1], bytes):
+            if subject[0] is SubjectKind.PREFIX and isinstance(subject[1], bytes):
                 self._prefix_lengths.add(len(subject[1]))
 
     def applied(self, applied_index: int) -> None:
@@ -79,25 +79,25 @@ class Backlog:
 
     def remaining_ms(self, lease: int, found: LeaseRecord) -> int:
         """Returns the checkpointed time that the lease will have when the backlog is applied, or 0."""
-        return next(reversed(self._values.get((Kind.REMAIN, lease, found.order), {})), found.remaining_ms)
+        return next(reversed(self._values.get((SubjectKind.REMAIN, lease, found.order), {})), found.remaining_ms)
 
     def may_end(self, trees: Trees, lease: int, found: LeaseRecord) -> bool:
         """Returns True if a command may end the lease or change its TTL."""
-        if (Kind.REVOKE, lease) in self._values:
+        if (SubjectKind.REVOKE, lease) in self._values:
             return True
         if not found.alone:
             return False
-        keys = keys_of(trees, lease, MOST_KEYS)
-        if any(self._differs((Kind.HOLD, token_of(trees, lease, key)), found.ttl_ms) for key in keys):
+        keys = keys_of(trees, lease, MAX_KEYS)
+        if any(self._differs((SubjectKind.HOLD, token_of(trees, lease, key)), found.ttl_ms) for key in keys):
             return True
         return all(self.may_remove(trees, lease, key) for key in keys)
 
     def may_remove(self, trees: Trees, lease: int, key: bytes) -> bool:
         """Returns True if a command may delete the key or detach it from the lease."""
         return (
-            self._differs((Kind.WRITE, key), lease)
-            or (Kind.LEAVE, token_of(trees, lease, key)) in self._values
-            or any((Kind.PREFIX, key[:length]) in self._values for length in self._prefix_lengths)
+            self._differs((SubjectKind.WRITE, key), lease)
+            or (SubjectKind.LEAVE, token_of(trees, lease, key)) in self._values
+            or any((SubjectKind.PREFIX, key[:length]) in self._values for length in self._prefix_lengths)
         )
 
     def _differs(self, subject: Subject, value: int) -> bool:
@@ -108,27 +108,27 @@ def _effects(operation: Operation, term: int, *, conditional: bool) -> Iterator[
     """`conditional`: include the writes that depend on a condition."""
     match operation:
         case Put() if conditional or (operation.if_match is None and not operation.if_none_match):
-            yield (Kind.WRITE, operation.key), 0
+            yield (SubjectKind.WRITE, operation.key), 0
         case Delete() if conditional or operation.if_match is None:
-            yield (Kind.WRITE, operation.key), 0
+            yield (SubjectKind.WRITE, operation.key), 0
         case Txn() if conditional or not operation.compares:
             for step in operation.then + (operation.otherwise if operation.compares else ()):
                 if isinstance(step, Txn):
                     yield from _effects(step, term, conditional=conditional)
                 elif isinstance(step, PutKey):
-                    yield (Kind.WRITE, step.key), step.lease
+                    yield (SubjectKind.WRITE, step.key), step.lease
                 elif isinstance(step, DeleteKeys):
-                    yield (Kind.PREFIX if step.prefix else Kind.WRITE, step.key), 0
+                    yield (SubjectKind.PREFIX if step.prefix else SubjectKind.WRITE, step.key), 0
         case RevokeLease() if operation.term in (0, term):
-            yield (Kind.REVOKE, operation.lease), 0
+            yield (SubjectKind.REVOKE, operation.lease), 0
         case CheckpointLeases() if operation.term == term:
             for lease, order, remaining_ms in operation.remaining:
-                yield (Kind.REMAIN, lease, order), remaining_ms
+                yield (SubjectKind.REMAIN, lease, order), remaining_ms
         case Enter():
-            yield (Kind.WRITE, queue_key(operation.name, operation.lease)), operation.lease
+            yield (SubjectKind.WRITE, queue_key(operation.name, operation.lease)), operation.lease
         case Hold() if operation.ttl_ms:
-            yield (Kind.HOLD, operation.token), operation.ttl_ms
+            yield (SubjectKind.HOLD, operation.token), operation.ttl_ms
         case Leave() if operation.token:
-            yield (Kind.LEAVE, operation.token), 0
+            yield (SubjectKind.LEAVE, operation.token), 0
         case Fenced():
             yield from _effects(decode_operation(operation.payload), term, conditional=conditional)

@@ -31,8 +31,8 @@ LEASE_KEYS = "lease_keys"
 QUEUES = "queues"
 LEASE_TREES = (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)
 
-MOST_LOOKED_AT: Final = 256  # keys of a lease, for one that is the caller's
-MOST_LEASES: Final = 100_000
+MAX_LOOKED_AT: Final = 256  # keys of a lease, for one that is the caller's
+MAX_LEASES: Final = 100_000
 """A constant of the cluster version: applying reads no settings."""
 
 _HEAD = b"leases"
@@ -104,7 +104,7 @@ def belongs_to(trees: Trees, lease: int, rights: Permissions | None) -> bool:
     """A lease is theirs who may lock or write one of its keys; without keys, whoever knows its number."""
     if rights is None or rights.admin:
         return True
-    keys = keys_of(trees, lease, MOST_LOOKED_AT)
+    keys = keys_of(trees, lease, MAX_LOOKED_AT)
     return not keys or any(rights.may_lock(key) for key in keys)
 
 
@@ -150,7 +150,7 @@ def entry_before(trees: Trees, name: bytes, place: QueueEntry) -> QueueEntry | N
         return QueueEntry(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:]))
 
 
-class Leases:
+class LeaseTable:
     """The leases in one write transaction. `finish` writes down what it has counted."""
 
     def __init__(self, trees: Trees) -> None:
@@ -208,7 +208,7 @@ class Leases:
         self.leave_queue(lease, escaped, record)
         self._left.add(lease)
 
-    def settle(self, most: int = MOST_LEASES) -> bool:
+    def settle(self, most: int = MAX_LEASES) -> bool:
         """Ends the leases that were made with a key, and have none any more. It checks at most `most` leases, and
         returns True if others remain to be checked."""
         for _ in range(min(most, len(self._left))):

@@ -20,13 +20,13 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.kv.commands import CheckpointLeases, RevokeLease, decode_operation, encode, pack_numbers, queue_key
-from oarlock.kv.lease_backlog import Backlog
+from oarlock.kv.lease_backlog import LeaseBacklog
 from oarlock.kv.leases import begun_after, belongs_to, get_lease, queue_of, read_lease_metadata
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 
-MOST_LEARNED: Final = 5_000  # leases in one look
-MOST_REVOKED: Final = 2_000
+MAX_LEARNED: Final = 5_000  # leases in one look
+MAX_REVOKED: Final = 2_000
 AGAIN_SECONDS: Final = 1.0  # after so long it is seen whether a lease has ended by what was proposed
 LONG_MS: Final = 60_000  # the remainder of longer ones is stored,
 ROUND_SECONDS: Final = 60.0  # so often
@@ -78,7 +78,7 @@ class Lessor:
         self._ends: dict[int, Expiry] = {}
         self._due: list[tuple[float, int]] = []  # heap; an entry may be early: what `_ends` says counts
         self._busy: dict[int, bytes] = {}  # the command in flight for each lease
-        self._backlog = Backlog()
+        self._backlog = LeaseBacklog()
         self._shortened: dict[int, int] = {}  # renewed while the log says that less is left; with their orders
         self._round: list[int] = []  # that are still to be visited
 
@@ -179,7 +179,7 @@ class Lessor:
         head = read_lease_metadata(trees)
         if head is None or head.order == self._seen:
             return
-        begun = begun_after(trees, self._seen, MOST_LEARNED)
+        begun = begun_after(trees, self._seen, MAX_LEARNED)
         for order, lease in begun:
             found = get_lease(trees, lease)
             assert found is not None, "an order without its lease"
@@ -189,11 +189,11 @@ class Lessor:
             elif known is not None:
                 heapq.heappush(self._due, (at, lease))  # it may end sooner now than the entry that is there
             self._set(lease, Expiry(at, order, found.ttl_ms))
-        self._seen = begun[-1][0] if len(begun) == MOST_LEARNED else head.order
+        self._seen = begun[-1][0] if len(begun) == MAX_LEARNED else head.order
 
     def _expire(self, trees: Trees, time: float) -> list[bytes]:
         commands: list[bytes] = []
-        while self._due and self._due[0][0] <= time and len(commands) < MOST_REVOKED:
+        while self._due and self._due[0][0] <= time and len(commands) < MAX_REVOKED:
             _, lease = heapq.heappop(self._due)
             end = self._ends.get(lease)
             if end is None:
@@ -215,7 +215,7 @@ class Lessor:
             if now - self._round_at < ROUND_SECONDS:
                 return []
             self._round_at, self._round = now, list(self._ends)
-            if len(self._due) > 2 * len(self._ends) + MOST_LEARNED:
+            if len(self._due) > 2 * len(self._ends) + MAX_LEARNED:
                 self._due = [(end.at, lease) for lease, end in self._ends.items()]
                 heapq.heapify(self._due)
         remaining = []

@@ -21,9 +21,9 @@ from oarlock.kv.encoding import (
 )
 from oarlock.kv.leases import LEASE_TREES, lease_digest
 from oarlock.kv.lessor import Lessor
-from oarlock.kv.metadata import KEYS, TREES, read_head
+from oarlock.kv.metadata import KEYS, TREES, read_metadata
 from oarlock.kv.session import KvSession
-from oarlock.machine import Head, Survey, Trees, WithoutVersions
+from oarlock.machine import ContentSummary, StateSummary, Trees, WithoutVersions
 
 __all__ = ["KvMachine", "KvSession", "scan_digest"]
 
@@ -38,13 +38,13 @@ class KvMachine(WithoutVersions):
     def begin(self, trees: Trees) -> KvSession:
         return KvSession(trees)
 
-    def head(self, trees: Trees) -> Head:
-        head = read_head(trees)
-        return Head(head.revision, head.digest + pack_number(head.floor) + lease_digest(trees))
+    def head(self, trees: Trees) -> StateSummary:
+        head = read_metadata(trees)
+        return StateSummary(head.revision, head.digest + pack_number(head.floor) + lease_digest(trees))
 
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
         """Compaction to the newest revision that is older than five minutes, when there is one."""
-        floor = retention.due_floor(trees, read_head(trees), time_ms)
+        floor = retention.due_floor(trees, read_metadata(trees), time_ms)
         return None if floor is None else encode_compact(floor)
 
     def maintenance_due(self, trees: Trees) -> bool:
@@ -53,7 +53,7 @@ class KvMachine(WithoutVersions):
     def maintain(self, trees: Trees, enough: Callable[[], bool]) -> None:
         compaction.sweep(trees, enough)
 
-    def survey(self, trees: Trees, prefix: bytes) -> Survey:
+    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
         return restore.survey(trees, prefix)
 
     def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:

@@ -19,7 +19,7 @@ _HEAD = b"head"
 _STRUCT = struct.Struct(f">QQqq{DIGEST_BYTES}s")
 
 
-class StoreHead(Struct, frozen=True):
+class StoreMetadata(Struct, frozen=True):
     """`floor` is the lowest revision that can still be read (0: all). Times are cluster time in milliseconds.
 
     `digest` is the sum, modulo 2^128, of the digests of the current version of every key. Of all incremental hashes
@@ -35,15 +35,15 @@ class StoreHead(Struct, frozen=True):
     digest: bytes
 
 
-EMPTY = StoreHead(0, 0, 0, 0, bytes(DIGEST_BYTES))
+EMPTY = StoreMetadata(0, 0, 0, 0, bytes(DIGEST_BYTES))
 
 
-def read_head(trees: Trees) -> StoreHead:
+def read_metadata(trees: Trees) -> StoreMetadata:
     data = trees.txn.get(_HEAD, None, trees.named[KV])
-    return EMPTY if data is None else StoreHead(*_STRUCT.unpack(data))
+    return EMPTY if data is None else StoreMetadata(*_STRUCT.unpack(data))
 
 
-def write_head(trees: Trees, head: StoreHead) -> None:
+def write_metadata(trees: Trees, head: StoreMetadata) -> None:
     trees.txn.put(
         _HEAD,
         _STRUCT.pack(head.revision, head.floor, head.changed_ms, head.sampled_ms, head.digest),

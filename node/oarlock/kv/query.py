@@ -23,7 +23,7 @@ from oarlock.kv.encoding import (
     revision_of,
     unescape,
 )
-from oarlock.kv.metadata import KEYS, REVISIONS, StoreHead, read_head
+from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata
 from oarlock.machine import Trees
 
 MAX_PAGE_KEYS = 1000
@@ -72,7 +72,7 @@ class Page(Struct, frozen=True, array_like=True):
 def get(trees: Trees, key: bytes, revision: int | None = None, changes: int | None = None) -> KeyValue | None:
     """The key as it is, or was at `revision`; `changes`: when only so many of that revision had been made. Raises
     Compacted, FutureRevision."""
-    return version_from(trees, key, b"" if revision is None else _place(read_head(trees), revision, changes))
+    return version_from(trees, key, b"" if revision is None else _place(read_metadata(trees), revision, changes))
 
 
 def version_from(trees: Trees, key: bytes, place: bytes) -> KeyValue | None:
@@ -110,7 +110,7 @@ def list_page(
     """
     if not 0 < limit <= MAX_PAGE_KEYS:
         raise ValueError(f"a limit is a number from 1 to {MAX_PAGE_KEYS:,}, not {limit}")
-    head = read_head(trees)
+    head = read_metadata(trees)
     if revision is None:
         revision = head.revision
     at_revision = _place(head, revision, changes)
@@ -165,10 +165,10 @@ def value_at(trees: Trees, found: bytes, key: bytes) -> bytes:
 
 def check_revision(trees: Trees, revision: int) -> None:
     """Raises Compacted, FutureRevision as a read at `revision` would."""
-    _check_readable(read_head(trees), revision)
+    _check_readable(read_metadata(trees), revision)
 
 
-def _place(head: StoreHead, revision: int, changes: int | None) -> bytes:
+def _place(head: StoreMetadata, revision: int, changes: int | None) -> bytes:
     """Where the versions begin that were there: seeks go to a key's escape and this."""
     if changes is None:
         _check_readable(head, revision)
@@ -177,7 +177,7 @@ def _place(head: StoreHead, revision: int, changes: int | None) -> bytes:
     return invert_revision(revision, changes - 1) if changes else end_of(revision - 1)
 
 
-def _check_readable(head: StoreHead, revision: int) -> None:
+def _check_readable(head: StoreMetadata, revision: int) -> None:
     if revision > head.revision:
         raise FutureRevision(revision, head.revision)
     if revision < head.floor:

@@ -30,20 +30,20 @@ from oarlock.kv.leases import (
     LEASE_KEYS,
     LEASE_ORDER,
     LEASES,
-    MOST_LEASES,
+    MAX_LEASES,
     QUEUES,
-    Leases,
+    LeaseTable,
     keys_of,
     list_leases,
     pack,
     read_lease_metadata,
     scan_lease_digest,
 )
-from oarlock.kv.metadata import KEYS, REVISIONS, read_head, write_head
-from oarlock.machine import Damaged, Survey, Trees, hashed
+from oarlock.kv.metadata import KEYS, REVISIONS, read_metadata, write_metadata
+from oarlock.machine import ContentSummary, StateDamaged, Trees, hashed
 
 
-def survey(trees: Trees, prefix: bytes) -> Survey:
+def survey(trees: Trees, prefix: bytes) -> ContentSummary:
     """See machine.protocol.Inspector. History is read as well: sweeping it goes by what it says."""
     txn, named = trees
     revisions, lease_keys = named[REVISIONS], named.get(LEASE_KEYS)
@@ -58,12 +58,12 @@ def survey(trees: Trees, prefix: bytes) -> Survey:
             is_gone = flags & TOMBSTONE
             key, record = unescape(escaped), txn.get(place, db=revisions)
             if record is None or record_key(record) != (is_gone, key):
-                raise Damaged(f"a version of the key {key!r} is missing")
+                raise StateDamaged(f"a version of the key {key!r} is missing")
             if not is_gone:
                 value, lease = record_value(record, key), lease_of(meta) if flags else 0
                 revision, sub = unpack_revision(place)
                 if version_digest(revision, create_revision, version, key, value, sub, lease) != counted:
-                    raise Damaged(f"the key {key!r} does not match its digest")
+                    raise StateDamaged(f"the key {key!r} does not match its digest")
             if escaped == newest:
                 continue
             newest = escaped
@@ -73,19 +73,19 @@ def survey(trees: Trees, prefix: bytes) -> Survey:
             if lease:
                 leased += 1
                 if lease_keys is None or not txn.get(pack(lease) + escaped, b"", db=lease_keys).startswith(counted):
-                    raise Damaged(f"the key {key!r} is missing in its lease")
+                    raise StateDamaged(f"the key {key!r} is missing in its lease")
             if key.startswith(prefix):
                 keys += 1
                 content.update(hashed(key, value))
     if txn.stat(revisions)["entries"] != versions or digest % DIGEST_MODULUS != _stored_digest(trees):
-        raise Damaged("keys are missing")
+        raise StateDamaged("keys are missing")
     if lease_keys is not None:
         _check_leases(trees, leased)
-    return Survey(keys, content.hexdigest())
+    return ContentSummary(keys, content.hexdigest())
 
 
 def _stored_digest(trees: Trees) -> int:
-    return int.from_bytes(read_head(trees).digest, "big")
+    return int.from_bytes(read_metadata(trees).digest, "big")
 
 
 def _check_leases(trees: Trees, leased: int) -> None:
@@ -97,25 +97,25 @@ def _check_leases(trees: Trees, leased: int) -> None:
         queued = sum(len(record) > DIGEST_BYTES for _, record in cursor)
     found = {name: txn.stat(named[name])["entries"] for name in (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)}
     if (found[LEASES], scan_lease_digest(trees)) != counted:
-        raise Damaged("the leases do not match their digest")
+        raise StateDamaged("the leases do not match their digest")
     if found != {LEASES: counted[0], LEASE_ORDER: counted[0], LEASE_KEYS: leased, QUEUES: queued}:
-        raise Damaged("leases or places in the queue of a lock are missing")
+        raise StateDamaged("leases or places in the queue of a lock are missing")
 
 
 def renew(trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
     """See machine.protocol.Machine. Every lease has its full time again; locks keep their holders and queues."""
-    leases = Leases(trees)
+    leases = LeaseTable(trees)
     if prefix:
         _keep_only(trees, leases, prefix)
-    for lease, found in list_leases(trees, 0, MOST_LEASES):
+    for lease, found in list_leases(trees, 0, MAX_LEASES):
         leases.remain(lease, found.order, 0)
     leases.finish()
-    head = read_head(trees)
+    head = read_metadata(trees)
     revision = later(head.revision)
-    write_head(trees, replace(head, revision=revision, floor=revision))
+    write_metadata(trees, replace(head, revision=revision, floor=revision))
 
 
-def _keep_only(trees: Trees, leases: Leases, prefix: bytes) -> None:
+def _keep_only(trees: Trees, leases: LeaseTable, prefix: bytes) -> None:
     """Deletes all other keys with their history, and the leases without a key that stays."""
     txn, named = trees
     digest = _stored_digest(trees)
@@ -137,8 +137,8 @@ def _keep_only(trees: Trees, leases: Leases, prefix: bytes) -> None:
             newest = escaped
             txn.delete(inverted(found[-REVISION_BYTES:]), db=named[REVISIONS])
             valid = cursor.delete() and bool(cursor.key())
-    for lease, _ in list_leases(trees, 0, MOST_LEASES):
+    for lease, _ in list_leases(trees, 0, MAX_LEASES):
         if not keys_of(trees, lease, 1):
             leases.end(lease)
     stored = (digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
-    write_head(trees, replace(read_head(trees), digest=stored))
+    write_metadata(trees, replace(read_metadata(trees), digest=stored))

@@ -7,7 +7,7 @@ The trail is replicated state, and bounded: RETAIN_MS / SAMPLE_MS + 2 samples.
 
 from __future__ import annotations
 
-from oarlock.kv.metadata import TRAIL, StoreHead
+from oarlock.kv.metadata import TRAIL, StoreMetadata
 from oarlock.machine import Trees
 
 RETAIN_MS = 300_000
@@ -24,7 +24,7 @@ def add_sample(trees: Trees, time_ms: int, revision: int) -> None:
             cursor.delete()
 
 
-def due_floor(trees: Trees, head: StoreHead, time_ms: int) -> int | None:
+def due_floor(trees: Trees, head: StoreMetadata, time_ms: int) -> int | None:
     """The revision to compact to at cluster time `time_ms`, if that is higher than the floor."""
     oldest_ms = time_ms - RETAIN_MS
     if head.changed_ms <= oldest_ms:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from oarlock.kv import query
-from oarlock.kv.base_session import PlainSession, Work
+from oarlock.kv.base_session import BaseSession, Work
 from oarlock.kv.commands import (
     CheckpointLeases,
     Compare,
@@ -52,10 +52,10 @@ from oarlock.kv.encoding import (
     unescape,
     version_digest,
 )
-from oarlock.kv.leases import MOST_LEASES, belongs_to, token_of
+from oarlock.kv.leases import MAX_LEASES, belongs_to, token_of
 from oarlock.machine import ApplyContext, Result, Status
 
-Step: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
+TxnWrite: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
 """Of a transaction; a bool: whether the comparisons of one within it held."""
 
 PART: Final = 256  # keys between two places where a slice may end
@@ -70,7 +70,7 @@ _NUMBERS: Final[dict[int, Callable[[bytes, bytes], int]]] = {  # from a record i
 _TARGETS: Final = frozenset({*_NUMBERS, Target.VALUE})
 
 
-class KvSession(PlainSession):
+class KvSession(BaseSession):
     __slots__ = ("_rights",)
 
     def coordinate(self, operation: Operation, context: ApplyContext) -> Result | Work:
@@ -114,14 +114,14 @@ class KvSession(PlainSession):
             return self._says(Status.LEASE_EXISTS if new else Status.LEASE_NOT_FOUND)
         if not new and not belongs_to(self._trees, lease, self._rights):
             return self._says(Status.FORBIDDEN)
-        if new and self.leases.count >= MOST_LEASES:
+        if new and self.leases.count >= MAX_LEASES:
             return self._says(Status.TOO_MANY_LEASES)
         return None
 
     # -- transactions -----------------------------------------------------------------------------------------------
 
     def _transact(self, txn: Txn, time_ms: int) -> Work:
-        steps: list[Step] = []
+        steps: list[TxnWrite] = []
         yield from self._choose(txn, steps)
         puts = [step for step in steps if isinstance(step, PutKey)]
         for put in puts:
@@ -129,7 +129,7 @@ class KvSession(PlainSession):
                 return self._says(Status.INVALID)
             if put.lease and (refused := self._refuses_lease(put.lease, new=bool(put.ttl_ms))) is not None:
                 return refused
-        change = Change(self, time_ms)
+        change = RevisionWriter(self, time_ms)
         numbers: list[int] = []
         for step in steps:
             if isinstance(step, PutKey):
@@ -148,7 +148,7 @@ class KvSession(PlainSession):
             yield
         return self._says(Status.OK, pack_numbers(numbers))
 
-    def _choose(self, txn: Txn, steps: list[Step]) -> Generator[None, None, None]:
+    def _choose(self, txn: Txn, steps: list[TxnWrite]) -> Generator[None, None, None]:
         """What will be done, in order: comparisons see the store as it is before any of it."""
         holds = True
         for compares in grouped(txn.compares):
@@ -234,7 +234,7 @@ class KvSession(PlainSession):
     # -- leases -----------------------------------------------------------------------------------------------------
 
     def _revoke(self, lease: int, time_ms: int) -> Work:
-        change, count = Change(self, time_ms), 0
+        change, count = RevisionWriter(self, time_ms), 0
         while part := self.leases.take_keys(lease, PART):
             change.bury(part)
             count += len(part)
@@ -255,7 +255,7 @@ class KvSession(PlainSession):
             return self._says(Status.HELD, pack_numbers(holder))
         if enter.ttl_ms:
             self.leases.grant(enter.lease, enter.ttl_ms if holder is None else enter.place_ms, alone=True)
-        Change(self, time_ms).put(key, enter.value, enter.lease)
+        RevisionWriter(self, time_ms).put(key, enter.value, enter.lease)
         self.leases.settle()
         token = token_of(self._trees, enter.lease, key)
         first = self.leases.first(enter.name)
@@ -272,7 +272,7 @@ class KvSession(PlainSession):
         if hold.ttl_ms and lease is not None:
             self.leases.grant(holder.lease, hold.ttl_ms, alone=lease.alone)
         if hold.value is not None:
-            Change(self, time_ms).put(queue_key(hold.name, holder.lease), hold.value, holder.lease)
+            RevisionWriter(self, time_ms).put(queue_key(hold.name, holder.lease), hold.value, holder.lease)
         return self._says(Status.OK, pack_number(holder.lease))
 
     def _leave(self, leave: Leave, time_ms: int) -> Work:
@@ -284,12 +284,12 @@ class KvSession(PlainSession):
             return self._says(Status.STALE_FENCE)
         if leave.waits and self.leases.first(leave.name) == place:
             return self._says(Status.HELD)
-        yield from Change(self, time_ms).delete(DeleteKeys(key))
+        yield from RevisionWriter(self, time_ms).delete(DeleteKeys(key))
         self.leases.settle()
         return self._says(Status.OK)
 
 
-class Change:
+class RevisionWriter:
     """What one command writes: all of it at one revision, which is taken with the first of it."""
 
     def __init__(self, session: KvSession, time_ms: int) -> None:

@@ -2,15 +2,23 @@
 
 from oarlock.machine.apply import ApplyJob
 from oarlock.machine.command import Batch, Command, Result, Status, decode_batch, encode_batch
-from oarlock.machine.environment import Content, Environment
-from oarlock.machine.errors import CannotApply, CannotRestore, Damaged, NewerState, OutOfSpace, UnknownEntry, WrongState
+from oarlock.machine.environment import Environment, StateContent
+from oarlock.machine.errors import (
+    CannotApply,
+    CannotRestore,
+    NewerState,
+    StateDamaged,
+    StateOutOfSpace,
+    UnknownEntry,
+    WrongState,
+)
 from oarlock.machine.protocol import (
     ApplyContext,
-    Head,
-    Machine,
+    ContentSummary,
     Session,
     SessionWithoutVersions,
-    Survey,
+    StateMachine,
+    StateSummary,
     Trees,
     WithoutVersions,
     hashed,
@@ -25,18 +33,18 @@ __all__ = [
     "CannotApply",
     "CannotRestore",
     "Command",
-    "Content",
-    "Damaged",
+    "ContentSummary",
     "Environment",
-    "Head",
-    "Machine",
     "NewerState",
-    "OutOfSpace",
     "Result",
     "Session",
     "SessionWithoutVersions",
+    "StateContent",
+    "StateDamaged",
+    "StateMachine",
+    "StateOutOfSpace",
+    "StateSummary",
     "Status",
-    "Survey",
     "Trees",
     "UnknownEntry",
     "WithoutVersions",

@@ -11,7 +11,7 @@ import functools
 import mmap
 from contextlib import ExitStack
 
-MOST_BYTES = 1 << 40
+MAX_BYTES = 1 << 40
 LEAST_BYTES = 1 << 28
 AT_ONCE = 3  # the state in use, the one that takes its place, and one before that is still being copied
 OTHER_BYTES = 1 << 29  # for memory and threads
@@ -19,8 +19,8 @@ OTHER_BYTES = 1 << 29  # for memory and threads
 
 @functools.cache
 def map_bytes() -> int:
-    """The largest power of two that fits AT_ONCE times, at most MOST_BYTES. Raises MemoryError below LEAST_BYTES."""
-    size = MOST_BYTES
+    """The largest power of two that fits AT_ONCE times, at most MAX_BYTES. Raises MemoryError below LEAST_BYTES."""
+    size = MAX_BYTES
     while not _fits(size):
         size //= 2
         if size < LEAST_BYTES:

@@ -18,8 +18,8 @@ from oarlock.machine import state
 from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.command import Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, wanting_room
-from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, Records
-from oarlock.machine.protocol import ApplyContext, Head, Machine, Tree, Trees
+from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, IdempotencyTable
+from oarlock.machine.protocol import ApplyContext, StateMachine, StateSummary, Tree, Trees
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOT_YET = (Status.UNKNOWN_COMMAND, Status.NO_VERSION)
@@ -37,13 +37,13 @@ class OwnTrees(NamedTuple):
     expiry: Tree
 
 
-class Committed(NamedTuple):
+class AppliedState(NamedTuple):
     """What a job has made visible, and the next one begins with."""
 
-    position: state.Position
+    position: state.StatePosition
     placed: PlacedConfiguration
-    head: Head
-    origin: state.Origin
+    head: StateSummary
+    origin: state.ClassOrigin
     access: AuthState
 
 
@@ -57,13 +57,13 @@ class ApplyJob:
 
     def __init__(
         self,
-        machine: Machine,
+        machine: StateMachine,
         txn: lmdb.Transaction[bytes],
         own: OwnTrees,
         named: Mapping[str, Tree],
-        before: Committed,
+        before: AppliedState,
         entries: Sequence[Entry],
-        over: Callable[[Committed | None], None],
+        over: Callable[[AppliedState | None], None],
     ) -> None:
         position = before.position
         for expected, entry in enumerate(entries, position.index + 1):
@@ -80,9 +80,14 @@ class ApplyJob:
         self._trees = Trees(txn, named)
         self._session = machine.begin(self._trees)
         self._keeps_much = machine.kept_result_bytes > MAX_BODY_BYTES
-        self._records = Records(
-            *(txn, own.records, own.expiry, position.records, position.records_digest, machine.kept_result_bytes),
-            state.read_kept(txn, own.state) if self._keeps_much else 0,
+        self._records = IdempotencyTable(
+            txn=txn,
+            records=own.records,
+            expiry=own.expiry,
+            count=position.records,
+            digest=position.records_digest,
+            body_bytes=machine.kept_result_bytes,
+            kept_bytes=state.read_kept(txn, own.state) if self._keeps_much else 0,
         )
         self._access = AuthSession(txn, own.state, before.access)
         self._position = position
@@ -136,14 +141,14 @@ class ApplyJob:
                 head, origin = self._machine.head(self._trees), self._before.origin
                 if head.class_version != self._before.head.class_version:
                     before = state.state_hash(self._before.position, b"", self._before.head)
-                    origin = state.Origin(head.class_version, before)
+                    origin = state.ClassOrigin(head.class_version, before)
                     state.write_origin(self._txn, self._own.state, origin)
                 self._txn.commit()
         except BaseException:
             self.abort()
             raise
         self._state = "committed"
-        self._over(Committed(self._position, self._placed, head, origin, self._access.now))
+        self._over(AppliedState(self._position, self._placed, head, origin, self._access.now))
         return self._results
 
     def abort(self) -> None:
@@ -214,7 +219,7 @@ class ApplyJob:
             records.sweep(time_ms, SWEEP_AFTER_ENTRY)
             self._results.append(results)
             self._placed = placed
-            self._position = state.Position(
+            self._position = state.StatePosition(
                 entry.index, entry.term, time_ms, version, records.count, records.digest_bytes
             )
             yield
@@ -222,12 +227,12 @@ class ApplyJob:
     def _limited(self, by: int, whole: ApplyContext) -> ApplyContext | None:
         """For whoever stands behind a command, with their rights. None: nobody known."""
         access = self._access.now
-        if access.refuses(by, whole.wall_ms):
+        if access.rejects(by, whole.wall_ms):
             return None
-        return msgspec.structs.replace(whole, rights=access.rights_of(by))
+        return msgspec.structs.replace(whole, rights=access.permissions_of(by))
 
     def _refused(self, by: int) -> Result:
-        return Result(int(self._access.now.refusal(by)), 0)
+        return Result(int(self._access.now.rejection(by)), 0)
 
     def _change_access(self, command: Command, context: ApplyContext) -> Result:
         if context.cluster_version < 2:

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
     from oarlock.machine.protocol import Tree
 
-MOST_TOKENS: Final = 10_000
-MOST_NAME_BYTES: Final = 128
-MOST_FORMER: Final = 8
+MAX_TOKENS: Final = 10_000
+MAX_NAME_BYTES: Final = 128
+MAX_FORMER: Final = 8
 _HEAD: Final = b"access"
 _TOKENS: Final = b"token/"
 _MODULUS: Final = 1 << 128
@@ -102,19 +102,19 @@ class AuthState:
             return None
         return token
 
-    def refuses(self, by: int, wall_ms: int) -> bool:
+    def rejects(self, by: int, wall_ms: int) -> bool:
         """May whoever stands behind `by` do nothing (any more)?"""
         if not self.on or by == MEMBER:
             return False
         token = self.numbers.get(by)
         return token is None or _is_over(token, wall_ms)
 
-    def refusal(self, by: int) -> Status:
+    def rejection(self, by: int) -> Status:
         """What is said to whom it `refuses`. REPLACED: whoever sends the same again is known under another number, or
         for the first time, since a request from before the switch says nothing of whose it is."""
         return Status.REPLACED if by in self.former or by == ANYBODY else Status.UNAUTHORIZED
 
-    def rights_of(self, by: int) -> Permissions | None:
+    def permissions_of(self, by: int) -> Permissions | None:
         """None: every right."""
         return self.numbers[by].rights if self.on and by != MEMBER else None
 
@@ -168,7 +168,7 @@ class AuthSession:
             return Result(Status.INVALID, 0)
         now = self.now
         issue = change if isinstance(change, IssueToken) else change.issue if isinstance(change, SwitchAuth) else None
-        if issue is not None and not (0 < len(issue.name.encode()) <= MOST_NAME_BYTES and issue.ttl_ms >= 0):
+        if issue is not None and not (0 < len(issue.name.encode()) <= MAX_NAME_BYTES and issue.ttl_ms >= 0):
             return Result(Status.INVALID, 0)
         if command.by != MEMBER and not (now.on and now.numbers[command.by].rights.admin):
             return Result(Status.FORBIDDEN, 0)
@@ -199,9 +199,9 @@ class AuthSession:
             if not issue.replace:
                 return _numbered(Status.TOKEN_EXISTS, known.number)
             if known.digest == issue.digest:
-                former = (*known.former, known.number)[-MOST_FORMER:]
+                former = (*known.former, known.number)[-MAX_FORMER:]
             self._revoke(issue.name)
-        if len(self.now.tokens) >= MOST_TOKENS:
+        if len(self.now.tokens) >= MAX_TOKENS:
             return Result(Status.TOO_MANY_TOKENS, 0)
         number = self.now.last + 1
         expires_ms = wall_ms + issue.ttl_ms if issue.ttl_ms else 0

@@ -27,10 +27,10 @@ import lmdb
 from oarlock import system
 from oarlock.machine import state
 from oarlock.machine.address_space import map_bytes
-from oarlock.machine.apply import ApplyJob, Committed, OwnTrees
+from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
 from oarlock.machine.auth import AuthState, read_auth_state
-from oarlock.machine.errors import Closed, NewerState, OutOfSpace, WrongState, wanting_room
-from oarlock.machine.protocol import Machine, Tree, Trees
+from oarlock.machine.errors import EnvironmentClosed, NewerState, StateOutOfSpace, WrongState, wanting_room
+from oarlock.machine.protocol import StateMachine, Tree, Trees
 from oarlock.machine.state import EXPIRY, RECORDS, STATE, Applied
 from oarlock.raft.types import Entry, PlacedConfiguration
 
@@ -43,7 +43,7 @@ _OWN_TREES = (STATE, RECORDS, EXPIRY)
 _SPARE_READERS = 4
 
 
-class Content(NamedTuple):
+class StateContent(NamedTuple):
     """What a copy of the state covers: a SnapshotMeta without its size and digest."""
 
     applied: Applied
@@ -51,7 +51,7 @@ class Content(NamedTuple):
     cluster_version: int
 
 
-class Pages(NamedTuple):
+class PageUsage(NamedTuple):
     """What the state's file holds, in bytes."""
 
     spare: int  # free pages: the file never shrinks, but what is written next goes there first
@@ -81,7 +81,7 @@ class Reader:
 class Environment:
     """Use `Environment.open`."""
 
-    def __init__(self, env: lmdb.Environment, machine: Machine) -> None:
+    def __init__(self, env: lmdb.Environment, machine: StateMachine) -> None:
         self.machine = machine
         self._own = own = OwnTrees(*(_tree(env, name) for name in _OWN_TREES))
         self._env = env
@@ -95,7 +95,7 @@ class Environment:
             placed = state.read_placed(txn, own.state)
             origin = state.read_origin(txn, own.state)
             access = read_auth_state(txn, own.state)
-            self._now = Committed(state.read_position(txn, own.state), placed, machine.head(trees), origin, access)
+            self._now = AppliedState(state.read_position(txn, own.state), placed, machine.head(trees), origin, access)
         self._placed_digest = state.placed_digest(placed)
         self.revision = self._now.head.revision  # no property: every answer tells it
         if self.cluster_version > machine.version:
@@ -109,11 +109,11 @@ class Environment:
         self._closing = False
 
     @classmethod
-    def open(cls, path: Path, machine: Machine) -> Environment:
+    def open(cls, path: Path, machine: StateMachine) -> Environment:
         """Opens the file, or makes an empty state at applied index 0. `<path>-lock` is LMDB's, made anew each time.
 
-        Raises WrongState, NewerState, CannotApply, OutOfSpace, and lmdb.Error if the file cannot be read. The same file
-        must not be opened twice in one process (LMDB's own rule).
+        Raises WrongState, NewerState, CannotApply, StateOutOfSpace, and lmdb.Error if the file cannot be read. The same
+        file must not be opened twice in one process (LMDB's own rule).
         """
         clash = [name for name in machine.trees if name.startswith("_")]
         if clash:
@@ -171,7 +171,7 @@ class Environment:
         return self._now.head.class_version
 
     @property
-    def origin(self) -> state.Origin:
+    def origin(self) -> state.ClassOrigin:
         return self._now.origin
 
     @property
@@ -200,7 +200,7 @@ class Environment:
     def begin(self, entries: Sequence[Entry]) -> ApplyJob:
         """Starts applying committed entries, which follow the applied index without a gap. One job at a time.
 
-        Raises ValueError for entries that are not the next ones, OutOfSpace.
+        Raises ValueError for entries that are not the next ones, StateOutOfSpace.
         """
         if self._job is not None:
             raise RuntimeError("the last job has been neither committed nor aborted")
@@ -229,7 +229,7 @@ class Environment:
     def maintain(self, budget_seconds: float, clock: Callable[[], float]) -> bool:
         """One slice of the machine's invisible work, in a small write transaction. True if there is more to do.
 
-        To be called between jobs; while one is open it does nothing. Raises OutOfSpace: try again later.
+        To be called between jobs; while one is open it does nothing. Raises StateOutOfSpace: try again later.
         """
         if self._job is not None:
             return True
@@ -242,32 +242,32 @@ class Environment:
             self.machine.maintain(trees, lambda: clock() >= deadline)
             return self.machine.maintenance_due(trees)
 
-    def pages(self) -> Pages:
+    def pages(self) -> PageUsage:
         """By LMDB's own counts; the pages that list the free ones, a few, count as free."""
         with self._env.begin() as txn:
             trees = [self._env.stat(), *(txn.stat(tree) for tree in (*self._own, *self._named.values()))]
             sweeping = self.machine.maintenance_due(Trees(txn, self._named))
         used = _META_PAGES + sum(t["branch_pages"] + t["leaf_pages"] + t["overflow_pages"] for t in trees)
         page, all_pages = trees[0]["psize"], self._env.info()["last_pgno"] + 1
-        return Pages(max(0, all_pages - used) * page, used * page, sweeping)
+        return PageUsage(max(0, all_pages - used) * page, used * page, sweeping)
 
     @contextmanager
     def changing(self) -> Iterator[tuple[OwnTrees, Trees]]:
         """One transaction over everything, beside the log: for a file that no member works with (restore.py). To be
-        opened anew afterwards, as the properties still say what was there before. Raises OutOfSpace."""
+        opened anew afterwards, as the properties still say what was there before. Raises StateOutOfSpace."""
         with wanting_room, self._env.begin(write=True) as txn:
             yield self._own, Trees(txn, self._named)
 
-    def copy_to(self, path: Path) -> Content:
+    def copy_to(self, path: Path) -> StateContent:
         """Writes a compact copy of the last committed state to `path`, which must not exist. Not synced.
 
         For the snapshot thread: LMDB copies without the GIL, from a read transaction of its own, while writes go on.
-        What the copy covers is read from the copy, so that it is true of it. Raises Closed, and OutOfSpace (nothing is
-        left).
+        What the copy covers is read from the copy, so that it is true of it. Raises EnvironmentClosed, and
+        StateOutOfSpace (nothing is left).
         """
         with self._lock:
             if self._closing:
-                raise Closed("the environment is closed")
+                raise EnvironmentClosed("the environment is closed")
             self._copies += 1
         try:
             with wanting_room:
@@ -278,7 +278,7 @@ class Environment:
                 finally:
                     os.close(handle)
                 return contents(path)
-        except OutOfSpace:
+        except StateOutOfSpace:
             path.unlink(missing_ok=True)
             raise
         finally:
@@ -300,7 +300,7 @@ class Environment:
         if last:
             self._env.close()
 
-    def _job_over(self, committed: Committed | None) -> None:
+    def _job_over(self, committed: AppliedState | None) -> None:
         self._job = self.shared = None
         if committed is not None:
             if committed.placed is not self._now.placed:
@@ -319,7 +319,7 @@ def _reserve_lock(path: Path) -> None:
         os.close(lock)
 
 
-def contents(path: Path) -> Content:
+def contents(path: Path) -> StateContent:
     """What the state file at `path`, opened by nobody, covers. Raises WrongState, lmdb.Error, OSError."""
     with lmdb.open(
         str(path), map_size=_LEAST_MAP_BYTES, subdir=False, readonly=True, lock=False, max_dbs=1, lib_version=1
@@ -330,7 +330,7 @@ def contents(path: Path) -> Content:
             raise WrongState("the file holds no state") from None
         with env.begin() as txn:
             position = state.read_position(txn, tree)
-            return Content(position.applied, state.read_placed(txn, tree), position.cluster_version)
+            return StateContent(position.applied, state.read_placed(txn, tree), position.cluster_version)
 
 
 def _tree(env: lmdb.Environment, name: str) -> Tree:

@@ -26,7 +26,7 @@ class NewerState(WrongState):
     """The state is sound, and a newer version of this software wrote it (rule 34)."""
 
 
-class Damaged(WrongState):
+class StateDamaged(WrongState):
     """The file is not what was once written to it."""
 
     def __init__(self, why: str) -> None:
@@ -46,11 +46,11 @@ class OtherMachine(WrongState, CannotApply):
     """The state is another machine's."""
 
 
-class Closed(RuntimeError):
+class EnvironmentClosed(RuntimeError):
     """The environment is closed: a snapshot that was installed has taken its place, or the member stops."""
 
 
-class OutOfSpace(Exception):
+class StateOutOfSpace(Exception):
     """The machine has no room now: on the disk, in the state's map, in memory or among the open files (rule 5).
     Nothing was applied; try again when there is."""
 
@@ -74,7 +74,7 @@ def out_of_space(error: BaseException) -> bool:
 
 
 class _WantingRoom:
-    """What finds no room in a `with` block raises OutOfSpace, which says of what."""
+    """What finds no room in a `with` block raises StateOutOfSpace, which says of what."""
 
     __slots__ = ()
 
@@ -90,7 +90,7 @@ class _WantingRoom:
             why = "the state has outgrown the addresses that this machine gives it: use one with more, or delete keys"
         else:
             why = str(error)
-        raise OutOfSpace(why) from error
+        raise StateOutOfSpace(why) from error
 
 
 wanting_room = _WantingRoom()

@@ -43,7 +43,7 @@ _MODULUS = 1 << (8 * _DIGEST_BYTES)
 _UUID7 = re.compile(r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}\Z", re.IGNORECASE)
 
 
-class Record(Struct, frozen=True, array_like=True, gc=False):
+class IdempotencyRecord(Struct, frozen=True, array_like=True, gc=False):
     """What a retry is answered with. A body that is too large is not kept: the retry gets an empty one."""
 
     expires_ms: int
@@ -54,7 +54,7 @@ class Record(Struct, frozen=True, array_like=True, gc=False):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(Record)
+_decoder = msgspec.msgpack.Decoder(IdempotencyRecord)
 
 
 def uuid7_ms(key: str) -> int | None:
@@ -63,7 +63,7 @@ def uuid7_ms(key: str) -> int | None:
     return int(match[1] + match[2], 16) if match else None
 
 
-class Records:
+class IdempotencyTable:
     """The records within one write transaction; the environment remembers `count` and `digest_bytes` between two, and
     `kept_bytes` where a machine keeps large results."""
 
@@ -128,7 +128,7 @@ class Records:
         expires_ms = time_ms + LIFETIME_MS
         body = result.body if len(result.body) <= self._body_bytes else b""
         self.kept_bytes += len(body)
-        data = _encoder.encode(Record(expires_ms, command.fingerprint, result.status, result.revision, body))
+        data = _encoder.encode(IdempotencyRecord(expires_ms, command.fingerprint, result.status, result.revision, body))
         self._txn.put(key, data, db=self._records)
         self._txn.put(expires_ms.to_bytes(8, "big") + key, b"", db=self._expiry)
         self.count += 1
@@ -159,7 +159,7 @@ class Records:
 
 
 def scan_records(txn: lmdb.Transaction[bytes], records: Tree, expiry: Tree) -> tuple[int, bytes]:
-    """How many there are, and the digest that `Records` counts. Raises ValueError where the trees differ."""
+    """How many there are, and the digest that `IdempotencyTable` counts. Raises ValueError where the trees differ."""
     count = total = 0
     with txn.cursor(records) as cursor:
         for key, data in cursor:

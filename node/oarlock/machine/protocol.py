@@ -57,7 +57,7 @@ class ApplyContext(Struct, frozen=True, gc=False):
     rights: Permissions | None = None
 
 
-class Head(NamedTuple):
+class StateSummary(NamedTuple):
     """The state in short. `revision` never decreases and changes with every change a client could see; `digest` is
     equal on two members if and only if (but for a collision) what clients could read is equal."""
 
@@ -66,7 +66,7 @@ class Head(NamedTuple):
     class_version: int = 0  # of a user's class: the last that came into force, or failed to
 
 
-class Survey(NamedTuple):
+class ContentSummary(NamedTuple):
     """What clients can read at present. `content_hash` is equal for equal keys and values, whatever their revisions:
     the SHA-256 over all of them in order, each led by its length in eight bytes, in hexadecimal."""
 
@@ -78,7 +78,7 @@ _LENGTH = struct.Struct(">Q")
 
 
 def hashed(key: bytes, value: bytes) -> bytes:
-    """What a key and its value add to `Survey.content_hash`."""
+    """What a key and its value add to `ContentSummary.content_hash`."""
     return b"".join((_LENGTH.pack(len(key)), key, _LENGTH.pack(len(value)), value))
 
 
@@ -95,7 +95,7 @@ class Session(Protocol):
         """Writes what the session kept in memory. Called once, last, before the commit."""
 
 
-class Keeper(Protocol):
+class LeaderState(Protocol):
     """What the leader alone remembers for the machine, outside the log: how long leases still last (rule 29).
 
     Commands that it proposes name their term, so that they change nothing in an entry of another one."""
@@ -141,17 +141,17 @@ class Inspector(Protocol):
     def check(self, trees: Trees) -> None:
         """Raises CannotApply for a state that this program must not go on with. Asked when a state is opened."""
 
-    def head(self, trees: Trees) -> Head:
+    def head(self, trees: Trees) -> StateSummary:
         """Cheap: it is read after every transaction."""
 
-    def survey(self, trees: Trees, prefix: bytes) -> Survey:
+    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
         """Reads everything, and compares it with the digests that are kept; without bound. A tree that an older version
         did not have may be absent. `prefix`: counts only keys that begin with it; a machine without keys refuses one.
 
         Raises WrongState for a state that is not whole, CannotRestore for the prefix."""
 
 
-class Machine(Inspector, Protocol):
+class StateMachine(Inspector, Protocol):
     """The machine itself holds no state: everything is in its trees, so that it survives any restart and restore.
 
     `hold`: why the start should wait for a moment, for a person to read it; "" for no reason. `kept_result_bytes`: how
@@ -194,7 +194,7 @@ class Machine(Inspector, Protocol):
         all else that clients compare, go on from there, and what is older can no longer be read. Only keys that begin
         with `prefix` stay."""
 
-    def keeper(self) -> Keeper | None:
+    def keeper(self) -> LeaderState | None:
         """A new one, for a member that begins to work; None if the machine needs none."""
 
 
@@ -214,7 +214,7 @@ class WithoutVersions:
     def check(self, trees: Trees) -> None:
         """Every state of this machine will do."""
 
-    def keeper(self) -> Keeper | None:
+    def keeper(self) -> LeaderState | None:
         return None
 
 

@@ -14,11 +14,11 @@ from typing import Final, NamedTuple
 
 from oarlock.machine.apply import OwnTrees
 from oarlock.machine.auth import void_tokens
-from oarlock.machine.environment import Content, Environment
+from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.idempotency import LIFETIME_MS
-from oarlock.machine.protocol import Machine, Trees
-from oarlock.machine.state import Position, read_position, write_placed, write_position
+from oarlock.machine.protocol import StateMachine, Trees
+from oarlock.machine.state import StatePosition, read_position, write_placed, write_position
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
@@ -27,10 +27,10 @@ A_SECOND: Final = 1 << 20  # more than there can be in one: a backup that is res
 MOST: Final = 1 << 53  # JSON numbers are exact below it
 
 
-class Restored(NamedTuple):
+class RestoredState(NamedTuple):
     """`content` is what the snapshot covers. `content_hash` is equal to the backup's, for the same prefix."""
 
-    content: Content
+    content: StateContent
     revision: int
     keys: int
     content_hash: str
@@ -39,13 +39,13 @@ class Restored(NamedTuple):
 
 def restore(
     path: Path,
-    machine: Machine,
+    machine: StateMachine,
     configuration: Configuration,
     *,
     wall_seconds: float,
     keep_tokens: bool = False,
     prefix: bytes = b"",
-) -> Restored:
+) -> RestoredState:
     """Changes the file at `path`, which nobody has open, into the state that a new cluster of `configuration` begins
     with. Not synced. `wall_seconds`: Unix time.
 
@@ -89,25 +89,25 @@ def restore(
     finally:
         environment.close()
         path.with_name(path.name + "-lock").unlink(missing_ok=True)
-    return Restored(
-        Content(position.applied, placed, position.cluster_version), revision, *survey, before.access.switched_at
+    return RestoredState(
+        StateContent(position.applied, placed, position.cluster_version), revision, *survey, before.access.switched_at
     )
 
 
 def _renew(
     own: OwnTrees, trees: Trees, configuration: Configuration, *, keep_tokens: bool, keep_records: bool
-) -> tuple[Position, PlacedConfiguration]:
+) -> tuple[StatePosition, PlacedConfiguration]:
     txn = trees.txn
     before = read_position(txn, own.state)
     index, term = before.index + 1, before.term + 1
     records = (before.records, before.records_digest)
     if not keep_records:
-        records = Position().records, Position().records_digest
+        records = StatePosition().records, StatePosition().records_digest
         txn.drop(own.records, delete=False)
         txn.drop(own.expiry, delete=False)
     if not keep_tokens:
         void_tokens(txn, own.state)
-    position = Position(index, term, before.time_ms, before.cluster_version, *records)
+    position = StatePosition(index, term, before.time_ms, before.cluster_version, *records)
     placed = PlacedConfiguration(index, term, configuration)
     write_position(txn, own.state, position)
     write_placed(txn, own.state, placed)

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.machine.errors import NewerState, OtherMachine, WrongState
-from oarlock.machine.protocol import Head
+from oarlock.machine.protocol import StateSummary
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class Applied(Struct, frozen=True, gc=False):
     time_ms: int
 
 
-class Position(Struct, frozen=True, array_like=True, gc=False):
+class StatePosition(Struct, frozen=True, array_like=True, gc=False):
     index: int = 0
     term: int = 0
     time_ms: int = 0
@@ -56,7 +56,7 @@ class Position(Struct, frozen=True, array_like=True, gc=False):
         return Applied(self.index, self.term, self.time_ms)
 
 
-class Origin(NamedTuple):
+class ClassOrigin(NamedTuple):
     """What the version of a user's class that is in force found. Where two members have another origin, the version
     before has let their states differ. No part of the state hash."""
 
@@ -68,16 +68,16 @@ UNPLACED = PlacedConfiguration(0, 0, Configuration())
 """The configuration of an empty state: nobody takes part."""
 
 _encoder = msgspec.msgpack.Encoder()
-_position_decoder = msgspec.msgpack.Decoder(Position)
+_position_decoder = msgspec.msgpack.Decoder(StatePosition)
 _placed_decoder = msgspec.msgpack.Decoder(PlacedConfiguration)
-_origin_decoder = msgspec.msgpack.Decoder(Origin)
+_origin_decoder = msgspec.msgpack.Decoder(ClassOrigin)
 
 
 def create(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> None:
     """Makes an empty file a state of `machine`."""
     txn.put(_FORMAT, str(FORMAT).encode(), db=tree)
     txn.put(_MACHINE, machine.encode(), db=tree)
-    write_position(txn, tree, Position())
+    write_position(txn, tree, StatePosition())
     write_placed(txn, tree, UNPLACED)
 
 
@@ -103,14 +103,14 @@ def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
     return True
 
 
-def read_position(txn: lmdb.Transaction[bytes], tree: Tree) -> Position:
+def read_position(txn: lmdb.Transaction[bytes], tree: Tree) -> StatePosition:
     data = txn.get(_POSITION, db=tree)
     if data is None:
         raise WrongState("the file holds no applied position")
     return _position_decoder.decode(data)
 
 
-def write_position(txn: lmdb.Transaction[bytes], tree: Tree, position: Position) -> None:
+def write_position(txn: lmdb.Transaction[bytes], tree: Tree, position: StatePosition) -> None:
     txn.put(_POSITION, _encoder.encode(position), db=tree)
 
 
@@ -133,12 +133,12 @@ def write_written(txn: lmdb.Transaction[bytes], tree: Tree, wall_ms: int) -> Non
     txn.put(_WRITTEN, wall_ms.to_bytes(8, "big"), db=tree)
 
 
-def read_origin(txn: lmdb.Transaction[bytes], tree: Tree) -> Origin:
+def read_origin(txn: lmdb.Transaction[bytes], tree: Tree) -> ClassOrigin:
     data = txn.get(_ORIGIN, db=tree)
-    return Origin() if data is None else _origin_decoder.decode(data)
+    return ClassOrigin() if data is None else _origin_decoder.decode(data)
 
 
-def write_origin(txn: lmdb.Transaction[bytes], tree: Tree, origin: Origin) -> None:
+def write_origin(txn: lmdb.Transaction[bytes], tree: Tree, origin: ClassOrigin) -> None:
     txn.put(_ORIGIN, _encoder.encode(origin), db=tree)
 
 
@@ -158,7 +158,7 @@ def placed_digest(placed: PlacedConfiguration) -> bytes:
     return blake2b(_encoder.encode(placed), digest_size=16).digest()
 
 
-def state_hash(position: Position, placed_digest: bytes, head: Head, access: bytes = b"") -> str:
+def state_hash(position: StatePosition, placed_digest: bytes, head: StateSummary, access: bytes = b"") -> str:
     """One digest of everything replicated, 32 hex digits: equal at equal applied indices on every member (rule 26).
 
     The machine's part and the records' part are kept incrementally; hashing this summary is all that is left to do.

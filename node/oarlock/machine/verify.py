@@ -23,30 +23,30 @@ from lmdb.verify import VerifyError, verify
 
 from oarlock.machine import state
 from oarlock.machine.auth import AuthState, read_auth_state
-from oarlock.machine.errors import Damaged, NewerState, WrongState, wanting_room
+from oarlock.machine.errors import NewerState, StateDamaged, WrongState, wanting_room
 from oarlock.machine.idempotency import scan_records
-from oarlock.machine.protocol import Head, Inspector, Survey, Tree, Trees
+from oarlock.machine.protocol import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.machine.state import EXPIRY, RECORDS, STATE
 from oarlock.raft.types import PlacedConfiguration
 
 _one_at_a_time = threading.Lock()  # LMDB opens no file twice in a process, and several callers may ask for the newest
 _LEAST_MAP_BYTES = 1 << 20  # LMDB makes it as large as what the file holds
-_MOST_TREES = 32
+_MAX_TREES = 32
 _COMPRESSED = {b"\x1f\x8b": "gunzip", b"\x28\xb5": "unzstd", b"\xfd7": "unxz", b"BZ": "bunzip2"}
 _FOREIGN = "the file is no snapshot of a cluster, or only the beginning of one: `oarlock snapshot save` writes one"
 
 
-class Inspected(NamedTuple):
+class StateReport(NamedTuple):
     machine: str
     written_ms: int  # see state.read_written
-    position: state.Position
+    position: state.StatePosition
     placed: PlacedConfiguration
-    head: Head
+    head: StateSummary
     access: AuthState
-    survey: Survey
+    survey: ContentSummary
 
 
-def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> Inspected:
+def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> StateReport:
     """Reads all of it. `prefix`: only keys that begin with it are counted.
 
     Raises WrongState (NewerState, OtherMachine), CannotApply, CannotRestore for the prefix; OutOfSpace, OSError.
@@ -54,7 +54,7 @@ def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> Inspected:
     return inspect_any(path, lambda _: machine, prefix)
 
 
-def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: bytes = b"") -> Inspected:
+def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: bytes = b"") -> StateReport:
     """Of a state whose machine is known by name alone."""
     with _reading(path) as env:
         own = _trees(env, (STATE, RECORDS, EXPIRY))
@@ -67,15 +67,15 @@ def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: byte
             return _inspect(Trees(txn, named), own, machine, prefix)
 
 
-def head_of(path: Path, machine: Inspector) -> Head:
-    """Of a snapshot that this member has made itself: nothing else is read. Raises Damaged, OSError."""
+def summary_of(path: Path, machine: Inspector) -> StateSummary:
+    """Of a snapshot that this member has made itself: nothing else is read. Raises StateDamaged, OSError."""
     with _one_at_a_time, _opened(path) as env:
         named = _trees(env, machine.trees)
         with env.begin() as txn:
             return machine.head(Trees(txn, named))
 
 
-def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes) -> Inspected:
+def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes) -> StateReport:
     txn, tree = trees.txn, own[STATE]
     state.check(txn, tree, machine.name)
     position = state.read_position(txn, tree)
@@ -87,11 +87,11 @@ def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: 
     if not position.index:
         raise WrongState("the state is empty: nothing was ever written to it")
     if scan_records(txn, own[RECORDS], own[EXPIRY]) != (position.records, position.records_digest):
-        raise Damaged("the records of idempotency keys do not match their digest")
+        raise StateDamaged("the records of idempotency keys do not match their digest")
     machine.check(trees)
     survey = machine.survey(trees, prefix)
     written_ms, placed = state.read_written(txn, tree), state.read_placed(txn, tree)
-    return Inspected(
+    return StateReport(
         machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), survey
     )
 
@@ -114,13 +114,13 @@ def _opened(path: Path) -> Iterator[lmdb.Environment]:
                 subdir=False,
                 readonly=True,
                 lock=False,
-                max_dbs=_MOST_TREES,
+                max_dbs=_MAX_TREES,
                 lib_version=1,
             ) as env,
         ):
             yield env
     except (lmdb.Error, msgspec.MsgspecError, struct.error, ValueError, LookupError) as error:
-        raise Damaged(f"{type(error).__name__}: {error}") from error
+        raise StateDamaged(f"{type(error).__name__}: {error}") from error
 
 
 def _check_pages(path: Path) -> None:
@@ -133,7 +133,7 @@ def _check_pages(path: Path) -> None:
     except VerifyError:
         raise WrongState(_FOREIGN) from None
     if problems:
-        raise Damaged(problems[0])
+        raise StateDamaged(problems[0])
 
 
 def _trees(env: lmdb.Environment, names: Sequence[str]) -> dict[str, Tree]:

@@ -10,25 +10,25 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from oarlock.peers.client import Address, addresses
-from oarlock.peers.handshake import BadHello
+from oarlock.peers.client import DialAddress, addresses
+from oarlock.peers.handshake import BadHandshake
 
 
 @dataclass(slots=True)
-class Places:
+class PeerAddresses:
     """Of one member. `peer_url` is the configuration's; a guest's is what its hello says."""
 
     peer_url: str
     ip: str = ""  # of its last hello
     said: str = ""  # its URL, by its own last hello or a third member's word
 
-    def all(self, further: Sequence[str] = ()) -> list[Address]:
+    def all(self, further: Sequence[str] = ()) -> list[DialAddress]:
         """In the order in which to try them, each once. A URL that is none has no address."""
-        found: list[Address] = []
+        found: list[DialAddress] = []
         for url, ip in ((self.peer_url, self.ip), (self.moved_to, self.ip), *((url, "") for url in further)):
             try:
                 found += [address for address in addresses(url, ip) if address not in found] if url else []
-            except BadHello:  # a configuration with a URL that is none
+            except BadHandshake:  # a configuration with a URL that is none
                 continue
         return found
 

@@ -17,23 +17,23 @@ import msgspec
 
 from oarlock.peers.handshake import (
     HEADER_NAME,
-    BadHello,
-    Hello,
-    Verdict,
-    decode_hello,
-    encode_hello,
+    BadHandshake,
+    Handshake,
+    HandshakeResult,
+    decode_handshake,
+    encode_handshake,
     in_other_scope,
     split_url,
 )
 from oarlock.peers.stream_client import StreamBroken, StreamConnection, connect
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.types import NodeId
 from oarlock.tls import trusting
 
 _MAX_REFUSAL_BYTES = 8192
 _CODES = frozenset(
     {
-        *(verdict.value for verdict in Verdict),
+        *(verdict.value for verdict in HandshakeResult),
         *("unauthorized", "method_not_allowed", "bad_request", "not_found", "wrong_certificate"),
     }
 )
@@ -51,19 +51,19 @@ class PeerDisconnected(PeerUnreachable):
     """The peer accepted the connection, and closed it without a response."""
 
 
-class OpeningRefused(Exception):
-    """The peer answered and said no. `code` is the problem's (a Verdict's value, or `unauthorized`, ...); `hello` is
-    the answering member's own where it told it."""
+class HandshakeRejected(Exception):
+    """The peer answered and said no. `code` is the problem's (a HandshakeResult's value, or `unauthorized`, ...);
+    `hello` is the answering member's own where it told it."""
 
-    def __init__(self, status: int, code: str, why: str, hello: Hello | None) -> None:
+    def __init__(self, status: int, code: str, why: str, handshake: Handshake | None) -> None:
         super().__init__(f"{status} {code}: {why}")
         self.status = status
         self.code = code
-        self.hello = hello
+        self.handshake = handshake
 
 
 @dataclass(frozen=True, slots=True)
-class Address:
+class DialAddress:
     """Where to connect, and whom to ask for there: the name in `host` is also what TLS verifies."""
 
     base_url: str
@@ -74,17 +74,17 @@ class Address:
     path: str = ""  # below which the member is
 
 
-def addresses(peer_url: str, ip: str) -> list[Address]:
+def addresses(peer_url: str, ip: str) -> list[DialAddress]:
     """The IP of the peer's last hello first, then the name: DNS caches negative answers for 30 s in real clusters, and
-    a restarted member says hello sooner than that. Raises BadHello for a URL that is none."""
+    a restarted member says hello sooner than that. Raises BadHandshake for a URL that is none."""
     scheme, host, port, path = split_url(peer_url)
     quoted = f"[{host}]" if ":" in host else host
     authority = f"{quoted}:{port}"
-    by_name = Address(f"{scheme}://{authority}{path}", host, port, authority, host, path)
+    by_name = DialAddress(f"{scheme}://{authority}{path}", host, port, authority, host, path)
     if not ip or ip == host:
         return [by_name]
     quoted_ip = f"[{ip}]" if ":" in ip else ip
-    return [Address(f"{scheme}://{quoted_ip}:{port}{path}", ip, port, authority, host, path), by_name]
+    return [DialAddress(f"{scheme}://{quoted_ip}:{port}{path}", ip, port, authority, host, path), by_name]
 
 
 class _Problem(msgspec.Struct):
@@ -95,7 +95,7 @@ class _Problem(msgspec.Struct):
 class PeerClient:
     """What is common to all openings of this member."""
 
-    def __init__(self, tokens: Tokens, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, tokens: ClusterTokens, tls: ssl.SSLContext | None = None) -> None:
         self._tokens = tokens
         self._tls = tls if tls is not None else trusting(None)
         self._http = _http(self._tls)
@@ -113,18 +113,18 @@ class PeerClient:
 
     @asynccontextmanager
     async def open_stream(
-        self, address: Address, path: str, hello: Hello
-    ) -> AsyncIterator[tuple[StreamConnection, Hello]]:
+        self, address: DialAddress, path: str, handshake: Handshake
+    ) -> AsyncIterator[tuple[StreamConnection, Handshake]]:
         """A response without an end, its headers read, and the answering member's hello.
 
-        Raises OpeningRefused, PeerGone and PeerUnreachable.
+        Raises HandshakeRejected, PeerGone and PeerUnreachable.
         """
         request = b"GET %s HTTP/1.1\r\nhost: %s\r\nauthorization: %s\r\n%s: %s\r\n\r\n" % (
             (address.path + path).encode(),
             address.host.encode(),
             self._tokens.authorization,
             HEADER_NAME.encode(),
-            encode_hello(hello),
+            encode_handshake(handshake),
         )
         tls = self._tls if address.base_url.startswith("https:") else None
         try:
@@ -149,11 +149,11 @@ class PeerClient:
 
     @asynccontextmanager
     async def open(
-        self, address: Address, path: str, hello: Hello, headers: Mapping[str, str] | None = None
-    ) -> AsyncIterator[tuple[httpx.Response, Hello]]:
+        self, address: DialAddress, path: str, handshake: Handshake, headers: Mapping[str, str] | None = None
+    ) -> AsyncIterator[tuple[httpx.Response, Handshake]]:
         """A response with its headers read (200 or 206) and the answering member's hello.
 
-        Raises OpeningRefused and PeerUnreachable; the body is the caller's to read, and to bound.
+        Raises HandshakeRejected and PeerUnreachable; the body is the caller's to read, and to bound.
         """
         request = self._http.build_request(
             "GET",
@@ -162,7 +162,7 @@ class PeerClient:
                 (b"host", address.host.encode()),
                 (b"authorization", self._tokens.authorization),
                 (b"accept-encoding", b"identity"),
-                (HEADER_NAME.encode(), encode_hello(hello)),
+                (HEADER_NAME.encode(), encode_handshake(handshake)),
                 *((name.encode(), value.encode()) for name, value in (headers or {}).items()),
             ],
             extensions={"sni_hostname": address.name},
@@ -194,56 +194,56 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
     )
 
 
-def check_answer(asked: Hello, answer: Hello) -> None:
+def check_response(asked: Handshake, answer: Handshake) -> None:
     """An accepting answer must come from the member that was meant, and not from its copy in another scope, which
-    an older release would not reject by itself. Raises OpeningRefused (wrong_scope, wrong_target)."""
+    an older release would not reject by itself. Raises HandshakeRejected (wrong_scope, wrong_target)."""
     if in_other_scope(asked, answer):
-        raise OpeningRefused(409, Verdict.WRONG_SCOPE, f"{answer.peer_url} is in a different scope", answer)
+        raise HandshakeRejected(409, HandshakeResult.WRONG_SCOPE, f"{answer.peer_url} is in a different scope", answer)
     if answer.node_id != asked.target_node_id:
-        raise OpeningRefused(409, "wrong_target", f"{answer.node_id} answered for {asked.target_node_id}", answer)
+        raise HandshakeRejected(409, "wrong_target", f"{answer.node_id} answered for {asked.target_node_id}", answer)
 
 
-def removed_by(asked: Hello, refusal: OpeningRefused) -> NodeId | None:
+def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
     """The member that told us that we are removed; None unless it is one of our own cluster, whichever: those that we
     knew may all have been replaced. A 410 of anybody else proves nothing: `Removed` is for good."""
-    hello = refusal.hello
-    if refusal.status != 410 or refusal.code != "removed" or hello is None:
+    handshake = rejection.handshake
+    if rejection.status != 410 or rejection.code != "removed" or handshake is None:
         return None
-    if not asked.cluster_id or hello.cluster_id != asked.cluster_id or in_other_scope(asked, hello):
+    if not asked.cluster_id or handshake.cluster_id != asked.cluster_id or in_other_scope(asked, handshake):
         return None
-    return hello.node_id
+    return handshake.node_id
 
 
-def stale_by(asked: Hello, refusal: OpeningRefused) -> bool:
+def stale_by(asked: Handshake, rejection: HandshakeRejected) -> bool:
     """Did the very member that was meant say that it belongs to another cluster, and to which?"""
-    hello = refusal.hello
+    handshake = rejection.handshake
     return (
-        refusal.code == Verdict.WRONG_CLUSTER
-        and hello is not None
-        and hello.node_id == asked.target_node_id
-        and hello.cluster_id not in ("", asked.cluster_id)
-        and not in_other_scope(asked, hello)
+        rejection.code == HandshakeResult.WRONG_CLUSTER
+        and handshake is not None
+        and handshake.node_id == asked.target_node_id
+        and handshake.cluster_id not in ("", asked.cluster_id)
+        and not in_other_scope(asked, handshake)
     )
 
 
-def _decode_answer(value: bytes | None) -> Hello | None:
+def _decode_answer(value: bytes | None) -> Handshake | None:
     try:
-        return decode_hello(value) if value else None
-    except BadHello:
+        return decode_handshake(value) if value else None
+    except BadHandshake:
         return None
 
 
-async def _refusal(response: httpx.Response, hello: Hello | None) -> OpeningRefused:
+async def _refusal(response: httpx.Response, handshake: Handshake | None) -> HandshakeRejected:
     body = bytearray()
     with suppress(httpx.HTTPError):  # a body that breaks off takes the explanation, not the refusal
         async for piece in response.aiter_raw():
             body += piece
             if len(body) > _MAX_REFUSAL_BYTES:
                 break
-    return _refused(response.status_code, bytes(body), hello)
+    return _refused(response.status_code, bytes(body), handshake)
 
 
-async def _stream_refusal(connection: StreamConnection, hello: Hello | None) -> OpeningRefused:
+async def _stream_refusal(connection: StreamConnection, handshake: Handshake | None) -> HandshakeRejected:
     body = bytearray()
 
     def keep(piece: bytes) -> None:
@@ -253,14 +253,14 @@ async def _stream_refusal(connection: StreamConnection, hello: Hello | None) -> 
 
     with suppress(StreamBroken):
         await connection.read(keep)
-    return _refused(connection.status, bytes(body), hello)
+    return _refused(connection.status, bytes(body), handshake)
 
 
-def _refused(status: int, body: bytes, hello: Hello | None) -> OpeningRefused:
+def _refused(status: int, body: bytes, handshake: Handshake | None) -> HandshakeRejected:
     try:
         problem = msgspec.json.decode(body, type=_Problem)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         problem = _Problem()
     # Codes become labels of a counter, and whoever listens at a peer's address may answer what it likes (rule 33).
     code = problem.code if problem.code in _CODES else f"http_{status}"
-    return OpeningRefused(status, code, problem.detail, hello)
+    return HandshakeRejected(status, code, problem.detail, handshake)

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from oarlock.peers.handshake import Hello, Process
+from oarlock.peers.handshake import Handshake, Process
 from oarlock.raft.types import NodeId
 
 MAX_TRACKED = 64  # Rule 33: the oldest record is dropped for a new one.
@@ -22,7 +22,7 @@ V = TypeVar("V")
 
 
 class _Suspect(NamedTuple):
-    hello: Hello
+    handshake: Handshake
     first: Process  # the process that was connected when this one arrived
     since: int
 
@@ -34,7 +34,7 @@ class Duplicates:
     def __init__(
         self,
         connected: Callable[[NodeId], Process | None],
-        on_found: Callable[[Hello], None],
+        on_found: Callable[[Handshake], None],
         *,
         confirm_ticks: int,
         keep_ticks: int,
@@ -50,43 +50,43 @@ class Duplicates:
         """The node ids for which a duplicate was rejected within `keep_ticks`."""
         return tuple(sorted({node_id for node_id, _ in self._found}))
 
-    def rejects(self, hello: Hello) -> bool:
+    def rejects(self, handshake: Handshake) -> bool:
         """Returns True if the sender must be rejected, because a different process has its node id.
 
         A known duplicate stays rejected while the first process restarts, because it lacks the entries that the first
         process has acknowledged. An older release sends no process id, so its record also matches a later process at
         that address. Such a record is only renewed while the first process is connected.
         """
-        key = hello.node_id, hello.process
-        first = self._connected(hello.node_id)
-        if first == hello.process:
+        key = handshake.node_id, handshake.process
+        first = self._connected(handshake.node_id)
+        if first == handshake.process:
             return False
         if key in self._found:
-            if first is not None or hello.process_id:
-                self.report(hello)
+            if first is not None or handshake.process_id:
+                self.report(handshake)
             return True
         if first is not None and key not in self._suspects:
-            _put(self._suspects, key, _Suspect(hello, first, self._now))
+            _put(self._suspects, key, _Suspect(handshake, first, self._now))
         return first is not None
 
-    def report(self, hello: Hello) -> None:
+    def report(self, handshake: Handshake) -> None:
         """Records a sender that is known to be a duplicate."""
-        key = hello.node_id, hello.process
+        key = handshake.node_id, handshake.process
         known = self._found.pop(key, None) is not None
         _put(self._found, key, self._now)
         if not known:
-            self._on_found(hello)
+            self._on_found(handshake)
 
     def tick(self) -> None:
         """Call this once per heartbeat."""
         self._now += 1
         if self._suspects:
             for key, suspect in list(self._suspects.items()):
-                if self._connected(suspect.hello.node_id) != suspect.first:
+                if self._connected(suspect.handshake.node_id) != suspect.first:
                     del self._suspects[key]
                 elif self._now - suspect.since >= self._confirm_ticks:
                     del self._suspects[key]
-                    self.report(suspect.hello)
+                    self.report(suspect.handshake)
         if self._found:
             self._found = {key: at for key, at in self._found.items() if self._now - at < self._keep_ticks}
 

@@ -32,7 +32,7 @@ _PATH = re.compile(r"(/[A-Za-z0-9._~-]+)*")
 STORE = "kv"  # the machine of every member that does not name one
 
 
-class HelloKind(StrEnum):
+class HandshakeKind(StrEnum):
     """What the request opens. The first two are StreamKind's."""
 
     CONTROL = "control"
@@ -45,7 +45,7 @@ Process = tuple[str, str, str]
 """The peer URL, IP and process id of a hello. Older releases send no process id, so only their addresses differ."""
 
 
-class Hello(Struct, frozen=True):
+class Handshake(Struct, frozen=True):
     """`cluster_id` is the effective one (rule 16), "" when Idle. `version`: the highest cluster version this member can
     speak (rule 34). `ip` is tried before the name in `peer_url`; "" when unknown.
 
@@ -66,7 +66,7 @@ class Hello(Struct, frozen=True):
     ip: str
     target_node_id: NodeId
     version: int
-    kind: HelloKind
+    kind: HandshakeKind
     known: Mapping[NodeId, str] = {}
     moved: Mapping[NodeId, str] = {}
     machine: str = STORE
@@ -95,7 +95,7 @@ class LocalIdentity(Struct, frozen=True):
     process_id: str = ""
 
 
-class Verdict(StrEnum):
+class HandshakeResult(StrEnum):
     """The opened member's answer; the values are the `code` of the problem that a refused opener reads."""
 
     OK = "ok"
@@ -113,25 +113,25 @@ class Verdict(StrEnum):
 
 
 STATUS = {
-    Verdict.OK: 200,
-    Verdict.BAD_HELLO: 400,
-    Verdict.WRONG_CLUSTER: 409,
-    Verdict.WRONG_TARGET: 409,
-    Verdict.WRONG_SENDER: 409,
-    Verdict.WRONG_MACHINE: 409,
-    Verdict.WRONG_SCOPE: 409,
-    Verdict.DUPLICATE: 409,
-    Verdict.REMOVED: 410,
-    Verdict.UNKNOWN_FORMAT: 426,
-    Verdict.TOO_MANY: 503,
-    Verdict.NOT_READY: 503,
+    HandshakeResult.OK: 200,
+    HandshakeResult.BAD_HELLO: 400,
+    HandshakeResult.WRONG_CLUSTER: 409,
+    HandshakeResult.WRONG_TARGET: 409,
+    HandshakeResult.WRONG_SENDER: 409,
+    HandshakeResult.WRONG_MACHINE: 409,
+    HandshakeResult.WRONG_SCOPE: 409,
+    HandshakeResult.DUPLICATE: 409,
+    HandshakeResult.REMOVED: 410,
+    HandshakeResult.UNKNOWN_FORMAT: 426,
+    HandshakeResult.TOO_MANY: 503,
+    HandshakeResult.NOT_READY: 503,
 }
 
 
-class BadHello(Exception):
+class BadHandshake(Exception):
     """`verdict` is BAD_HELLO or UNKNOWN_FORMAT."""
 
-    def __init__(self, verdict: Verdict, why: str) -> None:
+    def __init__(self, verdict: HandshakeResult, why: str) -> None:
         super().__init__(why)
         self.verdict = verdict
 
@@ -142,17 +142,17 @@ class _Format(Struct):
 
 _encoder = msgspec.json.Encoder()
 _format = msgspec.json.Decoder(_Format)
-_hello = msgspec.json.Decoder(Hello)
+_hello = msgspec.json.Decoder(Handshake)
 
 
-def make_hello(
+def make_handshake(
     local: LocalIdentity,
     target: NodeId,
-    kind: HelloKind,
+    kind: HandshakeKind,
     known: Mapping[NodeId, str] | None = None,
     moved: Mapping[NodeId, str] | None = None,
-) -> Hello:
-    return Hello(
+) -> Handshake:
+    return Handshake(
         FORMAT_VERSION,
         local.cluster_id,
         local.node_id,
@@ -171,68 +171,72 @@ def make_hello(
     )
 
 
-def encode_hello(hello: Hello) -> bytes:
+def encode_handshake(handshake: Handshake) -> bytes:
     """A header's value: one line of JSON, so that a person can read it in a dump.
 
     If it is too long, it leaves out what it tells of other members.
     """
-    value = _encoder.encode(hello)
+    value = _encoder.encode(handshake)
     if len(value) <= MAX_HELLO_BYTES:
         return value
-    return _encoder.encode(msgspec.structs.replace(hello, known={}, moved={}))
+    return _encoder.encode(msgspec.structs.replace(handshake, known={}, moved={}))
 
 
-def decode_hello(value: bytes) -> Hello:
-    """Raises BadHello, and nothing else, whatever the bytes are."""
+def decode_handshake(value: bytes) -> Handshake:
+    """Raises BadHandshake, and nothing else, whatever the bytes are."""
     if len(value) > MAX_HELLO_BYTES:
-        raise BadHello(Verdict.BAD_HELLO, f"a hello has at most {MAX_HELLO_BYTES} bytes, not {len(value)}")
+        raise BadHandshake(HandshakeResult.BAD_HELLO, f"a hello has at most {MAX_HELLO_BYTES} bytes, not {len(value)}")
     try:
         version = _format.decode(value).format_version
         if version != FORMAT_VERSION:
-            raise BadHello(Verdict.UNKNOWN_FORMAT, f"format version {version}; this member speaks {FORMAT_VERSION}")
-        hello = _hello.decode(value)
+            raise BadHandshake(
+                HandshakeResult.UNKNOWN_FORMAT, f"format version {version}; this member speaks {FORMAT_VERSION}"
+            )
+        handshake = _hello.decode(value)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise BadHello(Verdict.BAD_HELLO, f"not a hello: {error}") from error
-    named = [("node_id", hello.node_id), ("target_node_id", hello.target_node_id)]
-    for name, node_id in [*named, *(("known or moved", node_id) for node_id in (*hello.known, *hello.moved))]:
+        raise BadHandshake(HandshakeResult.BAD_HELLO, f"not a hello: {error}") from error
+    named = [("node_id", handshake.node_id), ("target_node_id", handshake.target_node_id)]
+    for name, node_id in [*named, *(("known or moved", node_id) for node_id in (*handshake.known, *handshake.moved))]:
         if not 0 < len(node_id) <= _MAX_ID or not node_id.isascii() or not node_id.isprintable() or " " in node_id:
-            raise BadHello(Verdict.BAD_HELLO, f"{name} must be 1 to {_MAX_ID} printable ASCII characters, no spaces")
-    for url in (hello.peer_url, *hello.moved.values()):
+            raise BadHandshake(
+                HandshakeResult.BAD_HELLO, f"{name} must be 1 to {_MAX_ID} printable ASCII characters, no spaces"
+            )
+    for url in (handshake.peer_url, *handshake.moved.values()):
         split_url(url)
-    for ip in [*([hello.ip] if hello.ip else []), *hello.known.values()]:
+    for ip in [*([handshake.ip] if handshake.ip else []), *handshake.known.values()]:
         try:
             ipaddress.ip_address(ip)
         except ValueError as error:
-            raise BadHello(Verdict.BAD_HELLO, str(error)) from error
-    return hello
+            raise BadHandshake(HandshakeResult.BAD_HELLO, str(error)) from error
+    return handshake
 
 
 def split_url(url: str) -> tuple[str, str, int, str]:
     """Scheme, host, port and path of a peer URL: a member that is part of another program is found below a path. Raises
-    BadHello for anything else than `http[s]://host:port[/path]`."""
+    BadHandshake for anything else than `http[s]://host:port[/path]`."""
     try:
         parts = urlsplit(url)
         host, port, path = parts.hostname, parts.port, parts.path.rstrip("/")
     except ValueError as error:
-        raise BadHello(Verdict.BAD_HELLO, f"peer_url {url!r}: {error}") from error
+        raise BadHandshake(HandshakeResult.BAD_HELLO, f"peer_url {url!r}: {error}") from error
     if parts.scheme not in ("http", "https") or not host or port is None or not url.isascii() or not url.isprintable():
-        raise BadHello(Verdict.BAD_HELLO, f"peer_url {url!r} must be http://host:port or https://host:port")
+        raise BadHandshake(HandshakeResult.BAD_HELLO, f"peer_url {url!r} must be http://host:port or https://host:port")
     if not _PATH.fullmatch(path) or parts.query or parts.fragment or "@" in parts.netloc:
-        raise BadHello(Verdict.BAD_HELLO, f"peer_url {url!r} has more than an address and a path")
+        raise BadHandshake(HandshakeResult.BAD_HELLO, f"peer_url {url!r} has more than an address and a path")
     return parts.scheme, host, port, path
 
 
-def in_other_scope(own: LocalIdentity | Hello, other: Hello) -> bool:
+def in_other_scope(own: LocalIdentity | Handshake, other: Handshake) -> bool:
     return scopes_differ(own.scope, own.peer_url, other.scope, other.peer_url)
 
 
-def is_twin(own: LocalIdentity | Hello, other: Hello) -> bool:
+def is_duplicate(own: LocalIdentity | Handshake, other: Handshake) -> bool:
     """Returns True if `other` comes from a different process with the same node id and cluster id."""
     same_member = (own.node_id, own.cluster_id) == (other.node_id, other.cluster_id)
     return same_member and other.process != (own.peer_url, own.ip, own.process_id)
 
 
-def judge_identity(local: LocalIdentity, hello: Hello) -> Verdict:
+def check_identity(local: LocalIdentity, handshake: Handshake) -> HandshakeResult:
     """What follows from the two identities alone; the runtime's own judgement (tombstones, readiness) comes after OK.
 
     The scope is compared first, so that a member of another scope is not even told that its id was removed.
@@ -240,14 +244,14 @@ def judge_identity(local: LocalIdentity, hello: Hello) -> Verdict:
     The target is compared next: an Idle member, whose cluster id is "", takes any cluster's word, but only when it is
     the very member that was meant (rule 16). An opener without a cluster has nothing to say to anybody.
     """
-    if in_other_scope(local, hello):
-        return Verdict.WRONG_SCOPE
-    if hello.target_node_id != local.node_id:
-        return Verdict.WRONG_TARGET
-    if hello.node_id == local.node_id:
-        return Verdict.WRONG_SENDER
-    if not hello.cluster_id or (local.cluster_id and hello.cluster_id != local.cluster_id):
-        return Verdict.WRONG_CLUSTER
-    if hello.machine != local.machine:
-        return Verdict.WRONG_MACHINE
-    return Verdict.OK
+    if in_other_scope(local, handshake):
+        return HandshakeResult.WRONG_SCOPE
+    if handshake.target_node_id != local.node_id:
+        return HandshakeResult.WRONG_TARGET
+    if handshake.node_id == local.node_id:
+        return HandshakeResult.WRONG_SENDER
+    if not handshake.cluster_id or (local.cluster_id and handshake.cluster_id != local.cluster_id):
+        return HandshakeResult.WRONG_CLUSTER
+    if handshake.machine != local.machine:
+        return HandshakeResult.WRONG_MACHINE
+    return HandshakeResult.OK

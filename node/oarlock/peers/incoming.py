@@ -15,17 +15,17 @@ from random import Random
 from typing import Protocol
 
 from oarlock.peers.client import (
-    Address,
-    OpeningRefused,
+    DialAddress,
+    HandshakeRejected,
     PeerClient,
     PeerGone,
     PeerUnreachable,
-    check_answer,
+    check_response,
     removed_by,
     stale_by,
 )
 from oarlock.peers.frames import FrameError, FrameReader
-from oarlock.peers.handshake import Hello, HelloKind, Process
+from oarlock.peers.handshake import Handshake, HandshakeKind, Process
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.peers.stream_client import StreamBroken
@@ -40,15 +40,15 @@ class LinkOwner(Protocol):
     counters: PeerCounters
     rng: Random
 
-    def hello_for(self, peer: NodeId, kind: HelloKind) -> Hello: ...
-    def addresses_of(self, peer: NodeId) -> list[Address]: ...
+    def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake: ...
+    def addresses_of(self, peer: NodeId) -> list[DialAddress]: ...
     def deliver(self, message: PeerMessage) -> None: ...
-    def admit_answer(self, answer: Hello) -> None: ...
-    def heard_hello(self, hello: Hello) -> None: ...
+    def admit_answer(self, answer: Handshake) -> None: ...
+    def received_handshake(self, handshake: Handshake) -> None: ...
     def unheard(self, peer: NodeId, kind: StreamKind) -> None: ...
-    def nobody_at(self, addresses: Collection[Address], peer: NodeId) -> None: ...
-    def told_removed(self, by: NodeId) -> None: ...
-    def told_stale(self, by: NodeId) -> None: ...
+    def nobody_at(self, addresses: Collection[DialAddress], peer: NodeId) -> None: ...
+    def reported_removed(self, by: NodeId) -> None: ...
+    def reported_stale(self, by: NodeId) -> None: ...
 
 
 class Link:
@@ -132,18 +132,18 @@ class Link:
         for address in addresses:
             if self._owner.addresses_of(self.peer) != addresses:
                 return
-            hello = self._owner.hello_for(self.peer, HelloKind(self.kind.value))
+            handshake = self._owner.handshake_for(self.peer, HandshakeKind(self.kind.value))
             try:
-                if await self._hear(address, hello):
+                if await self._hear(address, handshake):
                     return
-            except OpeningRefused as refusal:
-                self.last_failure = str(refusal)
-                self._owner.counters.refused[refusal.code] += 1
-                by = removed_by(hello, refusal)
+            except HandshakeRejected as rejection:
+                self.last_failure = str(rejection)
+                self._owner.counters.refused[rejection.code] += 1
+                by = removed_by(handshake, rejection)
                 if by is not None:
-                    self._owner.told_removed(by)
-                elif stale_by(hello, refusal):
-                    self._owner.told_stale(self.peer)
+                    self._owner.reported_removed(by)
+                elif stale_by(handshake, rejection):
+                    self._owner.reported_stale(self.peer)
             except PeerUnreachable as error:
                 self.last_failure = str(error)
                 self._owner.counters.dial_failures += 1
@@ -151,16 +151,19 @@ class Link:
                     refused.append(address)
         self._owner.nobody_at(refused, self.peer)
 
-    async def _hear(self, address: Address, hello: Hello) -> bool:
+    async def _hear(self, address: DialAddress, handshake: Handshake) -> bool:
         """Open the stream and read it to its end; True if it was ever open."""
         opened = False
         timeout = self._opening = asyncio.timeout(self._owner.options.dial_timeout_seconds)
         try:
             async with (
                 timeout,
-                self._owner.client.open_stream(address, f"/raft/stream?kind={self.kind}", hello) as (stream, answer),
+                self._owner.client.open_stream(address, f"/raft/stream?kind={self.kind}", handshake) as (
+                    stream,
+                    answer,
+                ),
             ):
-                check_answer(hello, answer)
+                check_response(handshake, answer)
                 self._owner.admit_answer(answer)
                 opened = True
                 self._opened(timeout, answer)
@@ -183,7 +186,7 @@ class Link:
                 self._owner.unheard(self.peer, self.kind)
         return opened
 
-    def _opened(self, timeout: asyncio.Timeout, answer: Hello) -> None:
+    def _opened(self, timeout: asyncio.Timeout, answer: Handshake) -> None:
         timeout.reschedule(None)  # from here on tick() decides
         self._opening, self._silence = None, timeout
         self._reader = FrameReader()
@@ -193,7 +196,7 @@ class Link:
         self.connected, self.process = True, answer.process
         self.last_failure = ""
         self._owner.counters.streams_opened += 1
-        self._owner.heard_hello(answer)
+        self._owner.received_handshake(answer)
 
     def _take_chunk(self, chunk: bytes) -> None:
         """In the turn of the loop in which it arrived. Raises FrameError."""

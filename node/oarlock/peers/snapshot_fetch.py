@@ -16,8 +16,8 @@ from pathlib import Path
 
 import httpx
 
-from oarlock.peers.client import Address, OpeningRefused, PeerClient, PeerUnreachable, check_answer
-from oarlock.peers.handshake import Hello
+from oarlock.peers.client import DialAddress, HandshakeRejected, PeerClient, PeerUnreachable, check_response
+from oarlock.peers.handshake import Handshake
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.raft.types import SnapshotMeta
 
@@ -40,8 +40,8 @@ class _Broken(Exception):
 
 async def fetch_file(
     client: PeerClient,
-    addresses: list[Address],
-    hello: Hello,
+    addresses: list[DialAddress],
+    handshake: Handshake,
     meta: SnapshotMeta,
     destination: Path,
     on_progress: Callable[[int], None],
@@ -75,7 +75,7 @@ async def fetch_file(
         while held < meta.size_bytes:
             before = held
             try:
-                await _one_range(client, addresses[attempt % len(addresses)], hello, meta, held, options, keep)
+                await _one_range(client, addresses[attempt % len(addresses)], handshake, meta, held, options, keep)
             except (_Broken, PeerUnreachable) as error:
                 if loop.time() - moved_at > options.fetch_stall_seconds:
                     why = f"no byte for {options.fetch_stall_seconds} s: {error}"
@@ -93,8 +93,8 @@ async def fetch_file(
 
 async def _one_range(
     client: PeerClient,
-    address: Address,
-    hello: Hello,
+    address: DialAddress,
+    handshake: Handshake,
     meta: SnapshotMeta,
     start: int,
     options: PeerOptions,
@@ -109,8 +109,11 @@ async def _one_range(
     buffer = bytearray()
     timeout = asyncio.timeout(options.dial_timeout_seconds)
     try:
-        async with timeout, client.open(address, f"/raft/snapshot/{meta.digest}", hello, headers) as (response, answer):
-            check_answer(hello, answer)
+        async with (
+            timeout,
+            client.open(address, f"/raft/snapshot/{meta.digest}", handshake, headers) as (response, answer),
+        ):
+            check_response(handshake, answer)
             wanted, got = f"bytes {start}-{end - 1}/{meta.size_bytes}", response.headers.get("content-range")
             if response.status_code != 206 or got != wanted:
                 raise SnapshotFetchFailed("mismatch", f"asked for {wanted!r}, got {got!r}")
@@ -125,13 +128,13 @@ async def _one_range(
                     await keep(buffer)
                     buffer = bytearray()
                 timeout.reschedule(loop.time() + options.silence_seconds)
-    except OpeningRefused as refusal:
-        if refusal.status in (404, 412, 416):
-            raise SnapshotFetchFailed("gone", str(refusal)) from refusal
+    except HandshakeRejected as rejection:
+        if rejection.status in (404, 412, 416):
+            raise SnapshotFetchFailed("gone", str(rejection)) from rejection
         # The peer is busy, or another member has that IP by now.
-        if refusal.status == 503 or refusal.code in ("wrong_target", "wrong_scope"):
-            raise _Broken(str(refusal)) from refusal
-        raise SnapshotFetchFailed("refused", str(refusal)) from refusal
+        if rejection.status == 503 or rejection.code in ("wrong_target", "wrong_scope"):
+            raise _Broken(str(rejection)) from rejection
+        raise SnapshotFetchFailed("refused", str(rejection)) from rejection
     except (TimeoutError, httpx.HTTPError) as error:
         await keep(buffer)
         raise _Broken(f"{type(error).__name__} {error}".rstrip()) from error

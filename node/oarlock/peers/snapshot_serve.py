@@ -22,7 +22,7 @@ _RANGE = re.compile(r"bytes=(\d{1,18})-(\d{0,18})\Z")
 
 
 @dataclass(frozen=True, slots=True)
-class RangeAnswer:
+class RangeResponse:
     """Bytes `start` to `end`, exclusive, of `size`; `partial` says whether it was asked for as a range."""
 
     status: int
@@ -31,21 +31,21 @@ class RangeAnswer:
     partial: bool = False
 
 
-def answer_range(size: int, digest: str, if_match: str | None, range_header: str | None) -> RangeAnswer:
+def answer_range(size: int, digest: str, if_match: str | None, range_header: str | None) -> RangeResponse:
     """Status 200, 206, 412 or 416 (RFC 9110, 13.1.1 and 14.2). One range `a-b` or `a-`; anything else is 416, because
     only our own members ask and a silent whole file would be the wrong answer to them."""
     if if_match is not None and if_match.strip() not in ("*", f'"{digest}"'):
-        return RangeAnswer(412)
+        return RangeResponse(412)
     if range_header is None:
-        return RangeAnswer(200, 0, size)
+        return RangeResponse(200, 0, size)
     match = _RANGE.match(range_header.strip())
     if match is None:
-        return RangeAnswer(416)
+        return RangeResponse(416)
     start = int(match[1])
     end = min(int(match[2]) + 1, size) if match[2] else size
     if start >= end:
-        return RangeAnswer(416)
-    return RangeAnswer(206, start, end, partial=True)
+        return RangeResponse(416)
+    return RangeResponse(206, start, end, partial=True)
 
 
 async def send_file(

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hmac
 
 
-class Tokens:
+class ClusterTokens:
     """Shared by everything that sends or checks a token, so that a change holds from the next request on."""
 
     def __init__(self, sent: str, *others: str) -> None:

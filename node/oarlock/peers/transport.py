@@ -22,33 +22,33 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from oarlock.peers.addresses import Places
-from oarlock.peers.asgi import PeerApp
-from oarlock.peers.client import Address, OpeningRefused, PeerClient, PeerUnreachable, check_answer
+from oarlock.peers.addresses import PeerAddresses
+from oarlock.peers.asgi import RaftStreamApp
+from oarlock.peers.client import DialAddress, HandshakeRejected, PeerClient, PeerUnreachable, check_response
 from oarlock.peers.duplicates import Duplicates
 from oarlock.peers.handshake import (
-    Hello,
-    HelloKind,
+    Handshake,
+    HandshakeKind,
+    HandshakeResult,
     LocalIdentity,
     Process,
-    Verdict,
     in_other_scope,
-    is_twin,
-    make_hello,
+    is_duplicate,
+    make_handshake,
 )
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, Forward, PeerMessage, StreamKind, encode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.peers.outgoing import Outbox
 from oarlock.peers.snapshot_fetch import fetch_file
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.types import Member, NodeId, SnapshotMeta
 
 
 @dataclass(slots=True)
 class _Peer:
     node_id: NodeId
-    places: Places
+    places: PeerAddresses
     configured: bool = False
     links: dict[StreamKind, Link] = field(default_factory=dict)
     outboxes: dict[StreamKind, Outbox] = field(default_factory=dict)
@@ -57,7 +57,7 @@ class _Peer:
 
 
 @dataclass(frozen=True, slots=True)
-class PeerStatus:
+class PeerConnectionStatus:
     """For status and metrics. `hears`/`heard`: the kinds of streams open from it to us, and from us to it."""
 
     node_id: NodeId
@@ -85,7 +85,8 @@ class Transport:
     * `on_connected(id)`/`on_disconnected(id)`: both our streams to it are open / one of them has gone.
     * `on_unheard(id)`: the stream on which it would answer our forwards has gone.
     * `on_gone(id)`: nobody listens where it was, and no stream of it is open. Said again with each try to open one.
-    * `on_hello(hello)`: every acceptable hello, of openers and of those we open (its cluster version counts, rule 34).
+    * `on_handshake(hello)`: every acceptable hello, of openers and of those we open (its cluster version counts, rule
+      34).
     * `on_removed(by)`: a member of our own cluster says that our id is tombstoned (rule 10).
     * `on_stale(by)`: a member of our configuration answered that it belongs to another cluster.
     * `on_double(hello)`: a second process with a member's id, or a member of another scope, was rejected (rule 39).
@@ -97,18 +98,18 @@ class Transport:
         *,
         local: Callable[[], LocalIdentity],
         local_id: Callable[[], NodeId],
-        tokens: Tokens,
+        tokens: ClusterTokens,
         on_message: Callable[[PeerMessage], None],
-        judge: Callable[[Hello], Awaitable[Verdict]],
+        judge: Callable[[Handshake], Awaitable[HandshakeResult]],
         is_removed: Callable[[NodeId], bool] = lambda _: False,
         on_connected: Callable[[NodeId], None] = _nothing,
         on_disconnected: Callable[[NodeId], None] = _nothing,
         on_unheard: Callable[[NodeId], None] = _nothing,
         on_gone: Callable[[NodeId], None] = _nothing,
-        on_hello: Callable[[Hello], None] = _nothing,
+        on_handshake: Callable[[Handshake], None] = _nothing,
         on_removed: Callable[[NodeId], None] = _nothing,
         on_stale: Callable[[NodeId], None] = _nothing,
-        on_double: Callable[[Hello], None] = _nothing,
+        on_double: Callable[[Handshake], None] = _nothing,
         snapshot_file: Callable[[str], Path | None] = lambda _: None,
         on_snapshot_progress: Callable[[NodeId, str], None] = _nothing,
         further: Sequence[str] = (),
@@ -120,16 +121,16 @@ class Transport:
         self.counters = PeerCounters()
         self.rng = rng if rng is not None else Random()
         self.client = client if client is not None else PeerClient(tokens)
-        self.asgi = PeerApp(self, tokens)
+        self.asgi = RaftStreamApp(self, tokens)
         self.local_identity = local
         self._local_id = local_id
         self.is_removed = is_removed
         self.snapshot_path = snapshot_file
         self.snapshot_progress = on_snapshot_progress
-        self._on_hello = on_hello
+        self._on_handshake = on_handshake
         self._on_gone = on_gone
-        self.told_removed = on_removed
-        self.told_stale = on_stale
+        self.reported_removed = on_removed
+        self.reported_stale = on_stale
         self._on_message = on_message
         self._judge = judge
         self._on_connected = on_connected
@@ -179,7 +180,7 @@ class Transport:
         for node_id, member in wanted.items():
             peer = self._peers.get(node_id)
             if peer is None:
-                peer = self._peers[node_id] = _Peer(node_id, Places(member.peer_url))
+                peer = self._peers[node_id] = _Peer(node_id, PeerAddresses(member.peer_url))
             peer.configured = True
             peer.places.peer_url = member.peer_url
             self._start_links(peer)
@@ -222,9 +223,9 @@ class Transport:
             self._stop_links(peer)
         self._peers.clear()
 
-    def statuses(self) -> list[PeerStatus]:
+    def statuses(self) -> list[PeerConnectionStatus]:
         return [
-            PeerStatus(
+            PeerConnectionStatus(
                 node_id=peer.node_id,
                 configured=peer.configured,
                 hears=tuple(kind for kind, link in peer.links.items() if link.connected),
@@ -235,23 +236,23 @@ class Transport:
             for peer in self._peers.values()
         ]
 
-    async def dial(self, member: Member) -> Hello:
+    async def dial(self, member: Member) -> Handshake:
         """Ask a member for its hello; nothing changes there. Tries the addresses in turn and raises the last one's
-        OpeningRefused or PeerUnreachable."""
-        hello = self.hello_for(member.id, HelloKind.HELLO)
-        failure: OpeningRefused | PeerUnreachable = PeerUnreachable(f"{member.peer_url!r} is no http://host:port")
+        HandshakeRejected or PeerUnreachable."""
+        handshake = self.handshake_for(member.id, HandshakeKind.HELLO)
+        failure: HandshakeRejected | PeerUnreachable = PeerUnreachable(f"{member.peer_url!r} is no http://host:port")
         for address in self._places(member).all():
             try:
                 async with (
                     asyncio.timeout(self.options.dial_timeout_seconds),
-                    self.client.open(address, "/raft/hello", hello) as (_, answer),
+                    self.client.open(address, "/raft/hello", handshake) as (_, answer),
                 ):
-                    check_answer(hello, answer)
-                    self.heard_hello(answer)
+                    check_response(handshake, answer)
+                    self.received_handshake(answer)
                     return answer
             except TimeoutError:
                 failure = PeerUnreachable(f"{address.base_url}: no answer in {self.options.dial_timeout_seconds} s")
-            except (OpeningRefused, PeerUnreachable) as error:
+            except (HandshakeRejected, PeerUnreachable) as error:
                 failure = error
         raise failure
 
@@ -263,8 +264,12 @@ class Transport:
         own = self.local_identity()
         try:
             await self.dial(Member(own.node_id, url, ""))
-        except OpeningRefused as refusal:
-            return refusal.hello is not None and is_twin(own, refusal.hello) and not in_other_scope(own, refusal.hello)
+        except HandshakeRejected as rejection:
+            return (
+                rejection.handshake is not None
+                and is_duplicate(own, rejection.handshake)
+                and not in_other_scope(own, rejection.handshake)
+            )
         except PeerUnreachable:
             pass
         return False
@@ -273,42 +278,46 @@ class Transport:
         self, source: Member, meta: SnapshotMeta, destination: Path, on_progress: Callable[[int], None] = _nothing
     ) -> None:
         """See snapshot_fetch.fetch_file. Raises SnapshotFetchFailed, and OSError of our own disk."""
-        hello = self.hello_for(source.id, HelloKind.SNAPSHOT)
+        handshake = self.handshake_for(source.id, HandshakeKind.SNAPSHOT)
         candidates = self._places(source).all(self._further)
-        await fetch_file(self.client, candidates, hello, meta, destination, on_progress, self.options, self.counters)
+        await fetch_file(
+            self.client, candidates, handshake, meta, destination, on_progress, self.options, self.counters
+        )
 
     # --- what links ask (incoming.LinkOwner) ------------------------------------------------------------------------
 
-    def hello_for(self, peer: NodeId, kind: HelloKind) -> Hello:
+    def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake:
         hearing = [p for p in self._peers.values() if p.outboxes and p.node_id != peer]
         known = {p.node_id: p.places.ip for p in hearing if p.places.ip}
         moved = {p.node_id: p.places.moved_to for p in hearing if p.places.moved_to}
-        return make_hello(self.local_identity(), peer, kind, known, moved)
+        return make_handshake(self.local_identity(), peer, kind, known, moved)
 
-    def admit_answer(self, answer: Hello) -> None:
-        """Raises OpeningRefused if a second process responded, so that both streams come from one process."""
+    def admit_answer(self, answer: Handshake) -> None:
+        """Raises HandshakeRejected if a second process responded, so that both streams come from one process."""
         if self.duplicates.rejects(answer):
-            raise OpeningRefused(409, Verdict.DUPLICATE, f"{answer.peer_url} is a second process with this id", answer)
+            raise HandshakeRejected(
+                409, HandshakeResult.DUPLICATE, f"{answer.peer_url} is a second process with this id", answer
+            )
         if (peer := self._peers.get(answer.node_id)) is not None and peer.process != answer.process:
             self._drop_outboxes(peer)
 
-    def heard_hello(self, hello: Hello) -> None:
+    def received_handshake(self, handshake: Handshake) -> None:
         """Learn too where those are now that we have lost, or never found."""
-        for node_id in {**hello.known, **hello.moved}:
+        for node_id in {**handshake.known, **handshake.moved}:
             peer = self._peers.get(node_id)
             if peer is None or peer.outboxes or self._hears(node_id):
                 continue
-            ip = hello.known.get(node_id, peer.places.ip)
+            ip = handshake.known.get(node_id, peer.places.ip)
             news = peer.places.ip != ip
             peer.places.ip = ip
-            if node_id in hello.moved:
-                news |= peer.places.heard(hello.moved[node_id])
+            if node_id in handshake.moved:
+                news |= peer.places.heard(handshake.moved[node_id])
             if news:
                 for link in peer.links.values():
                     link.nudge(moved=True)
-        self._on_hello(hello)
+        self._on_handshake(handshake)
 
-    def addresses_of(self, peer: NodeId) -> list[Address]:
+    def addresses_of(self, peer: NodeId) -> list[DialAddress]:
         """In the order in which to try them. None: the configuration has a URL that is none, and status says so."""
         known = self._peers[peer]
         return known.places.all(self._further if known.configured else ())
@@ -323,7 +332,7 @@ class Transport:
         if kind is StreamKind.DATA:
             self._on_unheard(peer)
 
-    def nobody_at(self, addresses: Collection[Address], peer: NodeId) -> None:
+    def nobody_at(self, addresses: Collection[DialAddress], peer: NodeId) -> None:
         known = self._peers[peer]
         own = known.places.all()  # without `further`, where other members are
         heard = [link for link in known.links.values() if link.connected]
@@ -332,61 +341,61 @@ class Transport:
 
     # --- what the app asks (asgi.Served) ----------------------------------------------------------------------------
 
-    async def judge(self, hello: Hello) -> Verdict:
+    async def judge(self, handshake: Handshake) -> HandshakeResult:
         if self._closed or self._ticker is None:
-            return Verdict.NOT_READY
-        if self.duplicates.rejects(hello):
-            return Verdict.DUPLICATE
-        verdict = await self._judge(hello)
-        if verdict is not Verdict.OK:
+            return HandshakeResult.NOT_READY
+        if self.duplicates.rejects(handshake):
+            return HandshakeResult.DUPLICATE
+        verdict = await self._judge(handshake)
+        if verdict is not HandshakeResult.OK:
             return verdict
         if self._closed:
-            return Verdict.NOT_READY
-        if hello.kind in (HelloKind.CONTROL, HelloKind.DATA) and hello.node_id not in self._peers:
+            return HandshakeResult.NOT_READY
+        if handshake.kind in (HandshakeKind.CONTROL, HandshakeKind.DATA) and handshake.node_id not in self._peers:
             guests = sum(not peer.configured for peer in self._peers.values())
             if guests >= self.options.max_guests:
-                return Verdict.TOO_MANY
-        return Verdict.OK
+                return HandshakeResult.TOO_MANY
+        return HandshakeResult.OK
 
-    def note_rejected(self, hello: Hello, verdict: Verdict) -> None:
+    def note_rejected(self, handshake: Handshake, verdict: HandshakeResult) -> None:
         """Reports an opener whose identity alone shows that it is a copy of a member of this cluster."""
         own = self.local_identity()
-        of_this_cluster = bool(own.cluster_id) and hello.cluster_id == own.cluster_id
-        if of_this_cluster and (verdict is Verdict.WRONG_SCOPE or is_twin(own, hello)):
-            self.duplicates.report(hello)
+        of_this_cluster = bool(own.cluster_id) and handshake.cluster_id == own.cluster_id
+        if of_this_cluster and (verdict is HandshakeResult.WRONG_SCOPE or is_duplicate(own, handshake)):
+            self.duplicates.report(handshake)
 
-    def open_outbox(self, hello: Hello, kind: StreamKind) -> Outbox:
+    def open_outbox(self, handshake: Handshake, kind: StreamKind) -> Outbox:
         """The opener hears us from now on; the newest stream of a kind replaces the one before."""
         window = self.options.data_window_bytes if kind is StreamKind.DATA else self.options.control_window_bytes
         outbox = Outbox(
-            hello.node_id, kind, window_bytes=window, chunk_bytes=self.options.chunk_bytes, counters=self.counters
+            handshake.node_id, kind, window_bytes=window, chunk_bytes=self.options.chunk_bytes, counters=self.counters
         )
-        if self._closed or self.duplicates.rejects(hello):  # between the verdict and now
+        if self._closed or self.duplicates.rejects(handshake):  # between the verdict and now
             outbox.close()
             return outbox
-        peer = self._peers.get(hello.node_id)
+        peer = self._peers.get(handshake.node_id)
         if peer is None:
-            peer = self._peers[hello.node_id] = _Peer(hello.node_id, Places(hello.peer_url))
+            peer = self._peers[handshake.node_id] = _Peer(handshake.node_id, PeerAddresses(handshake.peer_url))
         places, previous = peer.places, peer.outboxes.get(kind)
-        moved = places.ip not in ("", hello.ip)
-        places.ip = hello.ip
+        moved = places.ip not in ("", handshake.ip)
+        places.ip = handshake.ip
         if not peer.configured:
-            places.peer_url = hello.peer_url
-        moved |= places.heard(hello.peer_url)
+            places.peer_url = handshake.peer_url
+        moved |= places.heard(handshake.peer_url)
         self.counters.streams_accepted += 1
-        if peer.process != hello.process:
+        if peer.process != handshake.process:
             self._drop_outboxes(peer)
         elif previous is not None:
             previous.abandon()
             self._detach(previous)
-        peer.process = hello.process
-        self._peers[hello.node_id] = peer  # once more: detaching the stream before may have forgotten a guest
+        peer.process = handshake.process
+        self._peers[handshake.node_id] = peer  # once more: detaching the stream before may have forgotten a guest
         peer.outboxes[kind] = outbox
         outbox.greet()
         self._start_links(peer)
         for link in peer.links.values():
             link.nudge(moved)
-        self.heard_hello(hello)
+        self.received_handshake(handshake)
         if len(peer.outboxes) == len(StreamKind) and not peer.path_open:
             peer.path_open = True
             self._on_connected(peer.node_id)
@@ -402,12 +411,12 @@ class Transport:
 
     # --- inside -----------------------------------------------------------------------------------------------------
 
-    def _places(self, member: Member) -> Places:
+    def _places(self, member: Member) -> PeerAddresses:
         """Of a peer; a member that is none yet, or none at this URL, is where the caller says."""
         peer = self._peers.get(member.id)
         if peer is not None and peer.places.peer_url == member.peer_url:
             return peer.places
-        return Places(member.peer_url, peer.places.ip if peer is not None else "")
+        return PeerAddresses(member.peer_url, peer.places.ip if peer is not None else "")
 
     def _hears(self, node_id: NodeId) -> bool:
         link = self._peers[node_id].links.get(StreamKind.DATA)

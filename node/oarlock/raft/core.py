@@ -42,14 +42,14 @@ from oarlock.raft.messages import (
 )
 from oarlock.raft.options import Options
 from oarlock.raft.roles import become_follower
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
 from oarlock.raft.views import Views
 
 MAX_NUMBER = 2**62
 """No honest index, term or round comes near; beyond it a number could not be stored."""
 
-HANDLERS: dict[type, Callable[[State, Any], None]] = {
+HANDLERS: dict[type, Callable[[RaftState, Any], None]] = {
     PreVote: election.on_pre_vote,
     PreVoteReply: election.on_pre_vote_reply,
     Vote: election.on_vote,
@@ -104,7 +104,7 @@ class Core(Views):
             raise LocalError(f"applied {applied} is outside of the log, {start[0]}..{log.last_index}")
         if hard_state.term < log.last_term:
             raise LocalError(f"the log is of term {log.last_term}, beyond the stored term {hard_state.term}")
-        state = State(
+        state = RaftState(
             id=node_id,
             rng=rng,
             options=options or Options(),
@@ -271,7 +271,7 @@ class Core(Views):
         """An offered snapshot could not be fetched or verified: the leader shall offer again."""
         state = self._state
         state.now = now
-        snapshots.refuse(state, meta)
+        snapshots.reject(state, meta)
         self._settle()
 
     def peer_connected(self, peer: NodeId, now: float) -> None:
@@ -373,7 +373,7 @@ class Core(Views):
         return True
 
 
-def _check_numbers(state: State, message: RaftMessage) -> None:
+def _check_numbers(state: RaftState, message: RaftMessage) -> None:
     """Raises RemoteError for a message that is not for this member, or names a number that cannot be."""
     if message.to != state.id:
         raise RemoteError("not for this member")

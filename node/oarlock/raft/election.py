@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from oarlock.raft import quorum
 from oarlock.raft.messages import PreVote, PreVoteReply, TimeoutNow, Vote, VoteReply
-from oarlock.raft.quorum import Verdict
+from oarlock.raft.quorum import VoteOutcome
 from oarlock.raft.roles import become_candidate, become_follower, become_leader, become_pre_candidate
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, NodeId
 
 # -- campaigning ---------------------------------------------------------------------------------------------------
 
 
-def may_campaign(state: State) -> bool:
+def may_campaign(state: RaftState) -> bool:
     """A voter, of either half, with a whole state and a disk that answers.
 
     One that only an *uncommitted* configuration leaves out may as well, and must (thesis 4.2.2). Example: voters a
@@ -29,7 +29,7 @@ def may_campaign(state: State) -> bool:
     return has_seat and not state.removed and state.installing is None and not state.disk_hangs
 
 
-def on_timeout(state: State) -> None:
+def on_timeout(state: RaftState) -> None:
     """No leader was heard of for an election timeout."""
     if may_campaign(state):
         become_pre_candidate(state)
@@ -40,7 +40,7 @@ def on_timeout(state: State) -> None:
         become_follower(state, state.term, NOBODY)
 
 
-def on_gone(state: State, peer: NodeId) -> None:
+def on_gone(state: RaftState, peer: NodeId) -> None:
     """The process of `peer` has ended. Whoever follows it need not wait for an election timeout: no promise hangs on
     that, and a wrong alarm ends with the leader's next heartbeat, or with pre-votes that are refused. This is told
     again and again: those who refuse now may learn of it later."""
@@ -50,60 +50,60 @@ def on_gone(state: State, peer: NodeId) -> None:
         state.hurry_election()
 
 
-def on_connected(state: State) -> None:
+def on_connected(state: RaftState) -> None:
     """After a restart of all members, nobody leads, and everybody would wait in vain."""
     if state.role is Role.FOLLOWER and state.last_leader == NOBODY and state.is_voter(state.id):
         state.hurry_election()
 
 
-def on_timeout_now(state: State, message: TimeoutNow) -> None:
+def on_timeout_now(state: RaftState, message: TimeoutNow) -> None:
     """The leader hands over (thesis 3.10): campaign at once, without pre-vote."""
     if state.role is Role.FOLLOWER and state.leader in (NOBODY, message.sender) and may_campaign(state):
         _campaign(state, transfer=True)
 
 
-def _campaign(state: State, *, transfer: bool) -> None:
+def _campaign(state: RaftState, *, transfer: bool) -> None:
     become_candidate(state)
     for voter in _others(state):
         # A promise: its own vote must be durable before anyone can answer, else a restart could vote twice in the term.
         state.promise(Vote(state.id, voter, state.term, state.log.last_index, state.log.last_term, transfer))
 
 
-def _others(state: State) -> list[NodeId]:
+def _others(state: RaftState) -> list[NodeId]:
     return [voter for voter in dict.fromkeys(id for half in state.halves for id in half) if voter != state.id]
 
 
-def conclude(state: State) -> None:
+def conclude(state: RaftState) -> None:
     """See how the election stands."""
     if state.role is Role.PRE_CANDIDATE:
         match quorum.verdict(state.halves, state.votes):
-            case Verdict.WON:
+            case VoteOutcome.WON:
                 _campaign(state, transfer=False)
-            case Verdict.LOST:
+            case VoteOutcome.LOST:
                 become_follower(state, state.term, NOBODY)
-            case Verdict.OPEN:
+            case VoteOutcome.OPEN:
                 pass
     if state.role is Role.CANDIDATE:
         if state.durability.state_is_durable(state.term, state.vote):
             state.votes[state.id] = True
         match quorum.verdict(state.halves, state.votes):
-            case Verdict.WON:
+            case VoteOutcome.WON:
                 become_leader(state)
-            case Verdict.LOST:
+            case VoteOutcome.LOST:
                 become_follower(state, state.term, NOBODY)
-            case Verdict.OPEN:
+            case VoteOutcome.OPEN:
                 pass
 
 
 # -- voting --------------------------------------------------------------------------------------------------------
 
 
-def _is_up_to_date(state: State, message: PreVote | Vote) -> bool:
+def _is_up_to_date(state: RaftState, message: PreVote | Vote) -> bool:
     """The paper's order: the last term decides, the length only among equals."""
     return (message.last_term, message.last_index) >= (state.log.last_term, state.log.last_index)
 
 
-def on_pre_vote(state: State, message: PreVote) -> None:
+def on_pre_vote(state: RaftState, message: PreVote) -> None:
     """Nothing changes here, neither term nor vote nor timer. A grant names the term asked about, a refusal this
     member's own, from which a candidate that is behind learns it."""
     granted = (
@@ -117,11 +117,11 @@ def on_pre_vote(state: State, message: PreVote) -> None:
         state.promise(PreVoteReply(state.id, message.sender, state.term, False))
 
 
-def _vote_is_free_for(state: State, candidate: NodeId) -> bool:
+def _vote_is_free_for(state: RaftState, candidate: NodeId) -> bool:
     return state.vote == candidate or (state.vote == NOBODY and state.leader == NOBODY)
 
 
-def on_vote(state: State, message: Vote) -> None:
+def on_vote(state: RaftState, message: Vote) -> None:
     granted = _vote_is_free_for(state, message.sender) and _is_up_to_date(state, message)
     if granted:
         state.vote = message.sender
@@ -133,16 +133,16 @@ def on_vote(state: State, message: Vote) -> None:
 # -- answers -------------------------------------------------------------------------------------------------------
 
 
-def on_pre_vote_reply(state: State, message: PreVoteReply) -> None:
+def on_pre_vote_reply(state: RaftState, message: PreVoteReply) -> None:
     if state.role is Role.PRE_CANDIDATE and (not message.granted or message.term == state.term + 1):
         _count(state, message.sender, message.granted)
 
 
-def on_vote_reply(state: State, message: VoteReply) -> None:
+def on_vote_reply(state: RaftState, message: VoteReply) -> None:
     if state.role is Role.CANDIDATE:
         _count(state, message.sender, message.granted)
 
 
-def _count(state: State, voter: NodeId, granted: bool) -> None:
+def _count(state: RaftState, voter: NodeId, granted: bool) -> None:
     if state.is_voter(voter):
         state.votes.setdefault(voter, granted)

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from oarlock.raft.configurations import placed_in
 from oarlock.raft.errors import InvariantViolated, RemoteError
 from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
-from oarlock.raft.state import State
+from oarlock.raft.state import RaftState
 from oarlock.raft.types import Entry
 
 
-def on_append(state: State, message: Append) -> None:
+def on_append(state: RaftState, message: Append) -> None:
     _check(message)
     state.hear_of_commit(message.commit)
     previous, previous_term, entries = message.prev_index, message.prev_term, message.entries
@@ -55,7 +55,7 @@ def _check(message: Append) -> None:
         index, term, time_ms = entry.index, entry.term, entry.time_ms
 
 
-def _must_match(state: State, entries: Sequence[Entry]) -> None:
+def _must_match(state: RaftState, entries: Sequence[Entry]) -> None:
     for entry in entries:
         known = state.log.term_at(entry.index)
         if known is not None and known != entry.term:
@@ -64,7 +64,7 @@ def _must_match(state: State, entries: Sequence[Entry]) -> None:
             )
 
 
-def _take(state: State, entries: Sequence[Entry]) -> None:
+def _take(state: RaftState, entries: Sequence[Entry]) -> None:
     """Append what is new; truncate first where an entry conflicts."""
     for position, entry in enumerate(entries):
         known = state.log.term_at(entry.index)
@@ -84,11 +84,11 @@ def _take(state: State, entries: Sequence[Entry]) -> None:
         return
 
 
-def _accept(state: State, message: Append, index: int) -> None:
+def _accept(state: RaftState, message: Append, index: int) -> None:
     state.promise(AppendReply(state.id, message.sender, state.term, True, index, 0, 0))
 
 
-def on_heartbeat(state: State, message: Heartbeat) -> None:
+def on_heartbeat(state: RaftState, message: Heartbeat) -> None:
     if message.commit > state.log.last_index:
         raise RemoteError("commit beyond the log")
     state.commit_to(message.commit)

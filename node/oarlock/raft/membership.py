@@ -20,7 +20,7 @@ from oarlock.raft import quorum, transfer
 from oarlock.raft.configurations import encode
 from oarlock.raft.errors import Busy, ConfigurationRefused, NotLeader
 from oarlock.raft.replication import append_entry, in_contact
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Configuration, EntryKind, Member, NodeId
 
 MAX_TOMBSTONES = 4096
@@ -67,7 +67,7 @@ def _ids(members: Iterable[Member]) -> list[NodeId]:
 # -- the request ------------------------------------------------------------------------------------------------------
 
 
-def change(state: State, voters: Sequence[Member], learners: Sequence[Member], if_config: str) -> tuple[int, int]:
+def change(state: RaftState, voters: Sequence[Member], learners: Sequence[Member], if_config: str) -> tuple[int, int]:
     """Append the first step, and return its (index, term); those of the configuration in force if it is already so.
 
     Raises NotLeader, Busy (leadership is being handed over), ConfigurationRefused.
@@ -98,7 +98,7 @@ def _check_form(voters: Sequence[Member], learners: Sequence[Member]) -> None:
             raise ConfigurationRefused("bad_request", f"{id} is named twice")
 
 
-def _check_precondition(state: State, if_config: str) -> None:
+def _check_precondition(state: RaftState, if_config: str) -> None:
     latest = state.configurations.latest
     if not state.noop_committed:
         raise ConfigurationRefused("precondition_failed", "this leader has not committed an entry of its term yet")
@@ -133,7 +133,7 @@ def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Seq
         raise ConfigurationRefused("address_taken", why)
 
 
-def _check_members(state: State, old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> None:
+def _check_members(state: RaftState, old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> None:
     for member in (*voters, *learners):
         if member.id in old.tombstones:
             raise ConfigurationRefused("tombstoned", f"{member.id} was dropped before; its data must be reset")
@@ -146,13 +146,13 @@ def _check_members(state: State, old: Configuration, voters: Sequence[Member], l
         raise ConfigurationRefused("would_lose_quorum", "less than a majority of the new voters is in contact")
 
 
-def is_caught_up(state: State, node: NodeId) -> bool:
+def is_caught_up(state: RaftState, node: NodeId) -> bool:
     """Whether it holds what was committed one heartbeat ago: as close as a member under load can come (rule 13)."""
     peer = state.peers.get(node)
     return peer is not None and state.within_election_timeout(peer.contact_at) and peer.match >= state.caught_up_from
 
 
-def _would_keep_quorum(state: State, voters: Sequence[NodeId]) -> bool:
+def _would_keep_quorum(state: RaftState, voters: Sequence[NodeId]) -> bool:
     """Whether a majority of them has answered lately; here a peer that never answered has no time to begin."""
     return quorum.agreed(
         (tuple(voters),),
@@ -165,7 +165,7 @@ def _would_keep_quorum(state: State, voters: Sequence[NodeId]) -> bool:
 # -- what a leader does of itself -------------------------------------------------------------------------------------
 
 
-def advance(state: State) -> bool:
+def advance(state: RaftState) -> bool:
     """Take the next step that the committed configuration asks for. Returns whether an entry was appended.
 
     Asked after every input, so that nothing is forgotten when a step could not be taken at once; until `at_rest`.
@@ -186,7 +186,7 @@ def advance(state: State) -> bool:
     return awaited and _promote(state, configuration)
 
 
-def _promote(state: State, old: Configuration) -> bool:
+def _promote(state: RaftState, old: Configuration) -> bool:
     """All learners that shall become voters, together, so that no even size is passed through (rule 13)."""
     ready = tuple(learner for learner in old.learners if learner.promote)
     if not ready or not all(is_caught_up(state, learner.id) for learner in ready):
@@ -199,12 +199,12 @@ def _promote(state: State, old: Configuration) -> bool:
     return True
 
 
-def _best_voter(state: State) -> NodeId:
+def _best_voter(state: RaftState) -> NodeId:
     voters = _ids(state.configurations.latest.configuration.voters)
     return max(voters, key=lambda node: (in_contact(state, node), state.peers[node].match))
 
 
-def _say_farewell(state: State) -> None:
+def _say_farewell(state: RaftState) -> None:
     """Forget members that were dropped, once they know it or an election timeout after the commit."""
     for node, peer in list(state.peers.items()):
         if not peer.leaving or peer.leaving > state.commit:

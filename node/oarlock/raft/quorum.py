@@ -16,7 +16,7 @@ Halves: TypeAlias = tuple[tuple[NodeId, ...], ...]
 """The ids of the new voters, and while joint those of the old: one or two halves, never an empty one."""
 
 
-class Verdict(StrEnum):
+class VoteOutcome(StrEnum):
     WON = "won"
     LOST = "lost"
     OPEN = "open"
@@ -54,10 +54,10 @@ def agreed_value(groups: Halves, values: Mapping[NodeId, int]) -> int:
     return least or 0
 
 
-def verdict(groups: Halves, votes: Mapping[NodeId, bool]) -> Verdict:
+def verdict(groups: Halves, votes: Mapping[NodeId, bool]) -> VoteOutcome:
     """How an election stands: lost as soon as some half can no longer reach its majority."""
     if agreed(groups, lambda voter: votes.get(voter, False)):
-        return Verdict.WON
+        return VoteOutcome.WON
     if not groups or any(sum(votes.get(voter, True) for voter in half) < majority(len(half)) for half in groups):
-        return Verdict.LOST
-    return Verdict.OPEN
+        return VoteOutcome.LOST
+    return VoteOutcome.OPEN

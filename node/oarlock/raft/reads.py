@@ -17,7 +17,7 @@ from oarlock.raft.effects import ReadReady
 from oarlock.raft.errors import Busy, NotLeader
 from oarlock.raft.messages import ReadIndex, ReadIndexReply
 from oarlock.raft.replication import send_heartbeats
-from oarlock.raft.state import Read, Role, Round, State
+from oarlock.raft.state import RaftState, Read, Role, Round
 from oarlock.raft.types import NOBODY
 
 FAILED = -1
@@ -25,7 +25,7 @@ MAX_WAITING_READS = 4096
 """Of one kind at one member. Callers put all reads of a turn under one context, so this is never reached in health."""
 
 
-def read(state: State, context: int) -> None:
+def read(state: RaftState, context: int) -> None:
     """A read of this member's own. Raises NotLeader when no leader is known, Busy at the bound."""
     if state.role is Role.LEADER:
         if len(state.forming) >= MAX_WAITING_READS:
@@ -40,19 +40,19 @@ def read(state: State, context: int) -> None:
     state.send(ReadIndex(state.id, state.leader, state.term, context))
 
 
-def on_read_index(state: State, message: ReadIndex) -> None:
+def on_read_index(state: RaftState, message: ReadIndex) -> None:
     if state.role is not Role.LEADER or len(state.forming) >= MAX_WAITING_READS:
         _answer(state, Read(message.sender, message.context), FAILED)
     else:
         state.forming.append(Read(message.sender, message.context))
 
 
-def on_read_index_reply(state: State, message: ReadIndexReply) -> None:
+def on_read_index_reply(state: RaftState, message: ReadIndexReply) -> None:
     if message.sender == state.leader and state.asked.pop(message.context, None) is not None:
         state.reads.append(ReadReady(message.context, max(message.index, FAILED)))
 
 
-def advance(state: State) -> None:
+def advance(state: RaftState) -> None:
     """Answer the round in flight if a quorum confirmed it, and start the one that has formed."""
     if not state.noop_committed:
         return
@@ -70,7 +70,7 @@ def advance(state: State) -> None:
         state.flight = None
 
 
-def _confirmed(state: State, number: int) -> bool:
+def _confirmed(state: RaftState, number: int) -> bool:
     """Later rounds count too: they were sent later still. The leader counts itself where it is a voter, only."""
     peers = state.peers
     return quorum.agreed(
@@ -78,7 +78,7 @@ def _confirmed(state: State, number: int) -> bool:
     )
 
 
-def fail_all(state: State) -> None:
+def fail_all(state: RaftState) -> None:
     """Leadership moved: no one here can say any more what is safe to read."""
     waiting = [*(state.flight.reads if state.flight else ()), *state.forming]
     state.flight = None
@@ -88,20 +88,20 @@ def fail_all(state: State) -> None:
     _fail_asked(state, list(state.asked))
 
 
-def expire(state: State) -> None:
+def expire(state: RaftState) -> None:
     """A question or its answer may be lost; the caller asks again, under a new context."""
     if state.asked:
         patience = state.options.election_timeout_seconds  # added as `deadline` adds it: a rounding must not part them
         _fail_asked(state, [context for context, at in state.asked.items() if state.now >= at + patience])
 
 
-def _fail_asked(state: State, contexts: list[int]) -> None:
+def _fail_asked(state: RaftState, contexts: list[int]) -> None:
     for context in contexts:
         del state.asked[context]
         state.reads.append(ReadReady(context, FAILED))
 
 
-def _answer(state: State, waiting: Read, index: int) -> None:
+def _answer(state: RaftState, waiting: Read, index: int) -> None:
     if waiting.origin == state.id:
         state.reads.append(ReadReady(waiting.context, index))
     else:

@@ -12,11 +12,11 @@ from oarlock.raft.errors import RemoteError
 from oarlock.raft.log import size_of
 from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.progress import PeerProgress, ProgressState
-from oarlock.raft.state import State
+from oarlock.raft.state import RaftState
 from oarlock.raft.types import Entry, EntryKind, NodeId
 
 
-def append_entry(state: State, kind: int, data: bytes) -> Entry:
+def append_entry(state: RaftState, kind: int, data: bytes) -> Entry:
     entry = Entry(state.log.last_index + 1, state.term, kind, state.cluster_time_ms(), data)
     state.log.append((entry,))
     state.uncommitted_bytes += size_of(entry)
@@ -29,7 +29,7 @@ def append_entry(state: State, kind: int, data: bytes) -> Entry:
 # -- sending -------------------------------------------------------------------------------------------------------
 
 
-def send_appends(state: State) -> None:
+def send_appends(state: RaftState) -> None:
     """To each peer all that its state allows. Called after every input, so it must find out quickly that there is
     nothing to do."""
     for peer in state.peers.values():
@@ -40,7 +40,7 @@ def send_appends(state: State) -> None:
             peer.paused = _send_append(state, peer, with_entries=True)
 
 
-def _send_pipelined(state: State, peer: PeerProgress) -> None:
+def _send_pipelined(state: RaftState, peer: PeerProgress) -> None:
     options = state.options
     while peer.next <= state.log.last_index:
         if peer.window_is_full(options.max_inflight_appends, options.max_inflight_bytes):
@@ -49,7 +49,7 @@ def _send_pipelined(state: State, peer: PeerProgress) -> None:
             return
 
 
-def _send_append(state: State, peer: PeerProgress, *, with_entries: bool) -> bool:
+def _send_append(state: RaftState, peer: PeerProgress, *, with_entries: bool) -> bool:
     """One append from `peer.next`. False when the log does not reach back so far: a snapshot is offered, if any."""
     previous = peer.next - 1
     previous_term = state.log.term_at(previous)
@@ -70,7 +70,7 @@ def _send_append(state: State, peer: PeerProgress, *, with_entries: bool) -> boo
     return True
 
 
-def send_heartbeats(state: State) -> None:
+def send_heartbeats(state: RaftState) -> None:
     """One round of heartbeats to every participant, with a number of its own (rule 9).
 
     The commit index is capped at what the receiver is known to hold: a heartbeat has no log match check.
@@ -84,7 +84,7 @@ def send_heartbeats(state: State) -> None:
         state.send(Heartbeat(state.id, peer.id, state.term, commit, state.round))
 
 
-def regular_heartbeat(state: State) -> None:
+def regular_heartbeat(state: RaftState) -> None:
     """The heartbeat of the clock; what is measured from one to the next is measured here."""
     send_heartbeats(state)
     state.next_heartbeat = state.now + state.options.heartbeat_seconds
@@ -96,7 +96,7 @@ def regular_heartbeat(state: State) -> None:
         peer.match_at_heartbeat = peer.match
 
 
-def notice_commit(state: State) -> None:
+def notice_commit(state: RaftState) -> None:
     """The notice is due: if some follower could know of the commit and was not told, heartbeats tell it."""
     state.notice_at = None
     if state.owes_notice():
@@ -106,7 +106,7 @@ def notice_commit(state: State) -> None:
 # -- counting ------------------------------------------------------------------------------------------------------
 
 
-def advance_commit(state: State) -> None:
+def advance_commit(state: RaftState) -> None:
     """What a majority holds durably is committed. The leader itself counts only after its own disk said so."""
     commit = state.commit
     held = {state.id: state.durability.durable_index}
@@ -121,7 +121,7 @@ def advance_commit(state: State) -> None:
         state.commit_to(index)
 
 
-def in_contact(state: State, node: NodeId) -> bool:
+def in_contact(state: RaftState, node: NodeId) -> bool:
     """Whether `node` answered within an election timeout; one that is new has that long to begin."""
     if node == state.id:
         return True
@@ -131,14 +131,14 @@ def in_contact(state: State, node: NodeId) -> bool:
     return state.within_election_timeout(peer.created_at if peer.contact_at is None else peer.contact_at)
 
 
-def has_quorum_contact(state: State) -> bool:
+def has_quorum_contact(state: RaftState) -> bool:
     return quorum.agreed(state.halves, lambda node: in_contact(state, node))
 
 
 # -- answers -------------------------------------------------------------------------------------------------------
 
 
-def on_append_reply(state: State, message: AppendReply) -> None:
+def on_append_reply(state: RaftState, message: AppendReply) -> None:
     peer = state.peers.get(message.sender)
     if peer is None:
         return  # dropped by a later configuration, and told
@@ -163,7 +163,7 @@ def on_append_reply(state: State, message: AppendReply) -> None:
         peer.become_probe()
 
 
-def on_heartbeat_reply(state: State, message: HeartbeatReply) -> None:
+def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
     peer = state.peers.get(message.sender)
     if peer is None:
         return
@@ -184,7 +184,7 @@ def on_heartbeat_reply(state: State, message: HeartbeatReply) -> None:
 # -- connections ---------------------------------------------------------------------------------------------------
 
 
-def peer_connected(state: State, node: NodeId) -> None:
+def peer_connected(state: RaftState, node: NodeId) -> None:
     """A stream to `node` opened: what was in flight before may be lost, an offered snapshot unheard."""
     peer = state.peers.get(node)
     if peer is not None:
@@ -192,7 +192,7 @@ def peer_connected(state: State, node: NodeId) -> None:
         peer.paused = False
 
 
-def peer_disconnected(state: State, node: NodeId) -> None:
+def peer_disconnected(state: RaftState, node: NodeId) -> None:
     peer = state.peers.get(node)
     if peer is not None:
         _doubt(peer)

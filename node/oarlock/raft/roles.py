@@ -10,11 +10,11 @@ from oarlock.raft import reads
 from oarlock.raft.errors import RemoteError
 from oarlock.raft.log import size_of
 from oarlock.raft.replication import append_entry
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
 
 
-def become_follower(state: State, term: int, leader: NodeId) -> None:
+def become_follower(state: RaftState, term: int, leader: NodeId) -> None:
     if term > state.term:
         state.term, state.vote = term, NOBODY
     if state.role is Role.LEADER or leader != state.leader:
@@ -27,7 +27,7 @@ def become_follower(state: State, term: int, leader: NodeId) -> None:
     state.draw_election_deadline()
 
 
-def follow(state: State, leader: NodeId) -> None:
+def follow(state: RaftState, leader: NodeId) -> None:
     """`leader` acted as the leader of this member's term. Raises RemoteError when another one leads it."""
     if state.role is Role.LEADER or state.leader not in (NOBODY, leader):
         raise RemoteError("a second leader in one term")
@@ -38,7 +38,7 @@ def follow(state: State, leader: NodeId) -> None:
         state.draw_election_deadline()
 
 
-def become_pre_candidate(state: State) -> None:
+def become_pre_candidate(state: RaftState) -> None:
     """Term and vote stay: until a majority would follow, nothing has happened (thesis 9.6)."""
     reads.fail_all(state)
     _leave_role(state)
@@ -47,7 +47,7 @@ def become_pre_candidate(state: State) -> None:
     state.draw_election_deadline()
 
 
-def become_candidate(state: State) -> None:
+def become_candidate(state: RaftState) -> None:
     reads.fail_all(state)
     _leave_role(state)
     state.role = Role.CANDIDATE
@@ -57,7 +57,7 @@ def become_candidate(state: State) -> None:
     state.draw_election_deadline()
 
 
-def become_leader(state: State) -> None:
+def become_leader(state: RaftState) -> None:
     _leave_role(state)
     state.role = Role.LEADER
     state.elections_won += 1
@@ -75,7 +75,7 @@ def become_leader(state: State) -> None:
     append_entry(state, EntryKind.NOOP, state.id.encode())
 
 
-def _inherit_farewells(state: State) -> None:
+def _inherit_farewells(state: RaftState) -> None:
     """An uncommitted configuration of an earlier leader may drop members: telling them is this leader's duty now."""
     latest, previous = state.configurations.latest, state.configurations.previous
     if latest.index <= state.commit:
@@ -87,7 +87,7 @@ def _inherit_farewells(state: State) -> None:
             state.add_peer(member.id).leaving = latest.index
 
 
-def _leave_role(state: State) -> None:
+def _leave_role(state: RaftState) -> None:
     state.votes = {}
     state.peers = {}
     state.uncommitted_bytes = 0
@@ -96,7 +96,7 @@ def _leave_role(state: State) -> None:
     state.at_rest = False
 
 
-def _know_leader(state: State, leader: NodeId) -> None:
+def _know_leader(state: RaftState, leader: NodeId) -> None:
     state.leader = leader
     if leader != NOBODY:
         state.has_voted = False

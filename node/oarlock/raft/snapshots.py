@@ -14,13 +14,13 @@ from __future__ import annotations
 from oarlock.raft.errors import RemoteError
 from oarlock.raft.messages import AppendReply, SnapshotOffer, SnapshotRefusal
 from oarlock.raft.progress import PeerProgress, ProgressState
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, SnapshotMeta
 
 # -- the leader's side ---------------------------------------------------------------------------------------------
 
 
-def offer(state: State, peer: PeerProgress) -> None:
+def offer(state: RaftState, peer: PeerProgress) -> None:
     """Offer the newest snapshot to a peer that the log no longer reaches. Nothing to offer yet: it waits. What it
     refused is not offered again in a loop: its disk may be full, or our file damaged."""
     meta = state.snapshot
@@ -32,14 +32,14 @@ def offer(state: State, peer: PeerProgress) -> None:
     state.send(SnapshotOffer(state.id, peer.id, state.term, meta))
 
 
-def repeat_offer(state: State, peer: PeerProgress) -> None:
+def repeat_offer(state: RaftState, peer: PeerProgress) -> None:
     """An offer may be lost. The same one is repeated, since a newer would make the peer start its download again."""
     if peer.offer is not None and not state.within_election_timeout(peer.offered_at):
         peer.offered_at = state.now
         state.send(SnapshotOffer(state.id, peer.id, state.term, peer.offer))
 
 
-def on_refusal(state: State, message: SnapshotRefusal) -> None:
+def on_refusal(state: RaftState, message: SnapshotRefusal) -> None:
     peer = state.peers.get(message.sender)
     if peer is None or peer.state is not ProgressState.SNAPSHOT or peer.snapshot != message.index:
         return
@@ -51,7 +51,7 @@ def on_refusal(state: State, message: SnapshotRefusal) -> None:
 # -- the follower's side -------------------------------------------------------------------------------------------
 
 
-def on_offer(state: State, message: SnapshotOffer) -> None:
+def on_offer(state: RaftState, message: SnapshotOffer) -> None:
     meta = message.meta
     if meta.index < 1 or meta.term < 1 or meta.term > message.term or meta.placed.index > meta.index:
         raise RemoteError("impossible snapshot")
@@ -64,7 +64,7 @@ def on_offer(state: State, message: SnapshotOffer) -> None:
     state.fetching = state.fetch = (message.sender, meta)
 
 
-def _needless(state: State, meta: SnapshotMeta) -> bool:
+def _needless(state: RaftState, meta: SnapshotMeta) -> bool:
     """Whether the log has all of it; a log that matches at the snapshot's place is proof that it is committed."""
     if meta.index <= state.commit:
         return True
@@ -74,7 +74,7 @@ def _needless(state: State, meta: SnapshotMeta) -> bool:
     return False
 
 
-def install(state: State, meta: SnapshotMeta) -> bool:
+def install(state: RaftState, meta: SnapshotMeta) -> bool:
     """A file is here, verified and durable. False when it is no longer of use; the log is enough then."""
     state.fetching = None
     if state.role is Role.LEADER:
@@ -96,14 +96,14 @@ def install(state: State, meta: SnapshotMeta) -> bool:
     return True
 
 
-def refuse(state: State, meta: SnapshotMeta) -> None:
+def reject(state: RaftState, meta: SnapshotMeta) -> None:
     """The file could not be fetched or verified."""
     state.fetching = None
     if state.leader not in (NOBODY, state.id):
         state.send(SnapshotRefusal(state.id, state.leader, state.term, meta.index))
 
 
-def acknowledge(state: State, index: int) -> None:
+def acknowledge(state: RaftState, index: int) -> None:
     """Tell the leader, whichever it is by now, that the log is right up to `index`."""
     if state.leader not in (NOBODY, state.id):
         state.promise(AppendReply(state.id, state.leader, state.term, True, index, 0, 0))

@@ -48,7 +48,7 @@ class Round(Struct, frozen=True):
 
 
 @dataclass(slots=True)
-class State:
+class RaftState:
     id: NodeId
     rng: random.Random
     options: Options

@@ -21,13 +21,13 @@ from oarlock.raft.messages import (
     VoteReply,
 )
 from oarlock.raft.roles import become_follower, follow
-from oarlock.raft.state import State
+from oarlock.raft.state import RaftState
 from oarlock.raft.types import NOBODY
 
 FROM_LEADERS = (Append, Heartbeat, SnapshotOffer)
 
 
-def admit(state: State, message: RaftMessage) -> bool:
+def admit(state: RaftState, message: RaftMessage) -> bool:
     """Whether a handler shall see it. Raises RemoteError when two members lead one term."""
     if message.__class__ is PreVote:
         return True  # it asks about a future term and changes nothing here, whatever the answer
@@ -45,7 +45,7 @@ def admit(state: State, message: RaftMessage) -> bool:
     return True
 
 
-def _answer_old(state: State, message: RaftMessage) -> None:
+def _answer_old(state: RaftState, message: RaftMessage) -> None:
     """Our term, to whoever can use it.
 
     A leader whose follower has a higher term (it was cut off and campaigned, or was made to campaign) would otherwise

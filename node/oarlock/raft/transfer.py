@@ -9,11 +9,11 @@ from __future__ import annotations
 from oarlock.raft.errors import NotLeader, TransferRefused
 from oarlock.raft.messages import TimeoutNow
 from oarlock.raft.roles import become_follower
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, NodeId
 
 
-def start(state: State, target: NodeId) -> None:
+def start(state: RaftState, target: NodeId) -> None:
     """Raises NotLeader, or TransferRefused for this member and for no voter. A second call replaces the first."""
     if state.role is not Role.LEADER:
         raise NotLeader(state.leader)
@@ -25,13 +25,13 @@ def start(state: State, target: NodeId) -> None:
         begin(state, target)
 
 
-def begin(state: State, target: NodeId) -> None:
+def begin(state: RaftState, target: NodeId) -> None:
     state.transferring = target
     state.transfer_deadline = state.now + state.options.election_timeout_seconds
     state.transfer_sent = False
 
 
-def advance(state: State) -> None:
+def advance(state: RaftState) -> None:
     """Tell the target as soon as it has everything, once. It is a voter still: no change of members goes on."""
     if state.transferring == NOBODY or state.transfer_sent:
         return
@@ -42,7 +42,7 @@ def advance(state: State) -> None:
             become_follower(state, state.term, NOBODY)
 
 
-def expire(state: State) -> None:
+def expire(state: RaftState) -> None:
     """The target did not make it: lead on, or, with no seat in the configuration, leave it to an election."""
     if state.transferring != NOBODY and state.now >= state.transfer_deadline:
         state.transferring = NOBODY
@@ -50,11 +50,11 @@ def expire(state: State) -> None:
             become_follower(state, state.term, NOBODY)
 
 
-def leads_from_outside(state: State) -> bool:
+def leads_from_outside(state: RaftState) -> bool:
     """A leader that the committed configuration has no vote for (rule 14)."""
     latest = state.configurations.latest
     return latest.index <= state.commit and not state.is_voter(state.id)
 
 
-def _heirs(state: State) -> list[NodeId]:
+def _heirs(state: RaftState) -> list[NodeId]:
     return [voter.id for voter in state.configurations.latest.configuration.voters if voter.id != state.id]

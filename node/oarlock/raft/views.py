@@ -11,7 +11,7 @@ from typing import TypeAlias
 from oarlock.raft import membership, quorum, replication
 from oarlock.raft.options import Options
 from oarlock.raft.progress import PeerProgress
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Entry, Member, NodeId, PlacedConfiguration, SnapshotMeta
 
 Outline: TypeAlias = tuple[NodeId, int, PlacedConfiguration, PlacedConfiguration, int, bool]
@@ -22,7 +22,7 @@ this member was removed."""
 class Views:
     __slots__ = ("_state",)
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: RaftState) -> None:
         self._state = state
 
     @property

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from oarlock.machine.apply import ApplyJob
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import OutOfSpace, wanting_room
+from oarlock.machine.errors import StateOutOfSpace, wanting_room
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.replica.divergence import job_length
 
@@ -32,7 +32,7 @@ MAINTAIN_SECONDS = 0.003
 NO_SPACE_SECONDS = 0.5  # between tries while the machine has no room (rule 5)
 
 
-class Swap(NamedTuple):
+class StateSwap(NamedTuple):
     """The state becomes that of a snapshot."""
 
     meta: SnapshotMeta
@@ -59,7 +59,7 @@ class Applier:
         self._work_clock = work_clock
         self._on_applied, self._on_failure = on_applied, on_failure
         self._swap, self._clear, self._on_swapped = swap, clear, on_swapped
-        self._queue: deque[list[Entry] | Swap] = deque()
+        self._queue: deque[list[Entry] | StateSwap] = deque()
         self._job: ApplyJob | None = None
         self._entries: list[Entry] = []
         self._began = 0.0
@@ -78,7 +78,7 @@ class Applier:
     def add_swap(self, meta: SnapshotMeta, *, has_marker: bool = True) -> None:
         """The log restarts at `meta`: what is added from now on follows it. It begins once its marker is durable.
         Without a marker the log stays, and `swap` has to bring the new state to where this one is."""
-        self._queue.append(Swap(meta, has_marker))
+        self._queue.append(StateSwap(meta, has_marker))
 
     def marker_durable(self) -> None:
         """The marker of the first swap that waits is on the disk (rule 18)."""
@@ -111,7 +111,7 @@ class Applier:
             return
         try:
             self._slice()
-        except OutOfSpace as e:
+        except StateOutOfSpace as e:
             self.out_of_space = str(e)
             self._job = None
             self._queue.appendleft(self._entries)
@@ -132,7 +132,7 @@ class Applier:
         if self._swapping is not None or not self._queue:
             return True
         head = self._queue[0]
-        return isinstance(head, Swap) and head.has_marker and not self._durable_markers
+        return isinstance(head, StateSwap) and head.has_marker and not self._durable_markers
 
     def maintain(self) -> bool:
         """One small step of housekeeping in the environment, if no apply is due. True while more is to be done."""
@@ -140,7 +140,7 @@ class Applier:
             return False
         try:
             more = self.environment.maintain(MAINTAIN_SECONDS, self._work_clock)
-        except OutOfSpace:
+        except StateOutOfSpace:
             self.no_space_to_maintain = True
             return False
         self.no_space_to_maintain = False
@@ -165,7 +165,7 @@ class Applier:
     def _slice(self) -> None:
         if self._job is None:
             head = self._queue.popleft()
-            if isinstance(head, Swap):
+            if isinstance(head, StateSwap):
                 self._durable_markers -= head.has_marker
                 self._swapping = self._loop.create_task(self._run_swap(head.meta))
                 return
@@ -194,7 +194,7 @@ class Applier:
                     return job
                 job.append(entry)
                 room -= len(entry.data)
-            if not self._queue or isinstance(more := self._queue[0], Swap):
+            if not self._queue or isinstance(more := self._queue[0], StateSwap):
                 return job
             head = more
             self._queue.popleft()
@@ -222,7 +222,7 @@ class Applier:
             try:
                 with wanting_room:
                     environment = await self._swap(meta)
-            except OutOfSpace as e:
+            except StateOutOfSpace as e:
                 if self._closed:
                     raise
                 self.out_of_space = str(e)

@@ -13,7 +13,7 @@ from oarlock.logs import log
 from oarlock.raft.types import PlacedConfiguration
 from oarlock.runtime.errors import Disabled
 from oarlock.runtime.node_state import NodeState
-from oarlock.runtime.startup.frozen_log import Held, peek_held
+from oarlock.runtime.startup.frozen_log import LogSummary, peek_log_summary
 from oarlock.runtime.startup.origin import foreign_origin, previous_url, without_original_urls
 from oarlock.scopes import address_of
 
@@ -23,7 +23,7 @@ DETACH = (
 )
 
 
-async def look_before_opening(node: NodeState) -> Held | None:
+async def check_before_opening(node: NodeState) -> LogSummary | None:
     """Returns what a copied directory holds, without modifying it. Returns None if it is not known to be a copy.
 
     This reads the log an additional time, so it is skipped for a directory that is bound to this scope, and for a
@@ -33,14 +33,14 @@ async def look_before_opening(node: NodeState) -> Held | None:
     needs_binding = identity.cluster_id is not None and not identity.scope and node.settings.effective_scope
     if node.participation.copied_from is None and not needs_binding:
         return None
-    held = await asyncio.to_thread(peek_held, node.directory)
+    held = await asyncio.to_thread(peek_log_summary, node.directory)
     node.participation.copied_from = node.participation.copied_from or foreign_origin(
         identity, node.settings, held.configurations
     )
     return held if node.participation.copied_from is not None else None
 
 
-async def examine(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> None:
+async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> None:
     """Sets `node.participation.copied_from` if the configurations show that the data is a copy.
 
     A member that runs at a new address has either moved or been copied. It is a copy if a different process responds
@@ -63,7 +63,7 @@ def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]
     return scope if scope and scope != identity.scope and identity.cluster_id and configurations else None
 
 
-def presented(node: NodeState, held: Held) -> Held:
+def as_reported(node: NodeState, held: LogSummary) -> LogSummary:
     """Returns what the member reports about its log."""
     if node.participation.copied_from is None:
         return held
@@ -71,7 +71,7 @@ def presented(node: NodeState, held: Held) -> Held:
     return dataclasses.replace(held, configurations=configurations)
 
 
-def hold(node: NodeState, held: Held) -> None:
+def disable_copy(node: NodeState, held: LogSummary) -> None:
     """Puts the member into the state Copied, or into Corrupt or Outdated if the copy cannot be read."""
     scope = node.settings.effective_scope
     here = f"in the scope {scope}" if scope else "without a scope"
@@ -90,5 +90,5 @@ def hold(node: NodeState, held: Held) -> None:
         node.participation.disabled = Disabled(
             "Copied", f"{cause}, so it contacts no peer and serves no client. {remedy}"
         )
-    node.participation.log_summary = presented(node, held)
+    node.participation.log_summary = as_reported(node, held)
     node.announce()

@@ -28,7 +28,7 @@ def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: in
     return not (enough(free_bytes + spare_bytes, bound_bytes) and enough(free_bytes, needed_bytes))
 
 
-class Room(NamedTuple):
+class SpaceFigures(NamedTuple):
     """Bytes on the disk."""
 
     free: int
@@ -37,24 +37,24 @@ class Room(NamedTuple):
     older: int  # the snapshots before the newest, and the log that only they need
 
 
-class Step(Enum):
+class SpaceAction(Enum):
     NOTHING = auto()
     TAKE = auto()  # a snapshot
     LET_GO = auto()  # of the older snapshots, and of the log before the newest
     LET_GO_AND_TAKE = auto()  # at once: or puts would fill the room that it needs
 
 
-def next_step(room: Room, *, due: bool, puts_go_on: bool, worth_bytes: int, bound_bytes: int) -> Step:
+def next_step(room: SpaceFigures, *, due: bool, accepts_puts: bool, worth_bytes: int, bound_bytes: int) -> SpaceAction:
     """`due`: by the length of the log (rule 20). Where less is free than puts should have, a snapshot is due, too, as
     soon as it frees `worth_bytes` and a quarter of its own size: so none is taken again while nothing is gained."""
     well = bound_bytes * 3 // 2
-    short = room.free <= well or not puts_go_on
+    short = room.free <= well or not accepts_puts
     need = room.copy + SLACK_BYTES
     if due or (short and room.newest - room.copy >= max(worth_bytes, room.copy // 4)):
-        grows = bound_bytes if puts_go_on else 0  # until it is taken
+        grows = bound_bytes if accepts_puts else 0  # until it is taken
         if room.free < need and room.free + room.older >= need + grows:
-            return Step.LET_GO_AND_TAKE
-        return Step.TAKE if due or need <= room.free else Step.NOTHING
+            return SpaceAction.LET_GO_AND_TAKE
+        return SpaceAction.TAKE if due or need <= room.free else SpaceAction.NOTHING
     if short and room.older >= worth_bytes and room.free + room.older >= need + well:
-        return Step.LET_GO
-    return Step.NOTHING
+        return SpaceAction.LET_GO
+    return SpaceAction.NOTHING

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from oarlock.logs import log
 from oarlock.machine.command import MEMBER, Command, Result, changes_access
 from oarlock.machine.environment import Environment
-from oarlock.machine.protocol import Machine
+from oarlock.machine.protocol import StateMachine
 from oarlock.peers.messages import Forward, ForwardReply, PeerMessage, TakeState
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
@@ -28,18 +28,18 @@ from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, Snap
 from oarlock.runtime.applier import SLICE_SECONDS, Applier
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.host import Host
-from oarlock.runtime.leader_requests import Keeping
+from oarlock.runtime.leader_requests import LeaderRequests
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.notifications import Changes, Events
+from oarlock.runtime.notifications import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.replica.divergence import job_length
-from oarlock.runtime.replica.forwarding import Pending, Slot, questions_of
-from oarlock.runtime.replica.reads import Asked
+from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
+from oarlock.runtime.replica.reads import PendingLeaderRequest
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.replica.types import Limits, ReadWaiter, ResultWaiter, Turn
+from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
-from oarlock.runtime.snapshots.state_repair import StateTransfer
-from oarlock.runtime.startup.crash_recovery import Recovered, drop_states, newest_state, next_state, sync_state
+from oarlock.runtime.snapshots.state_repair import StateRepair
+from oarlock.runtime.startup.crash_recovery import StartupState, drop_states, newest_state, next_state, sync_state
 from oarlock.runtime.timer import Timer
 from oarlock.runtime.wal_thread import Durable, Submission
 from oarlock.storage.directory import DataDirectory
@@ -64,12 +64,12 @@ class Driver:
     def __init__(
         self,
         settings: NodeSettings,
-        machine: Machine,
+        machine: StateMachine,
         directory: DataDirectory,
         transport: Transport,
         metrics: Counters,
-        recovered: Recovered,
-        events: Events,
+        recovered: StartupState,
+        events: DriverCallbacks,
         host: Host,
     ) -> None:
         self.settings, self.machine, self.directory, self.metrics = settings, machine, directory, metrics
@@ -82,8 +82,8 @@ class Driver:
         self.replay_target = recovered.hard_state.commit
         self.cut_bytes = recovered.cut_bytes
         self.snapshots = Snapshotter(self, recovered.store, recovered.snapshot)
-        self.state_transfer = StateTransfer(self)
-        self._keeping = Keeping(self, machine.keeper())
+        self.state_transfer = StateRepair(self)
+        self._keeping = LeaderRequests(self, machine.keeper())
         self._transport, self._events = transport, events
         self._access = recovered.environment.access
         self._applier = Applier(
@@ -103,7 +103,7 @@ class Driver:
         self.chore.cancel()  # there was none yet
         self._turn_due = False
         self._timer = Timer(self.loop, host.monotonic, self._deadline, self._tick)
-        self._changes = Changes(transport, metrics, events, host.monotonic)
+        self._changes = ChangeNotifier(transport, metrics, events, host.monotonic)
         core = self._core(recovered.hard_state, recovered.entries, recovered.snapshot)
         self.replica = self._replica(core)
         self._wal.start()
@@ -148,23 +148,23 @@ class Driver:
         elif len(writes.questions) == 1:
             self.loop.call_later(wait, self.wake)  # with what comes until then
 
-    def refuse(self, asked: Pending | Forward, refused: RequestError) -> None:
+    def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None:
         """A question, or all that another member has sent at once."""
-        for pending in (asked,) if isinstance(asked, Pending) else questions_of(asked):
+        for pending in (asked,) if isinstance(asked, PendingWrite) else leader_requests_of(asked):
             self.answer(pending, refused)
 
     def reply(self, message: ForwardReply) -> None:
-        self.replica.answers.send(message)
+        self.replica.outputs.send(message)
         self.wake()
 
-    def answer(self, pending: Pending, said: Result | RequestError) -> None:
+    def answer(self, pending: PendingWrite, said: Result | RequestError) -> None:
         """To who has asked, here or through another member."""
-        waiter, answers = pending.waiter, self.replica.answers
-        if isinstance(waiter, Slot):
+        waiter, outputs = pending.waiter, self.replica.outputs
+        if isinstance(waiter, ForwardSlot):
             if isinstance(said, RequestError):
-                answers.refuse(waiter, said)
+                outputs.reject(waiter, said)
             else:
-                answers.answer(waiter, said)
+                outputs.resolve(waiter, said)
             self.wake()
         elif waiter.done():
             return
@@ -212,8 +212,8 @@ class Driver:
         self.replica.core.peer_gone(peer, self.now())
         self.wake()
 
-    def heard_version(self, peer: NodeId, version: int, class_version: int) -> None:
-        self.replica.heard_version(peer, version, class_version)
+    def note_version(self, peer: NodeId, version: int, class_version: int) -> None:
+        self.replica.note_version(peer, version, class_version)
         self.wake()
 
     def wake(self) -> None:
@@ -265,7 +265,7 @@ class Driver:
         self.halted = True
         self._applier.halt()
         self.replica.stop()
-        self._deliver(self.replica.answers.take())
+        self._deliver(self.replica.outputs.take())
         self._keeping.stop(stopping())
         self._timer.cancel()
 
@@ -329,18 +329,18 @@ class Driver:
             self.fetch(*ready.fetch)
         if ready.doubted is not None:
             self.snapshots.doubt(ready.doubted)
-        if turn.answers or turn.refusals or turn.readable:
+        if turn.results or turn.rejections or turn.readable:
             self._deliver(turn)
         self._changes.notice(replica.core)
         if replica.has_work():
             self.wake()
         self._timer.arm(replica.deadline)
 
-    def _deliver(self, turn: Turn) -> None:
-        for waiter, result in turn.answers:
+    def _deliver(self, turn: IterationWork) -> None:
+        for waiter, result in turn.results:
             if waiter is not None and not waiter.done():
                 waiter.set_result(result)
-        for waiter, refused in turn.refusals:
+        for waiter, refused in turn.rejections:
             if refused.outcome == "not_applied":
                 self.metrics.commands_refused += 1
             if waiter is not None and not waiter.done():
@@ -350,7 +350,7 @@ class Driver:
             questions = []
             with self.environment.sharing():
                 for waiter in turn.readable:
-                    if waiter.__class__ is Asked:
+                    if waiter.__class__ is PendingLeaderRequest:
                         questions.append(waiter.asked)
                     elif not waiter.done():
                         waiter.set_result(index)
@@ -427,7 +427,7 @@ class Driver:
         replica.applied(entries, results)
         self._note_state(replica)
         self.state_transfer.applied()
-        self._deliver(replica.answers.take())
+        self._deliver(replica.outputs.take())
         if self._keeping.held:
             self._keeping.retry()
         for told in self._events.applied:
@@ -553,10 +553,10 @@ class Driver:
 
     def _replica(self, core: Core) -> Replica:
         # Numbers that no earlier process of this member has used: a late answer must find nobody who waits for it.
-        replica = Replica(core, self.now(), Limits(), first_number=self.host.rng.getrandbits(56))
+        replica = Replica(core, self.now(), ReplicaLimits(), first_number=self.host.rng.getrandbits(56))
         replica.speaks_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.declaration = self.machine.declaration
-        replica.refuse_question = self.refuse
+        replica.reject_leader_request = self.reject
         replica.reports.states_alike = self.directory.identity.states_alike
         self._note_versions(replica)
         self._note_state(replica)

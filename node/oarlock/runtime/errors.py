@@ -85,7 +85,7 @@ class Disabled:
     lasting: bool = False  # the next start would not see it by itself: it is to be remembered
 
     @property
-    def refusal(self) -> RequestError:
+    def rejection(self) -> RequestError:
         code = self.state.lower()
         return RequestError(code, f"this member is disabled: {self.why}")
 

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from oarlock.peers.client import PeerClient
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.runtime.wal_thread import WalThread
 from oarlock.storage.files import FileSystem, RealFiles
 from oarlock.storage.frame import NONCE_BYTES
@@ -39,7 +39,7 @@ class Host:
     rng: random.Random = field(default_factory=random.SystemRandom)
     files: FileSystem = field(default_factory=RealFiles)
     log_thread: type[WalThread] = WalThread
-    peer_client: Callable[[Tokens], PeerClient] = PeerClient
+    peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
     settled: Callable[[], None] = quiet_gc  # after a start has made its garbage
     process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # drawn once per start (rule 39)
 

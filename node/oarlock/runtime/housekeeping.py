@@ -17,7 +17,7 @@ from oarlock.runtime.disk_space import is_low
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
-from oarlock.runtime.replica.divergence import Finding
+from oarlock.runtime.replica.divergence import DivergenceFinding
 from oarlock.runtime.snapshots.snapshotter import LogBytes
 from oarlock.storage.wal import Wal
 
@@ -37,7 +37,7 @@ async def housekeep(node: NodeState) -> None:
 
     await attempt("look at the disk", _look_at_disk(node))
     await attempt("let quarantines go", discard_quarantines(node, _wanted_bytes(node)))
-    await attempt("let a backup go", restore.let_go(node))
+    await attempt("let a backup go", restore.discard_unused_backup(node))
     driver = node.driver
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
@@ -120,7 +120,7 @@ async def _keep_log_short(disk: DiskUsage, driver: Driver) -> None:
 
     disk.wal_bytes, log_bytes = driver.look_at_log(measure)
     driver.snapshots.expire_pins(disk.wal_bytes)
-    driver.snapshots.keep_house(log_bytes, disk.free_bytes, puts_go_on=not driver.replica.reports.low_on_space)
+    driver.snapshots.keep_house(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
 
 
 async def _look_after_machine(node: NodeState, driver: Driver) -> None:
@@ -176,7 +176,7 @@ def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
 
 def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
     """Once for each change of who it is and who is judged (rule 26). A member that is judged says so itself, too."""
-    found = driver.replica.reports.finding if driver.core.role is Role.LEADER else Finding()
+    found = driver.replica.reports.finding if driver.core.role is Role.LEADER else DivergenceFinding()
     alarm = frozenset((peer, peer in found.odd) for peer in (*found.differing, *found.odd))
     if alarm == reported.divergence:
         return

@@ -19,22 +19,22 @@ import msgspec
 from oarlock.logs import log
 from oarlock.machine.command import MEMBER, Command, Result, decode_batch
 from oarlock.machine.environment import Environment
-from oarlock.machine.protocol import Keeper, Trees
+from oarlock.machine.protocol import LeaderState, Trees
 from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.errors import RequestError, leader_changed
 from oarlock.runtime.host import Host
-from oarlock.runtime.replica.forwarding import Pending, Slot, questions_of
+from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.types import ResultWaiter
 
 PREVIEW_BYTES: Final = 64 << 10  # of entries that the keeper is shown in one iteration of the event loop
 ENTRY_BYTES: Final = 64  # what an entry counts for, in addition to its data
 
 
-class Owner(Protocol):
-    """What a Keeping needs of the driver that it belongs to."""
+class LeaderRequestsOwner(Protocol):
+    """What a LeaderRequests needs of the driver that it belongs to."""
 
     now: Callable[[], float]
     host: Host
@@ -45,17 +45,17 @@ class Owner(Protocol):
     @property
     def environment(self) -> Environment: ...
     def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None: ...
-    def answer(self, pending: Pending, said: Result | RequestError) -> None: ...
-    def refuse(self, asked: Pending | Forward, refused: RequestError) -> None: ...
+    def answer(self, pending: PendingWrite, said: Result | RequestError) -> None: ...
+    def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None: ...
     def reply(self, message: ForwardReply) -> None: ...
 
 
-class Settling:
+class OwnCommandWaiter:
     """Waits for a command of the keeper's own."""
 
     __slots__ = ("_keeper", "_payload")
 
-    def __init__(self, keeper: Keeper, payload: bytes) -> None:
+    def __init__(self, keeper: LeaderState, payload: bytes) -> None:
         self._keeper, self._payload = keeper, payload
 
     def done(self) -> bool:
@@ -69,14 +69,14 @@ class Settling:
         self._keeper.settled(self._payload)
 
 
-class Keeping:
-    def __init__(self, driver: Owner, keeper: Keeper | None) -> None:
+class LeaderRequests:
+    def __init__(self, driver: LeaderRequestsOwner, keeper: LeaderState | None) -> None:
         self._driver, self._keeper = driver, keeper
         self._term = 0  # that the keeper knows
         self._shown = 0  # the keeper knows every entry up to this index, from the state or from `_preview`
         self._barrier = 0  # no question is answered early before this index is applied
         self._retry_due = False
-        self.held: list[tuple[int, Pending]] = []  # each with the commit index at the end of its read round
+        self.held: list[tuple[int, PendingWrite]] = []  # each with the commit index at the end of its read round
 
     def tick(self, now: float) -> None:
         keeper, driver = self._keeper, self._driver
@@ -93,11 +93,11 @@ class Keeping:
         access = driver.environment.access
         for payload in payloads:
             try:
-                driver.submit(access.signed(MEMBER, payload), Settling(keeper, payload), grows=False)
+                driver.submit(access.signed(MEMBER, payload), OwnCommandWaiter(keeper, payload), grows=False)
             except RequestError:
                 keeper.settled(payload)
 
-    def _leads(self, keeper: Keeper, now: float) -> bool:
+    def _leads(self, keeper: LeaderState, now: float) -> bool:
         core = self._driver.core
         leads = core.role is Role.LEADER and core.noop_committed
         if self.held and (not leads or core.term != self._term):
@@ -107,18 +107,18 @@ class Keeping:
             keeper.lead(core.term, now)
         return leads
 
-    def answer(self, questions: Sequence[Pending | Forward]) -> None:
+    def answer(self, questions: Sequence[PendingWrite | Forward]) -> None:
         """Their read round is over. Entries that were committed by then may not be applied yet."""
         keeper, driver = self._keeper, self._driver
         now, index = driver.now(), driver.core.commit_index
         if keeper is None or not self._leads(keeper, now):
             for asked in questions:
-                driver.refuse(asked, leader_changed())
+                driver.reject(asked, leader_changed())
             return
         self._preview(keeper)
         with driver.environment.reader() as trees:
             for asked in questions:
-                if isinstance(asked, Pending):
+                if isinstance(asked, PendingWrite):
                     self._say(asked, index, self._answer(keeper, asked.command, index, trees, now))
                     continue
                 results = [self._answer(keeper, command, index, trees, now) for command in asked.commands]
@@ -126,7 +126,7 @@ class Keeping:
                     said = tuple([ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if r])
                     driver.reply(ForwardReply(asked.to, asked.sender, asked.request, said))
                     continue
-                for pending, result in zip(questions_of(asked), results, strict=True):
+                for pending, result in zip(leader_requests_of(asked), results, strict=True):
                     self._say(pending, index, result)
 
     def retry(self) -> None:
@@ -139,14 +139,14 @@ class Keeping:
         held, self.held = self.held, []
         with driver.environment.reader() as trees:
             for index, pending in held:
-                if isinstance(pending.waiter, Slot) or not pending.waiter.done():
+                if isinstance(pending.waiter, ForwardSlot) or not pending.waiter.done():
                     self._say(pending, index, self._answer(keeper, pending.command, index, trees, now))
 
     def _retry_next_iteration(self) -> None:
         self._retry_due = False
         self.retry()
 
-    def _preview(self, keeper: Keeper) -> None:
+    def _preview(self, keeper: LeaderState) -> None:
         """Shows the keeper the next entries that are committed and not applied."""
         core, applied = self._driver.core, self._driver.environment.applied.index
         keeper.applied(applied)
@@ -164,7 +164,7 @@ class Keeping:
             if entry.kind == EntryKind.COMMANDS:
                 self._show(keeper, entry)
 
-    def _show(self, keeper: Keeper, entry: Entry) -> None:
+    def _show(self, keeper: LeaderState, entry: Entry) -> None:
         try:
             commands = decode_batch(entry.data).commands
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # the member will stop at this entry
@@ -177,18 +177,18 @@ class Keeping:
                 self._barrier = entry.index
 
     def _answer(
-        self, keeper: Keeper, asked: Command | ForwardedCommand, index: int, trees: Trees, now: float
+        self, keeper: LeaderState, asked: Command | ForwardedCommand, index: int, trees: Trees, now: float
     ) -> Result | None:
         driver = self._driver
         access, applied = driver.environment.access, driver.environment.applied.index
         behind = applied < index
         if behind and (self._shown < index or applied < self._barrier):
             return None
-        if access.on and access.refuses(asked.by, driver.host.wall_ms()):
-            return None if behind else Result(access.refusal(asked.by), 0)
-        return keeper.answer(asked.payload, trees, now, access.rights_of(asked.by), behind=behind)
+        if access.on and access.rejects(asked.by, driver.host.wall_ms()):
+            return None if behind else Result(access.rejection(asked.by), 0)
+        return keeper.answer(asked.payload, trees, now, access.permissions_of(asked.by), behind=behind)
 
-    def _say(self, pending: Pending, index: int, result: Result | None) -> None:
+    def _say(self, pending: PendingWrite, index: int, result: Result | None) -> None:
         if result is None:
             self.held.append((index, pending))
         else:

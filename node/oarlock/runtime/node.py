@@ -17,29 +17,29 @@ from typing import Any, BinaryIO, TypeVar
 from oarlock.logs import log
 from oarlock.machine import errors as machine_errors
 from oarlock.machine.command import MEMBER, Command, Result
-from oarlock.machine.protocol import Machine
-from oarlock.peers.handshake import Hello, LocalIdentity
+from oarlock.machine.protocol import StateMachine
+from oarlock.peers.handshake import Handshake, LocalIdentity
 from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
 from oarlock.runtime import copy_detection, peer_admission
 from oarlock.runtime.admin import force_new_cluster, membership
-from oarlock.runtime.admin import freeze as freezing
-from oarlock.runtime.admin import reset as resetting
-from oarlock.runtime.admin import restore as restoring
+from oarlock.runtime.admin.freeze import FreezeResult, freeze, frozen_by, start_frozen, unfreeze
+from oarlock.runtime.admin.reset import reset
+from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
 from oarlock.runtime.handover import hand_over
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
 from oarlock.runtime.node_state import NodeState
-from oarlock.runtime.notifications import Events
+from oarlock.runtime.notifications import DriverCallbacks
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.startup.crash_recovery import Recovered, recover
-from oarlock.runtime.startup.frozen_log import Held, held_in
-from oarlock.runtime.status import MemberStatus, is_ready, status_of
+from oarlock.runtime.startup.crash_recovery import StartupState, recover
+from oarlock.runtime.startup.frozen_log import LogSummary, summarize_log
+from oarlock.runtime.status import NodeStatus, is_ready, status_of
 from oarlock.scopes import scope_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
@@ -60,7 +60,7 @@ class Node(NodeState):
     def __init__(
         self,
         settings: NodeSettings,
-        machine: Machine,
+        machine: StateMachine,
         directory: DataDirectory,
         on_fatal: Callable[[str], None],
         host: Host,
@@ -72,13 +72,13 @@ class Node(NodeState):
             local_id=lambda: self.directory.identity.node_id,
             tokens=self.tokens,
             on_message=self._received,
-            judge=lambda hello: peer_admission.judge(self, hello),
+            judge=lambda handshake: peer_admission.admit_peer(self, handshake),
             is_removed=lambda node_id: peer_admission.is_removed(self.driver, node_id),
             on_connected=self._connected,
             on_disconnected=self._disconnected,
             on_unheard=self._unheard,
             on_gone=self._gone,
-            on_hello=self._heard_hello,
+            on_handshake=self._received_handshake,
             on_removed=self._told_removed,
             on_stale=self._told_stale,
             on_double=self._found_double,
@@ -98,7 +98,7 @@ class Node(NodeState):
 
     @classmethod
     async def start(
-        cls, settings: NodeSettings, machine: Machine, on_fatal: Callable[[str], None], host: Host | None = None
+        cls, settings: NodeSettings, machine: StateMachine, on_fatal: Callable[[str], None], host: Host | None = None
     ) -> Node:
         """Opens the directory and begins to recover. Raises storage errors, with a sentence, where it is not ours.
 
@@ -126,16 +126,16 @@ class Node(NodeState):
             self.fatal(f"the member failed: {e!r}")
 
     async def _recover(self) -> None:
-        copy = await self._with_space(lambda: copy_detection.look_before_opening(self))
+        copy = await self._with_space(lambda: copy_detection.check_before_opening(self))
         if self.settings.pod_uid and copy is None:
             await self._with_space(lambda: self.identity_writer.write(pod_uid=self.settings.pod_uid))
         if self.directory.identity.frozen is not None:
-            await freezing.hold(self, self._with_space)
+            await start_frozen(self, self._with_space)
             return
         if self.participation.disabled is not None:  # found before a reset that the disk refused, and not noted yet
             return
         if copy is not None:
-            copy_detection.hold(self, copy)
+            copy_detection.disable_copy(self, copy)
             return
         if (why := self.directory.identity.diverged) is not None:
             self._found_out_of_order(Disabled("Corrupt", why))
@@ -150,9 +150,9 @@ class Node(NodeState):
             self._found_out_of_order(disabled_by(e))
             return
         if (copy := await self._bind_scope(recovered)) is not None:
-            copy_detection.hold(self, copy)
+            copy_detection.disable_copy(self, copy)
             return
-        events = Events(
+        events = DriverCallbacks(
             applied=self.on_applied,
             access=self.auth.refresh,
             changed=self.announce,
@@ -176,11 +176,11 @@ class Node(NodeState):
         self.host.settled()
         self.announce()
 
-    async def _bind_scope(self, recovered: Recovered) -> Held | None:
+    async def _bind_scope(self, recovered: StartupState) -> LogSummary | None:
         """Binds the directory to this member's scope. If it is a copy, closes it instead and returns what it holds."""
         try:
-            held = held_in(recovered.snapshot, recovered.hard_state, recovered.entries)
-            await copy_detection.examine(self, held.configurations)
+            held = summarize_log(recovered.snapshot, recovered.hard_state, recovered.entries)
+            await copy_detection.detect_copy(self, held.configurations)
             if (
                 self.participation.copied_from is None
                 and (scope := copy_detection.unbound_scope(self, held.configurations)) is not None
@@ -201,7 +201,7 @@ class Node(NodeState):
             begun = asyncio.ensure_future(work())
             try:
                 return await asyncio.shield(begun)
-            except (storage_errors.OutOfSpace, machine_errors.OutOfSpace, OSError) as e:
+            except (storage_errors.OutOfSpace, machine_errors.StateOutOfSpace, OSError) as e:
                 if isinstance(e, OSError) and not machine_errors.out_of_space(e):
                     raise
                 log.error("start_delayed", why=str(e))
@@ -211,7 +211,7 @@ class Node(NodeState):
                 await asyncio.sleep(NO_SPACE_SECONDS)
             except asyncio.CancelledError:
                 (found,) = await asyncio.gather(begun, return_exceptions=True)
-                if isinstance(found, Recovered):
+                if isinstance(found, StartupState):
                     found.close()
                 raise
 
@@ -220,15 +220,21 @@ class Node(NodeState):
             self.disk.free_bytes = await asyncio.to_thread(self.directory.free_bytes)
             await discard_quarantines(self, self.disk.free_bytes + 1)
 
-    async def _set_to_work(self, recovered: Recovered, events: Events) -> Driver:
+    async def _set_to_work(self, recovered: StartupState, events: DriverCallbacks) -> Driver:
         """Waits as long as the machine refuses a thread."""
         with contextlib.ExitStack() as unless_at_work:
             unless_at_work.callback(recovered.close)
             while True:
                 try:
                     driver = Driver(
-                        *(self.settings, self.machine, self.directory, self.transport, self.metrics),
-                        *(recovered, events, self.host),
+                        settings=self.settings,
+                        machine=self.machine,
+                        directory=self.directory,
+                        transport=self.transport,
+                        metrics=self.metrics,
+                        recovered=recovered,
+                        events=events,
+                        host=self.host,
                     )
                 except OSError as e:
                     if not machine_errors.out_of_space(e):
@@ -239,7 +245,7 @@ class Node(NodeState):
                     unless_at_work.pop_all()
                     return driver
 
-    async def _recovered(self) -> Recovered:
+    async def _recovered(self) -> StartupState:
         return await asyncio.to_thread(
             recover, self.directory, self.machine, self.settings.segment_bytes, self.host.nonce
         )
@@ -282,9 +288,9 @@ class Node(NodeState):
     ) -> asyncio.Future[Result]:
         """Hands a command to the cluster, through its leader. The future gets the Result, or raises RequestError. `by`:
         the client's token; without it, this program speaks for itself."""
-        return self.commanded(self.auth.state.signed(by, payload, key, fingerprint), grows=grows)
+        return self.propose_command(self.auth.state.signed(by, payload, key, fingerprint), grows=grows)
 
-    def commanded(self, command: Command, *, grows: bool) -> asyncio.Future[Result]:
+    def propose_command(self, command: Command, *, grows: bool) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = self.loop.create_future()
         try:
             self.submit(command, future, grows=grows)
@@ -296,7 +302,7 @@ class Node(NodeState):
         """Hands a command to the cluster, through its leader; `waiter` gets the Result, or a RequestError. Raises
         RequestError, and then `waiter` hears nothing."""
         try:
-            self.working().submit(command, waiter, grows=grows)
+            self.active_driver().submit(command, waiter, grows=grows)
         except RequestError:
             self.metrics.commands_refused += 1
             raise
@@ -306,14 +312,14 @@ class Node(NodeState):
         RequestError."""
         future: asyncio.Future[Result] = self.loop.create_future()
         try:
-            self.ask_for(question, future, by)
+            self.ask_leader_for(question, future, by)
         except RequestError as e:
             future.set_exception(e)
         return future
 
-    def ask_for(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
+    def ask_leader_for(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
         """`waiter` gets the answer. Raises RequestError, and then it hears nothing."""
-        self.working().ask(question, waiter, by)
+        self.active_driver().ask(question, waiter, by)
 
     @property
     def leader_client_url(self) -> str | None:
@@ -324,7 +330,7 @@ class Node(NodeState):
     def ready(self) -> bool:
         return is_ready(self)
 
-    def status(self) -> MemberStatus:
+    def status(self) -> NodeStatus:
         return status_of(self)
 
     # -- operators --------------------------------------------------------------------------------------------------
@@ -333,12 +339,12 @@ class Node(NodeState):
         return await membership.bootstrap(self, request_id, cluster_id, min_voters)
 
     async def receive_backup(self, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
-        await restoring.receive(self, digest, size_bytes, parts)
+        await receive_backup(self, digest, size_bytes, parts)
 
     async def restore(
-        self, request_id: str, cluster_id: str, min_voters: int, backup: restoring.Backup
+        self, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
     ) -> tuple[str, RestoreRecord]:
-        return await restoring.bootstrap(self, self, request_id, cluster_id, min_voters, backup)
+        return await restore_cluster(self, self, request_id, cluster_id, min_voters, backup)
 
     async def change_configuration(
         self, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
@@ -352,29 +358,29 @@ class Node(NodeState):
         return await membership.barrier(self, timeout_seconds)
 
     async def take_snapshot(self) -> SnapshotMeta:
-        return await self.working().snapshots.take()
+        return await self.active_driver().snapshots.take()
 
     async def finished_snapshot(self, *, fresh: bool = False) -> SnapshotMeta:
         """What `newest_snapshot` opens."""
-        return await self.working().snapshots.finished(fresh=fresh)
+        return await self.active_driver().snapshots.finished(fresh=fresh)
 
     def newest_snapshot(
         self, *, fresh: bool = False, inspect: Callable[[Path], None] | None = None
     ) -> AbstractAsyncContextManager[tuple[SnapshotMeta, BinaryIO]]:
         """The newest finished snapshot, open while the body runs; one is taken first if there is none, or `fresh`."""
-        return self.working().snapshots.opened_newest(fresh=fresh, inspect=inspect)
+        return self.active_driver().snapshots.opened_newest(fresh=fresh, inspect=inspect)
 
     async def reset(self, request_id: str, node_id: NodeId, recovered_as: str | None = None) -> tuple[NodeId, str]:
-        return await resetting.reset(self, self, request_id, node_id, recovered_as)
+        return await reset(self, self, request_id, node_id, recovered_as)
 
-    async def freeze(self, request_id: str, cluster_id: str, survivor: NodeId | None = None) -> freezing.Frozen:
-        before = await self._to_the_end(freezing.freeze(self, self, request_id, cluster_id, survivor))
-        return await freezing.frozen_by(self, request_id, before=before)
+    async def freeze(self, request_id: str, cluster_id: str, survivor: NodeId | None = None) -> FreezeResult:
+        before = await self._to_the_end(freeze(self, self, request_id, cluster_id, survivor))
+        return await frozen_by(self, request_id, before=before)
 
     async def unfreeze(self, request_id: str) -> None:
-        await self._to_the_end(freezing.unfreeze(self, self, request_id))
+        await self._to_the_end(unfreeze(self, self, request_id))
 
-    async def recover_cluster(self, request_id: str, cluster_id: str, min_voters: int) -> force_new_cluster.Recovered:
+    async def recover_cluster(self, request_id: str, cluster_id: str, min_voters: int) -> force_new_cluster.NewCluster:
         return await self._to_the_end(force_new_cluster.recover_cluster(self, self, request_id, cluster_id, min_voters))
 
     def _to_the_end(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
@@ -394,9 +400,16 @@ class Node(NodeState):
         identity, settings = self.directory.identity, self.settings
         machine = self.machine
         return LocalIdentity(
-            *(identity.node_id, identity.cluster_id or "", settings.peer_url, settings.advertise_ip),
-            *(machine.version, machine.name, machine.class_version, self.auth.switched_at),
-            *(settings.effective_scope, self._process_id),
+            node_id=identity.node_id,
+            cluster_id=identity.cluster_id or "",
+            peer_url=settings.peer_url,
+            ip=settings.advertise_ip,
+            version=machine.version,
+            machine=machine.name,
+            class_version=machine.class_version,
+            access_at=self.auth.switched_at,
+            scope=settings.effective_scope,
+            process_id=self._process_id,
         )
 
     def _received(self, message: PeerMessage) -> None:
@@ -426,10 +439,10 @@ class Node(NodeState):
         if self.driver is not None:
             self.driver.snapshots.served(peer, digest)
 
-    def _heard_hello(self, hello: Hello) -> None:
+    def _received_handshake(self, handshake: Handshake) -> None:
         if self.driver is not None:
-            self.driver.heard_version(hello.node_id, hello.version, hello.class_version)
-        self.auth.learn_of_switch(hello.access_at)
+            self.driver.note_version(handshake.node_id, handshake.version, handshake.class_version)
+        self.auth.learn_of_switch(handshake.access_at)
         self.participation.stale = None
 
     def _told_removed(self, by: NodeId) -> None:
@@ -444,15 +457,15 @@ class Node(NodeState):
             log.warning("member_stale", why=self.participation.stale)
             self.announce()
 
-    def _found_double(self, hello: Hello) -> None:
+    def _found_double(self, handshake: Handshake) -> None:
         if self.participation.copied_from is not None:  # The rejected member is the original, which nobody should stop.
             return
         log.error(
             "member_duplicated",
-            member=hello.node_id,
-            one_of_them_at=hello.peer_url,
-            ip=hello.ip,
-            scope=hello.scope or scope_of(hello.peer_url) or None,
+            member=handshake.node_id,
+            one_of_them_at=handshake.peer_url,
+            ip=handshake.ip,
+            scope=handshake.scope or scope_of(handshake.peer_url) or None,
             remedy="the process at this address was rejected: stop it, or detach it if it is a copy that you need",
         )
 

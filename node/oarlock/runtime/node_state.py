@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 
 from oarlock.logs import log
 from oarlock.machine.environment import Environment
-from oarlock.machine.protocol import Machine
-from oarlock.peers.tokens import Tokens
+from oarlock.machine.protocol import StateMachine
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.auth_gate import AuthGate
@@ -23,7 +23,7 @@ from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.types import ReadWaiter
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.startup.frozen_log import Held
+from oarlock.runtime.startup.frozen_log import LogSummary
 from oarlock.runtime.startup.origin import foreign_origin
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.quarantine import Quarantine
@@ -37,7 +37,7 @@ class Participation:
     examined_id: NodeId  # the node ID whose data `copied_from` describes
     copied_from: str | None = None  # see `copy_detection`
     disabled: Disabled | None = None
-    log_summary: Held | None = None  # of a frozen or copied member, once its log has been read
+    log_summary: LogSummary | None = None  # of a frozen or copied member, once its log has been read
     stale: str | None = None  # why the data belongs to a different cluster than the peers' data
     removed: bool = False
 
@@ -79,7 +79,7 @@ class NodeState:
     def __init__(
         self,
         settings: NodeSettings,
-        machine: Machine,
+        machine: StateMachine,
         directory: DataDirectory,
         on_fatal: Callable[[str], None],
         host: Host,
@@ -90,7 +90,7 @@ class NodeState:
         self.directory = directory
         self.loop = asyncio.get_running_loop()
         self.metrics = Counters()
-        self.tokens = Tokens(settings.token, *settings.accepted_tokens)
+        self.tokens = ClusterTokens(settings.token, *settings.accepted_tokens)
         self.credentials: Credentials | None = None  # for TLS
         self._on_fatal = on_fatal
 
@@ -120,8 +120,8 @@ class NodeState:
         return self.driver.environment.revision if self.driver is not None else 0
 
     @property
-    def standing(self) -> tuple[int, tuple[int, NodeId], NodeId]:
-        """What every answer tells: revision, term and leader, this member."""
+    def position(self) -> tuple[int, tuple[int, NodeId], NodeId]:
+        """The revision, the term with its leader, and the node ID, which every response reports."""
         driver, member = self.driver, self.directory.identity.node_id
         if driver is None:
             return 0, (0, NOBODY), member
@@ -140,7 +140,7 @@ class NodeState:
     def read_for(self, waiter: ReadWaiter) -> None:
         """`waiter` gets the applied index, or a RequestError. Raises RequestError, and then it hears nothing."""
         self.metrics.reads += 1
-        self.working().read(waiter)
+        self.active_driver().read(waiter)
 
     def apply_now(self) -> None:
         """Somebody reads, or waits for what is committed and not applied yet."""
@@ -150,7 +150,7 @@ class NodeState:
     @property
     def environment(self) -> Environment:
         """For reads within one turn of the loop. Raises RequestError while there is none."""
-        return self.working().environment
+        return self.active_driver().environment
 
     @property
     def node_id(self) -> NodeId:
@@ -160,10 +160,10 @@ class NodeState:
     def cluster_id(self) -> str | None:
         return self.directory.identity.cluster_id
 
-    def working(self) -> Driver:
+    def active_driver(self) -> Driver:
         driver = self.driver
         if self.participation.disabled is not None:
-            raise self.participation.disabled.refusal
+            raise self.participation.disabled.rejection
         if self.participation.removed:
             raise RequestError("removed", "this member was removed from the cluster: use another one")
         if driver is None or driver.halted:

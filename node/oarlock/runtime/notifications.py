@@ -20,7 +20,7 @@ from oarlock.runtime.metrics import Counters
 
 
 @dataclass(frozen=True, slots=True)
-class Events:
+class DriverCallbacks:
     """What the driver tells its owner; all of it on the loop."""
 
     applied: list[Callable[[], None]]  # the state is another one
@@ -31,8 +31,10 @@ class Events:
     removed: Callable[[], None]  # the log says that this id is tombstoned
 
 
-class Changes:
-    def __init__(self, transport: Transport, metrics: Counters, events: Events, monotonic: Callable[[], float]) -> None:
+class ChangeNotifier:
+    def __init__(
+        self, transport: Transport, metrics: Counters, events: DriverCallbacks, monotonic: Callable[[], float]
+    ) -> None:
         self._transport, self._metrics, self._events, self._monotonic = transport, metrics, events, monotonic
         self._leader: tuple[NodeId, int] = (NOBODY, 0)
         self._without_leader_since: float | None = self._monotonic()

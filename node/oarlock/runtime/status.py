@@ -10,7 +10,7 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.node_state import NodeState, Participation
-from oarlock.runtime.startup.frozen_log import Held
+from oarlock.runtime.startup.frozen_log import LogSummary
 from oarlock.storage.quarantine import Quarantine
 
 State = Literal[
@@ -32,7 +32,7 @@ LAG_ENTRIES = 10_000  # further behind the known commit than this, a voter is La
 
 
 @dataclass(frozen=True, slots=True)
-class PeerStatus:
+class PeerReplicationStatus:
     match_index: int
     contact_age_seconds: float | None
     progress: str
@@ -52,7 +52,7 @@ class StorageStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberStatus:
+class NodeStatus:
     state: State
     reason: str
     ready: bool
@@ -74,7 +74,7 @@ class MemberStatus:
     configuration_committed: bool
     state_hash: str
     revision: int
-    peers: dict[NodeId, PeerStatus]
+    peers: dict[NodeId, PeerReplicationStatus]
     replay_target: int | None  # while Replaying
     storage: StorageStatus
     snapshot: SnapshotMeta | None
@@ -89,7 +89,7 @@ class MemberStatus:
     duplicates: tuple[NodeId, ...] = ()
 
 
-def status_of(node: NodeState) -> MemberStatus:
+def status_of(node: NodeState) -> NodeStatus:
     """Everything of one instant. Cheap enough for a call a second; probes use `is_ready`."""
     identity = node.directory.identity
     driver, held = node.driver, node.participation.log_summary
@@ -102,7 +102,7 @@ def status_of(node: NodeState) -> MemberStatus:
     part = driver.core if driver is not None and not driver.halted else None  # None: it takes part in nothing
     environment = driver.environment if driver is not None else None
     snapshots = driver.snapshots if driver is not None else None
-    return MemberStatus(
+    return NodeStatus(
         state=state,
         reason=reason,
         ready=is_ready(node),
@@ -150,7 +150,7 @@ def status_of(node: NodeState) -> MemberStatus:
     )
 
 
-def _latest_configuration(core: Core | None, held: Held | None) -> tuple[PlacedConfiguration | None, bool]:
+def _latest_configuration(core: Core | None, held: LogSummary | None) -> tuple[PlacedConfiguration | None, bool]:
     """And whether it is committed."""
     if core is not None:
         return (core.placed if core.placed.index else None), core.committed_placed.id == core.placed.id
@@ -167,10 +167,10 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
     return "the disk is full" if driver is not None and driver.disk_full else None
 
 
-def _peers(driver: Driver, now: float) -> dict[NodeId, PeerStatus]:
+def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
     differing = driver.replica.reports.finding.differing
     return {
-        peer: PeerStatus(
+        peer: PeerReplicationStatus(
             match_index=p.match,
             contact_age_seconds=now - p.contact_at if p.contact_at is not None else None,
             progress=str(p.state),

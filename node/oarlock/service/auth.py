@@ -119,11 +119,11 @@ def check_still_valid(node: Node, caller: Caller) -> None:
 
 def is_invalidated(node: Node, caller: Caller) -> bool:
     """Returns False while this member cannot decide, because it knew the caller a moment ago."""
-    return node.auth.state is not UNKNOWN and node.auth.state.refuses(caller.number, node.host.wall_ms())
+    return node.auth.state is not UNKNOWN and node.auth.state.rejects(caller.number, node.host.wall_ms())
 
 
 def invalidation_error(node: Node, caller: Caller) -> ServiceError:
-    if node.auth.state.refusal(caller.number) is Status.REPLACED:
+    if node.auth.state.rejection(caller.number) is Status.REPLACED:
         return ServiceError("rights_changed", PERMISSIONS_CHANGED, retryable=True)
     return ServiceError("unauthenticated", UNKNOWN_TOKEN)
 

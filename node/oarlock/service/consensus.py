@@ -53,7 +53,7 @@ class Consensus:
             command = Command(operation.payload, operation.idempotency_key, operation.fingerprint, by)
             node.submit(command, callback, grows=True)
         elif type(operation) is PreparedKeepalive:
-            node.ask_for(operation.request, callback, operation.token_number)
+            node.ask_leader_for(operation.request, callback, operation.token_number)
         else:
             node.read_for(callback)
 

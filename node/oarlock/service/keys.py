@@ -81,7 +81,7 @@ class Keys:
     def _read(self, key: bytes, revision: int | None, caller: Caller, auth: AuthState, _: int) -> KeyValue | None:
         if auth is not self._node.auth.state:
             check_still_valid(self._node, caller)
-        environment = self._node.working().environment
+        environment = self._node.active_driver().environment
         if revision is None and environment.shared is not None:  # The reads of one round share a transaction.
             return version_from(environment.shared, key, b"")
         with environment.reader() as trees:

@@ -31,7 +31,7 @@ from oarlock.storage.identity import (
     decode_identity,
     encode_identity,
 )
-from oarlock.storage.quarantine import Quarantine, Reason, Why
+from oarlock.storage.quarantine import Quarantine, QuarantineCause, QuarantineReason
 
 _DATA = ("wal", "snapshots", "state")
 _PREPARED = ("wal", "snapshots")
@@ -130,7 +130,9 @@ class DataDirectory:
         """The last thing a clean stop does, after everything is synced. The next `open` consumes it. Raises OSError."""
         replace_file(self.files, self.path / "clean-stop", b"")
 
-    def quarantine(self, request_id: str = "", why: Why = Why.NOT_A_MEMBER, detail: str = "") -> Path:
+    def quarantine(
+        self, request_id: str = "", why: QuarantineCause = QuarantineCause.NOT_A_MEMBER, detail: str = ""
+    ) -> Path:
         """Put all data aside and become a new incarnation that belongs to no cluster; where the old data is now.
 
         The log and the environment must be closed. With `request_id` the reset is recorded in the new identity.
@@ -141,7 +143,7 @@ class DataDirectory:
         with self._moving:
             return self._quarantine(request_id, why, detail)
 
-    def _quarantine(self, request_id: str, why: Why, detail: str) -> Path:
+    def _quarantine(self, request_id: str, why: QuarantineCause, detail: str) -> Path:
         old, target = self.identity, self._begin_quarantine(why, detail)
         node_id = self.new_node_id()
         record = (ResetRecord(request_id, old.node_id, node_id, target.name),) if request_id else ()
@@ -159,10 +161,10 @@ class DataDirectory:
     def new_node_id(self) -> NodeId:
         return f"{self.identity.name}-{self._new_incarnation()}"
 
-    def _begin_quarantine(self, why: Why, detail: str) -> Path:
+    def _begin_quarantine(self, why: QuarantineCause, detail: str) -> Path:
         """With nothing in it yet but whose it will be."""
         old = self.identity
-        reason = Reason(
+        reason = QuarantineReason(
             why=why, detail=detail, node_id=old.node_id, cluster_id=old.cluster_id, states_alike=old.states_alike
         )
         target = self.path / quarantine.next_name(self.path, self.files)
@@ -186,7 +188,9 @@ class DataDirectory:
         self._stopped_cleanly = False
         with self._moving:
             old = self.identity
-            target = self._begin_quarantine(Why.RECOVERED, f"its cluster lost its quorum, and went on as {cluster_id}")
+            target = self._begin_quarantine(
+                QuarantineCause.RECOVERED, f"its cluster lost its quorum, and went on as {cluster_id}"
+            )
             fresh = Identity(
                 name=old.name,
                 node_id=node_id,

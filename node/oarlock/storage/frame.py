@@ -33,7 +33,7 @@ MAX_PAYLOAD_BYTES = 2**32 - 1
 _KEEPS_TAIL = 1
 
 
-class Position(NamedTuple):
+class LogPosition(NamedTuple):
     """A place in the log, ordered. Always the end of a frame, or ORIGIN."""
 
     segment: int
@@ -43,7 +43,7 @@ class Position(NamedTuple):
         return f"segment {self.segment}, byte {self.offset}"
 
 
-ORIGIN = Position(0, 0)
+ORIGIN = LogPosition(0, 0)
 """Before the first frame there ever was."""
 
 
@@ -57,9 +57,9 @@ class Frame(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Header(NamedTuple):
-    place: Position  # of the header's first byte
-    follows: Position  # where the frame before it ended; in another segment for the first of a segment
-    watermark: Position  # everything before it was durable when this frame was written (rule 1)
+    place: LogPosition  # of the header's first byte
+    follows: LogPosition  # where the frame before it ended; in another segment for the first of a segment
+    watermark: LogPosition  # everything before it was durable when this frame was written (rule 1)
     previous_crc: int  # header CRC of the frame before it; 0 after ORIGIN
     keeps_tail: bool  # of the marker: the log after it stays
     entries: int
@@ -68,9 +68,9 @@ class Header(NamedTuple):
     crc: int  # of the header
 
     @property
-    def end(self) -> Position:
+    def end(self) -> LogPosition:
         place = self.place
-        return Position(place.segment, place.offset + frame_bytes(self.length))
+        return LogPosition(place.segment, place.offset + frame_bytes(self.length))
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -85,9 +85,9 @@ def frame_bytes(payload_length: int) -> int:
 
 def encode_header(
     nonce: bytes,
-    place: Position,
-    follows: Position,
-    watermark: Position,
+    place: LogPosition,
+    follows: LogPosition,
+    watermark: LogPosition,
     previous_crc: int,
     frame: Frame,
     keeps_tail: bool,
@@ -113,10 +113,10 @@ def decode_header(data: bytes, offset: int, segment: int, nonce: bytes) -> Heade
     (crc,) = _CRC.unpack_from(data, fixed_end)
     if crc != crc32c(data[offset:fixed_end]):
         return None
-    place = Position(numbers[0], numbers[1])
+    place = LogPosition(numbers[0], numbers[1])
     if place != (segment, offset):
         return None
-    follows, watermark = Position(numbers[2], numbers[3]), Position(numbers[4], numbers[5])
+    follows, watermark = LogPosition(numbers[2], numbers[3]), LogPosition(numbers[4], numbers[5])
     return Header(place, follows, watermark, numbers[6], flags != 0, count, numbers[7], numbers[8], crc)
 
 

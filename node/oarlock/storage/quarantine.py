@@ -25,7 +25,7 @@ _PREFIX = "quarantine-"
 _DISCARDED = "discarded-"
 
 
-class Why(StrEnum):
+class QuarantineCause(StrEnum):
     REMOVED = "removed"  # by a committed configuration of its cluster
     CORRUPT = "corrupt"  # damaged, or gone astray
     STALE = "stale"  # the members at its address are of another cluster
@@ -33,8 +33,8 @@ class Why(StrEnum):
     RECOVERED = "recovered"  # its cluster lost its quorum, and went on as another
 
 
-class Reason(Struct, frozen=True, kw_only=True):
-    """The file `reason`: one line of JSON, and its checksum. `why` is one of Why, or a newer version's."""
+class QuarantineReason(Struct, frozen=True, kw_only=True):
+    """The file `reason`: one line of JSON, and its checksum. `why` is one of QuarantineCause, or a newer version's."""
 
     format: int = FORMAT_VERSION
     why: str
@@ -47,12 +47,12 @@ class Reason(Struct, frozen=True, kw_only=True):
     def expendable(self) -> bool:
         """May it be deleted without a person?"""
         known = self.format == FORMAT_VERSION and self.cluster_id is not None
-        return known and self.why == Why.REMOVED and self.states_alike is True
+        return known and self.why == QuarantineCause.REMOVED and self.states_alike is True
 
 
 class Quarantine(NamedTuple):
     name: str
-    reason: Reason | None  # None: of a version that kept none, or damaged
+    reason: QuarantineReason | None  # None: of a version that kept none, or damaged
     size_bytes: int
 
     @property
@@ -70,7 +70,7 @@ def next_name(home: Path, files: FileSystem) -> str:
     return f"{_PREFIX}{1 + max(map(_number, names(home, files)), default=0)}"
 
 
-def write_reason(quarantine: Path, files: FileSystem, reason: Reason) -> None:
+def write_reason(quarantine: Path, files: FileSystem, reason: QuarantineReason) -> None:
     """Durable when it returns. Raises OSError."""
     replace_file(files, quarantine / "reason", seal(msgspec.json.encode(reason)))
 
@@ -80,7 +80,9 @@ def look(home: Path, name: str, files: FileSystem) -> Quarantine:
     reason = None
     if files.exists(home / name / "reason"):
         try:
-            reason = msgspec.json.decode(unseal(read_file(files, home / name / "reason"), "the reason"), type=Reason)
+            reason = msgspec.json.decode(
+                unseal(read_file(files, home / name / "reason"), "the reason"), type=QuarantineReason
+            )
         except (Corrupt, msgspec.MsgspecError):
             reason = None
     return Quarantine(name, reason, _size(home / name, files))

@@ -27,7 +27,7 @@ from oarlock.storage.frame import (
     ORIGIN,
     Frame,
     Header,
-    Position,
+    LogPosition,
     decode_frame,
     decode_header,
     frame_bytes,
@@ -38,7 +38,7 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Segment, decode_segmen
 
 
 @dataclass(frozen=True, slots=True)
-class Recovered:
+class RecoveredLog:
     """The log as it stands. `entries` are contiguous and come after the marker, if its segment is still there; an
     older log whose beginning was released starts at any index. `cut_bytes` were dropped as a torn tail."""
 
@@ -49,14 +49,14 @@ class Recovered:
 
 
 @dataclass(slots=True)
-class Scan:
+class LogScan:
     """What is on the disk. `segments` are the live ones, each ending (`end`) where its live frames end."""
 
-    recovered: Recovered
+    recovered: RecoveredLog
     segments: list[Segment]
     outline: Outline
     present: list[int]  # sequence numbers of every file, live or not
-    watermark: Position = ORIGIN  # the highest
+    watermark: LogPosition = ORIGIN  # the highest
     tail: list[tuple[Frame, bool]] = field(
         default_factory=list
     )  # live, not vouched for; whether the marker keeps the tail
@@ -71,7 +71,7 @@ class _Head:
     first: Header | None
 
 
-def scan(directory: Path, files: FileSystem) -> Scan:
+def scan(directory: Path, files: FileSystem) -> LogScan:
     """Raises Corrupt, NewerFormat, OSError."""
     heads = {sequence: _read_head(directory, files, sequence) for sequence in list_segments(directory, files)}
     chain = _chain(heads)
@@ -91,8 +91,8 @@ def scan(directory: Path, files: FileSystem) -> Scan:
     # A leader may learn of a commit before its own entries are durable: `commit` may be ahead of the log.
     if state.last_index is not None:
         hard = HardState(hard.term, hard.vote, min(hard.commit, state.last_index))
-    return Scan(
-        recovered=Recovered(hard, state.marker, tuple(state.entries), cut),
+    return LogScan(
+        recovered=RecoveredLog(hard, state.marker, tuple(state.entries), cut),
         segments=[segment for segment in live if segment.sequence <= end.segment],
         outline=state.outline(),
         present=list(heads),
@@ -143,14 +143,14 @@ class _Walk:
     def __init__(self, files: FileSystem) -> None:
         self._files = files
         self._crc: int | None = None  # of the last frame's header; None: unknown, its segment was released
-        self._end: Position | None = None
+        self._end: LogPosition | None = None
         self.bytes = 0
         self.replay = Replay()
         self.watermark = ORIGIN
-        self.tail: deque[tuple[Position, Header, Frame]] = deque()
+        self.tail: deque[tuple[LogPosition, Header, Frame]] = deque()
         self.marks: list[tuple[int, int]] = []
 
-    def segment(self, segment: Segment, limit: int) -> Position:
+    def segment(self, segment: Segment, limit: int) -> LogPosition:
         """Walk one segment up to `limit`; where its live frames end."""
         data = read_file(self._files, segment.path)
         offset = SEGMENT_HEADER_BYTES
@@ -171,14 +171,14 @@ class _Walk:
                 raise Corrupt(f"{header.place}: {gap}") from gap
             self._take(header, end, frame, segment)
             offset = end.offset
-        return Position(segment.sequence, offset)
+        return LogPosition(segment.sequence, offset)
 
     def _connects(self, header: Header) -> bool:
         if self._crc is None:
             return header.follows != ORIGIN or header.previous_crc == 0
         return header.previous_crc == self._crc and header.follows == self._end
 
-    def _take(self, header: Header, end: Position, frame: Frame, segment: Segment) -> None:
+    def _take(self, header: Header, end: LogPosition, frame: Frame, segment: Segment) -> None:
         self._crc, self._end = header.crc, end
         self.watermark = max(self.watermark, header.watermark)
         self.tail.append((end, header, frame))
@@ -191,7 +191,7 @@ class _Walk:
             add_mark(self.marks, frame.entries[0].index, frame.entries[-1].index, self.bytes)
 
 
-def _check_rest(heads: dict[int, _Head], files: FileSystem, end: Position) -> int:
+def _check_rest(heads: dict[int, _Head], files: FileSystem, end: LogPosition) -> int:
     """Bytes after the end of the log at `end`. Raises Corrupt if a later frame vouches for what is missing there."""
     cut = 0
     for sequence, head in heads.items():

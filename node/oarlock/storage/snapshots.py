@@ -50,7 +50,7 @@ def digest_file(path: Path, files: FileSystem) -> tuple[str, int]:
     return digest.hexdigest(), offset
 
 
-class Settling:
+class IncrementalSync:
     """The same in steps, for a file that was just written: the disk begins to write what was read. Between two steps
     the thread is free, and the disk has time for the log."""
 

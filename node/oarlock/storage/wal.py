@@ -28,12 +28,12 @@ from oarlock.storage.frame import (
     NONCE_BYTES,
     ORIGIN,
     Frame,
-    Position,
+    LogPosition,
     encode_header,
     encode_payload,
     frame_bytes,
 )
-from oarlock.storage.recovery import Recovered, Scan, add_mark, bytes_at, scan
+from oarlock.storage.recovery import LogScan, RecoveredLog, add_mark, bytes_at, scan
 from oarlock.storage.replay import Outline
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Preparation, Segment, remove_unfinished, segment_path
 
@@ -78,7 +78,7 @@ class Wal:
         *,
         segment_bytes: int = SEGMENT_BYTES,
         new_nonce: NewNonce = random_nonce,
-    ) -> tuple[Wal, Recovered]:
+    ) -> tuple[Wal, RecoveredLog]:
         """Read the log in `directory` (made if absent) and make all that was read durable (rule 4).
 
         Raises Corrupt, NewerFormat, OutOfSpace (nothing is lost: free some and call again), WalFailed.
@@ -228,12 +228,12 @@ class Wal:
         buffers: list[_Bytes] = []
         for (frame, keeps_tail), payload in zip(frames, payloads, strict=True):
             header, crc = encode_header(
-                segment.nonce, Position(sequence, offset), follows, watermark, crc, frame, keeps_tail, payload
+                segment.nonce, LogPosition(sequence, offset), follows, watermark, crc, frame, keeps_tail, payload
             )
             length = frame_bytes(len(payload))
             buffers += (header, payload, bytes(length - HEADER_BYTES - len(payload)))
             offset += length
-            follows = Position(sequence, offset)
+            follows = LogPosition(sequence, offset)
         handle = self._open_handle(segment)
         try:
             self._files.write_durably(handle, buffers, segment.end)
@@ -303,7 +303,7 @@ class Wal:
             self._preparation = None
         return segment
 
-    def _resume(self, found: Scan) -> None:
+    def _resume(self, found: LogScan) -> None:
         """Take over what `scan` found: publish the doubtful tail as one new segment, then drop what it supersedes.
 
         The segment is complete and durable before it has its name, with a settle frame at its end. So after a crash
@@ -336,7 +336,7 @@ class Wal:
                 files.unlink(segment_path(self._directory, sequence))
         files.sync_directory(self._directory)
 
-    def _publish(self, found: Scan) -> None:
+    def _publish(self, found: LogScan) -> None:
         nonce, sequence = self._new_nonce(), self._next_sequence
         offset, follows, crc = SEGMENT_HEADER_BYTES, found.watermark, found.tail_follows_crc
         watermark = found.watermark
@@ -348,11 +348,11 @@ class Wal:
             payload = encode_payload(frame)
             length = frame_bytes(len(payload))
             header, crc = encode_header(
-                nonce, Position(sequence, offset), follows, watermark, crc, frame, keeps_tail, payload
+                nonce, LogPosition(sequence, offset), follows, watermark, crc, frame, keeps_tail, payload
             )
             parts.append((header + payload).ljust(length, b"\0"))
             offset += length
-            follows = Position(sequence, offset)
+            follows = LogPosition(sequence, offset)
         segment = self._new_segment(offset, nonce, b"".join(parts)).advance()
         assert segment is not None
         segment.end = offset

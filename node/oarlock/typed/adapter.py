@@ -9,12 +9,11 @@ from dataclasses import dataclass
 
 from oarlock.logs import log
 from oarlock.machine.errors import CannotApply
-from oarlock.machine.protocol import Head, Survey, Trees
-from oarlock.typed import metadata as head
-from oarlock.typed import restore
+from oarlock.machine.protocol import ContentSummary, StateSummary, Trees
+from oarlock.typed import metadata, restore
 from oarlock.typed.context import Context
 from oarlock.typed.definition import Machine
-from oarlock.typed.entries import Raised, encode
+from oarlock.typed.entries import VersionEntry, encode
 from oarlock.typed.migration import migrated
 from oarlock.typed.rows import Rows
 from oarlock.typed.schema import has_grown, is_same
@@ -22,7 +21,7 @@ from oarlock.typed.session import KEPT_RESULT_BYTES, SLOW_SECONDS, TypedSession
 
 
 @dataclass(slots=True)
-class Times:
+class CommandTimings:
     """Of one command, by name."""
 
     count: int = 0
@@ -34,7 +33,7 @@ class TypedMachine:
     """See machine.protocol.Machine. `skip`: numbers of commands that must not run (`serve --skip`)."""
 
     version = 2
-    trees = head.TREES
+    trees = metadata.TREES
     kept_result_bytes = KEPT_RESULT_BYTES
 
     def __init__(
@@ -45,7 +44,7 @@ class TypedMachine:
     ) -> None:
         self.cls, self.skip = cls, skip
         self.name = cls.__name__
-        self.times: dict[str, Times] = {}
+        self.times: dict[str, CommandTimings] = {}
         self.hold = ""
         self.running: tuple[str, int, float] | None = None  # command, its number, since when
         self._clock = work_clock
@@ -57,15 +56,15 @@ class TypedMachine:
 
     def declaration(self, version: int) -> bytes:
         """What the log says when `version` comes into force."""
-        return encode(Raised(version, self._schema if version == self.cls.version else {}))
+        return encode(VersionEntry(version, self._schema if version == self.cls.version else {}))
 
     def keeper(self) -> None:
         """The leader remembers nothing for it."""
 
     def check(self, trees: Trees) -> None:
         """Raises CannotApply for a state that this class must not go on with."""
-        if in_force := head.read_head(trees).version:
-            self.check_version(in_force, head.read_schema(trees))
+        if in_force := metadata.read_metadata(trees).version:
+            self.check_version(in_force, metadata.read_schema(trees))
 
     def check_version(self, version: int, schema: Mapping[str, str]) -> None:
         """Raises CannotApply unless this class can do what `version`, with this schema, does."""
@@ -91,11 +90,13 @@ class TypedMachine:
                 )
 
     def rehearse(self, trees: Trees, time_ms: int) -> Iterator[None]:
-        now = head.read_head(trees)
-        rows = Rows(trees, trees.named[head.ROWS], writable=True)  # nothing is written before a command has succeeded
+        now = metadata.read_metadata(trees)
+        rows = Rows(
+            trees, trees.named[metadata.ROWS], writable=True
+        )  # nothing is written before a command has succeeded
 
         def state() -> Machine:
-            found = self.cls._at(rows, lambda table: head.read_length(trees, table))
+            found = self.cls._at(rows, lambda table: metadata.read_length(trees, table))
             seed = str(now.commands)
             found.__dict__["context"] = Context(now.commands + 1, time_ms / 1000, 0.0, self.cls.version, seed)
             return found
@@ -107,8 +108,8 @@ class TypedMachine:
     def begin(self, trees: Trees) -> TypedSession:
         return TypedSession(self, trees)
 
-    def head(self, trees: Trees) -> Head:
-        return head.summary(trees)
+    def head(self, trees: Trees) -> StateSummary:
+        return metadata.summary(trees)
 
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
         return None
@@ -119,7 +120,7 @@ class TypedMachine:
     def maintain(self, trees: Trees, enough: Callable[[], bool]) -> None:
         """There is nothing that no client can see."""
 
-    def survey(self, trees: Trees, prefix: bytes) -> Survey:
+    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
         return restore.survey(trees, prefix)
 
     def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
@@ -127,9 +128,9 @@ class TypedMachine:
 
     def view(self, trees: Trees, time_ms: int) -> Machine:
         """The state for reading, as long as the transaction of `trees` is open."""
-        now = head.read_head(trees)
-        rows = Rows(trees, trees.named[head.ROWS], writable=False)
-        state = self.cls._at(rows, lambda table: head.read_length(trees, table))
+        now = metadata.read_metadata(trees)
+        rows = Rows(trees, trees.named[metadata.ROWS], writable=False)
+        state = self.cls._at(rows, lambda table: metadata.read_length(trees, table))
         state.__dict__["context"] = Context(now.commands, time_ms / 1000, 0.0, now.version, str(now.commands))
         return state
 
@@ -149,7 +150,7 @@ class TypedMachine:
             seconds = self._clock() - began
             times = self.times.get(name)
             if times is None:
-                times = self.times[name] = Times()
+                times = self.times[name] = CommandTimings()
             times.count += 1
             times.seconds += seconds
             if seconds >= SLOW_SECONDS:

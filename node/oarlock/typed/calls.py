@@ -8,7 +8,7 @@ from typing import Any
 from oarlock.errors import Error, MachineError, Rejected
 from oarlock.machine.command import Result, Status
 from oarlock.typed.definition import Call, Machine
-from oarlock.typed.entries import Called, decode_refusal, encode
+from oarlock.typed.entries import CommandEntry, decode_failure, encode
 
 
 def call_of(machine: type[Machine], command: Callable[..., Any]) -> Call:
@@ -21,7 +21,7 @@ def call_of(machine: type[Machine], command: Callable[..., Any]) -> Call:
 
 def payload_of(call: Call, arguments: tuple[Any, ...], named: dict[str, Any], *, keyed: bool = False) -> bytes:
     """Raises TypeError for arguments that do not fit."""
-    return encode(Called(call.name, call.bind(*arguments, **named), keyed))
+    return encode(CommandEntry(call.name, call.bind(*arguments, **named), keyed))
 
 
 def value_of(call: Call, result: Result) -> Any:
@@ -29,10 +29,10 @@ def value_of(call: Call, result: Result) -> Any:
     if result.status == Status.OK:
         return call.decode_result(result.body)
     if result.status == Status.REJECTED:
-        said = decode_refusal(result.body)
+        said = decode_failure(result.body)
         raise Rejected(said.message, code=said.code)
     if result.status == Status.FAILED:
-        said = decode_refusal(result.body)
+        said = decode_failure(result.body)
         raise MachineError(f"{call.name} raised {said.message} and changed nothing; the log says where ({said.index})")
     if result.status == Status.UNKNOWN_COMMAND:
         why = f"every member must run version {call.since} before {call.name} can be used"

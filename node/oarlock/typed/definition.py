@@ -26,7 +26,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 _MARK = "__oarlock__"
 
 
-class Mark(typing.NamedTuple):
+class MethodMark(typing.NamedTuple):
     kind: str  # command or query
     since: int
 
@@ -48,7 +48,7 @@ def query(function: F, /) -> F:
 
 def _marked(kind: str, function: Callable[..., Any] | None, since: int) -> Any:
     def mark(function: Callable[..., Any]) -> Callable[..., Any]:
-        setattr(function, _MARK, Mark(kind, since))
+        setattr(function, _MARK, MethodMark(kind, since))
         return function
 
     return mark if function is None else mark(function)
@@ -57,7 +57,7 @@ def _marked(kind: str, function: Callable[..., Any] | None, since: int) -> Any:
 class Call:
     """A command or query: its name, and its arguments as one value."""
 
-    def __init__(self, name: str, function: Callable[..., Any], mark: Mark, scope: Mapping[str, Any]) -> None:
+    def __init__(self, name: str, function: Callable[..., Any], mark: MethodMark, scope: Mapping[str, Any]) -> None:
         self.name, self.function, self.since = name, function, mark.since
         if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
             raise TypeError("it must be a plain function: no `async`, no `yield`")
@@ -134,7 +134,7 @@ class Machine:
                 cls._declare(name, declared)
         for name, member in list(vars(cls).items()):
             mark = getattr(member, _MARK, None)
-            if isinstance(mark, Mark):
+            if isinstance(mark, MethodMark):
                 calls = cls._commands if mark.kind == "command" else cls._queries
                 with _naming(cls, name):
                     calls[name] = Call(name, member, mark, scope)

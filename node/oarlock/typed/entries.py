@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 
-class Called(Struct, frozen=True, array_like=True, gc=False):
+class CommandEntry(Struct, frozen=True, array_like=True, gc=False):
     """A command. `arguments`: a MessagePack map. `keyed`: it came with an Idempotency-Key, so its result is kept."""
 
     name: str
@@ -19,7 +19,7 @@ class Called(Struct, frozen=True, array_like=True, gc=False):
     keyed: bool = False
 
 
-class Raised(Struct, frozen=True, array_like=True):
+class VersionEntry(Struct, frozen=True, array_like=True):
     """A version of the class comes into force. `schema`: of each table, value and command of that version; empty where
     the leader's own class is a newer one."""
 
@@ -27,7 +27,7 @@ class Raised(Struct, frozen=True, array_like=True):
     schema: Mapping[str, str] = {}
 
 
-class Refusal(Struct, frozen=True, array_like=True, gc=False):
+class CommandFailure(Struct, frozen=True, array_like=True, gc=False):
     """The body of a result that is none: why the command changed nothing."""
 
     code: str
@@ -36,23 +36,23 @@ class Refusal(Struct, frozen=True, array_like=True, gc=False):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_called = msgspec.msgpack.Decoder(Called)
-_raised = msgspec.msgpack.Decoder(Raised)
-_refusal = msgspec.msgpack.Decoder(Refusal)
+_called = msgspec.msgpack.Decoder(CommandEntry)
+_raised = msgspec.msgpack.Decoder(VersionEntry)
+_refusal = msgspec.msgpack.Decoder(CommandFailure)
 
 
-def encode(value: Called | Raised | Refusal) -> bytes:
+def encode(value: CommandEntry | VersionEntry | CommandFailure) -> bytes:
     return _encoder.encode(value)
 
 
-def decode_called(data: bytes) -> Called:
+def decode_command_entry(data: bytes) -> CommandEntry:
     """Raises msgspec.DecodeError, UnicodeDecodeError and RecursionError."""
     return _called.decode(data)
 
 
-def decode_raised(data: bytes) -> Raised:
+def decode_version_entry(data: bytes) -> VersionEntry:
     return _raised.decode(data)
 
 
-def decode_refusal(data: bytes) -> Refusal:
+def decode_failure(data: bytes) -> CommandFailure:
     return _refusal.decode(data)

@@ -26,7 +26,7 @@ LARGE, LARGE_NEGATIVE = ZERO + 9, ZERO - 9  # then a byte with the length, or it
 UUID_KIND, DATETIME = 0x30, 0x31
 END = b"\x00"
 ESCAPED = b"\x00\xff"
-MOST_BYTES = 1800  # LMDB takes 1,978, with the table's name
+MAX_BYTES = 1800  # LMDB takes 1,978, with the table's name
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
-from oarlock.machine.protocol import Head, Trees
+from oarlock.machine.protocol import StateSummary, Trees
 from oarlock.typed.rows import DIGEST_BYTES
 
 ROWS = "rows"
@@ -19,7 +19,7 @@ _SCHEMA = b"schema"
 _LENGTH = b"length "
 
 
-class TypedHead(Struct, frozen=True, array_like=True, gc=False):
+class TypedMetadata(Struct, frozen=True, array_like=True, gc=False):
     """`revision` rises with each command that changes something, `commands` with each. `version` of the class is in
     force, 0 before the first; the migration to `failed` did not succeed. `digest`: the sum of the rows' digests."""
 
@@ -31,23 +31,23 @@ class TypedHead(Struct, frozen=True, array_like=True, gc=False):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_head = msgspec.msgpack.Decoder(TypedHead)
+_head = msgspec.msgpack.Decoder(TypedMetadata)
 _schema = msgspec.msgpack.Decoder(dict[str, str])
 
 
-def read_head(trees: Trees) -> TypedHead:
+def read_metadata(trees: Trees) -> TypedMetadata:
     data = trees.txn.get(_HEAD, db=trees.named[HEAD])
-    return TypedHead() if data is None else _head.decode(data)
+    return TypedMetadata() if data is None else _head.decode(data)
 
 
-def summary(trees: Trees) -> Head:
+def summary(trees: Trees) -> StateSummary:
     """For the protocol of machines."""
-    now = read_head(trees)
+    now = read_metadata(trees)
     rest = b"%d %d %d" % (now.commands, now.version, now.failed)
-    return Head(now.revision, now.digest + rest, max(now.version, now.failed))
+    return StateSummary(now.revision, now.digest + rest, max(now.version, now.failed))
 
 
-def write_head(trees: Trees, head: TypedHead) -> None:
+def write_metadata(trees: Trees, head: TypedMetadata) -> None:
     trees.txn.put(_HEAD, _encoder.encode(head), db=trees.named[HEAD])
 
 

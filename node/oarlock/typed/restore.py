@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import sha256
 
-from oarlock.machine.errors import CannotRestore, Damaged
-from oarlock.machine.protocol import Head, Survey, Trees, hashed
-from oarlock.typed.metadata import ROWS, TREES, read_head, summary, write_head
+from oarlock.machine.errors import CannotRestore, StateDamaged
+from oarlock.machine.protocol import ContentSummary, StateSummary, Trees, hashed
+from oarlock.typed.metadata import ROWS, TREES, read_metadata, summary, write_metadata
 from oarlock.typed.rows import DIGEST_BYTES, add_digests, digest
 
 
-def survey(trees: Trees, prefix: bytes) -> Survey:
+def survey(trees: Trees, prefix: bytes) -> ContentSummary:
     """See machine.protocol.Inspector."""
     if prefix:
         raise CannotRestore("a machine of your own has no keys to choose by a prefix: restore all of it")
@@ -24,16 +24,16 @@ def survey(trees: Trees, prefix: bytes) -> Survey:
         for key, value in cursor:
             count, total = count + 1, add_digests(total, digest(key, value))
             content.update(hashed(key, value))
-    if total.to_bytes(DIGEST_BYTES, "big") != read_head(trees).digest:
-        raise Damaged("its rows do not match their digest")
-    return Survey(count, content.hexdigest())
+    if total.to_bytes(DIGEST_BYTES, "big") != read_metadata(trees).digest:
+        raise StateDamaged("its rows do not match their digest")
+    return ContentSummary(count, content.hexdigest())
 
 
 def renew(trees: Trees, later: Callable[[int], int]) -> None:
     """See machine.protocol.Machine. Commands count on from there, too: their numbers are given to users."""
-    before = read_head(trees)
+    before = read_metadata(trees)
     revision, commands = later(before.revision), later(before.commands)
-    write_head(trees, type(before)(revision, commands, before.version, before.failed, before.digest))
+    write_metadata(trees, type(before)(revision, commands, before.version, before.failed, before.digest))
 
 
 class AnyMachine:
@@ -48,8 +48,8 @@ class AnyMachine:
     def check(self, trees: Trees) -> None:
         """Whether a class can go on with it, that class says."""
 
-    def head(self, trees: Trees) -> Head:
+    def head(self, trees: Trees) -> StateSummary:
         return summary(trees)
 
-    def survey(self, trees: Trees, prefix: bytes) -> Survey:
+    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
         return survey(trees, prefix)

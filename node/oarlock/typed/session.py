@@ -21,8 +21,8 @@ from oarlock.machine.protocol import ApplyContext, Trees
 from oarlock.typed import metadata
 from oarlock.typed.context import Context
 from oarlock.typed.definition import Call, Machine
-from oarlock.typed.entries import Called, Refusal, decode_called, decode_raised, encode
-from oarlock.typed.metadata import TypedHead
+from oarlock.typed.entries import CommandEntry, CommandFailure, decode_command_entry, decode_version_entry, encode
+from oarlock.typed.metadata import TypedMetadata
 from oarlock.typed.migration import migrated
 from oarlock.typed.recursion_limit import with_equal_frames
 from oarlock.typed.rows import DIGEST_BYTES, Changes, Rows, add_digests
@@ -34,7 +34,7 @@ MESSAGE_CHARACTERS = 2000
 SLOW_SECONDS = 0.1
 
 
-class Owner(Protocol):
+class SessionOwner(Protocol):
     """The machine that a session belongs to."""
 
     @property
@@ -51,9 +51,9 @@ class Owner(Protocol):
 class TypedSession:
     """See machine.protocol.Session."""
 
-    def __init__(self, machine: Owner, trees: Trees) -> None:
+    def __init__(self, machine: SessionOwner, trees: Trees) -> None:
         self._machine, self._trees = machine, trees
-        before = metadata.read_head(trees)
+        before = metadata.read_metadata(trees)
         self._revision, self._commands = before.revision, before.commands
         self._version, self._failed = before.version, before.failed
         self._digest = int.from_bytes(before.digest, "big")
@@ -63,7 +63,7 @@ class TypedSession:
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result:
         try:
-            called = decode_called(payload)
+            called = decode_command_entry(payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return Result(Status.INVALID, self._revision)
         if not self._version:
@@ -89,7 +89,7 @@ class TypedSession:
                 self._write(changes)
             return Result(Status.OK, self._revision, body)
 
-    def _call(self, call: Call, called: Called, context: ApplyContext, index: int) -> tuple[bytes, Changes]:
+    def _call(self, call: Call, called: CommandEntry, context: ApplyContext, index: int) -> tuple[bytes, Changes]:
         self._rows.forget()
         try:
             arguments = call.decode(self._known(called))
@@ -104,7 +104,7 @@ class TypedSession:
             raise Rejected(why, code="result_too_large")
         return body, self._rows.changes()
 
-    def _known(self, called: Called) -> bytes:
+    def _known(self, called: CommandEntry) -> bytes:
         """The arguments that the version in force has: those of a newer class are nothing yet."""
         schema = self._schema.get(called.name)
         if schema is None or self._version == self._machine.cls.version:
@@ -134,8 +134,10 @@ class TypedSession:
 
     def _refused(self, status: Status, code: str, message: Any, index: int) -> Result:
         text = message[:MESSAGE_CHARACTERS] if isinstance(message, str) else ""
-        refusal = Refusal(code.encode(errors="replace").decode(), text.encode(errors="replace").decode(), index)
-        return Result(status, self._revision, encode(refusal))
+        rejection = CommandFailure(
+            code.encode(errors="replace").decode(), text.encode(errors="replace").decode(), index
+        )
+        return Result(status, self._revision, encode(rejection))
 
     def _state(self, index: int, context: ApplyContext, version: int) -> Machine:
         seed = f"{index} {context.term}.{context.index} {context.wall_ms}"
@@ -150,7 +152,7 @@ class TypedSession:
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
         """A version comes into force, or its migration fails and changes nothing. Raises CannotApply, before anything
         else, where this member's class is older, or another one under the same number."""
-        raised = decode_raised(data)
+        raised = decode_version_entry(data)
         if raised.version <= max(self._version, self._failed):
             return
         self._machine.check_version(raised.version, raised.schema)
@@ -183,4 +185,6 @@ class TypedSession:
         for table, length in self._lengths.items():
             metadata.write_length(self._trees, table, length)
         digest = self._digest.to_bytes(DIGEST_BYTES, "big")
-        metadata.write_head(self._trees, TypedHead(self._revision, self._commands, self._version, self._failed, digest))
+        metadata.write_metadata(
+            self._trees, TypedMetadata(self._revision, self._commands, self._version, self._failed, digest)
+        )

@@ -180,9 +180,9 @@ class TableField:
         if not self._fits(key):
             raise TypeError(f"{self.name} has keys of type {show(self._key_type)}, not {type(key).__name__}")
         whole = self.prefix + key_codec.encode(key)
-        if len(whole) > key_codec.MOST_BYTES:
+        if len(whole) > key_codec.MAX_BYTES:
             raise key_codec.KeyTooLong(
-                f"a key of {self.name} has at most {key_codec.MOST_BYTES - len(self.prefix)} bytes"
+                f"a key of {self.name} has at most {key_codec.MAX_BYTES - len(self.prefix)} bytes"
             )
         return whole
 

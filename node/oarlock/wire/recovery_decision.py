@@ -17,7 +17,7 @@ from typing import NamedTuple
 from oarlock.wire.admin import ConfigurationModel, FrozenResponse, MemberModel, StatusResponse
 
 
-class Judgement(NamedTuple):
+class RecoveryDecision(NamedTuple):
     missing: tuple[MemberModel, ...]  # neither frozen nor gone: freeze them, or prove that they are gone
     returned: tuple[str, ...]  # ids that were called gone, and answer
     contested: tuple[str, ...]  # ids that another recovery had frozen: freeze everybody once more
@@ -37,9 +37,9 @@ class Judgement(NamedTuple):
         return tuple(one for one in self.unreadable if one.outdated)
 
 
-def judge(
+def decide_recovery(
     frozen: Sequence[FrozenResponse], gone: Collection[str], silent: Iterable[str] = (), *, start_over: bool = False
-) -> Judgement:
+) -> RecoveryDecision:
     """`gone`: ids of members whose data will never run again: their disk is lost, or somebody vouches for it.
     `silent`: peer URLs at which nobody answered. `start_over`: somebody vouches that no cluster has come of an earlier
     recovery, or that it is lost as well.
@@ -52,7 +52,7 @@ def judge(
     everybody = {m.id: m for configuration in in_force(frozen) for m in members_of(configuration)}
     readable = [one for one in frozen if one.failure is None and one.last_index > 0]
     addresses = {m.peer_url for m in everybody.values()}
-    return Judgement(
+    return RecoveryDecision(
         missing=tuple(m for m in everybody.values() if m.id not in here and m.id not in gone),
         returned=tuple(sorted(here.intersection(gone))),
         contested=tuple(one.node_id for one in frozen if not one.before),

@@ -10,7 +10,7 @@ A step is a generator. It yields the call that is to be made, and is sent what c
                 call = steps.send(said)
             except StopIteration as end:
                 return end.value
-            said = answer_of(call)  # of the type `call.answer`, or a Refusal
+            said = answer_of(call)  # of the type `call.answer`, or a AdminFailure
 
 Rule of this module: any step may be broken off anywhere, and be begun again by somebody else at any time.
 """
@@ -35,50 +35,50 @@ from oarlock.wire.admin import (
     StatusResponse,
     UnfreezeRequest,
 )
-from oarlock.wire.recovery_decision import Judgement, judge, members_of
+from oarlock.wire.recovery_decision import RecoveryDecision, decide_recovery, members_of
 
 BARRIER_SECONDS = 5
 
 T = TypeVar("T")
 
 
-class Call(NamedTuple):
+class AdminCall(NamedTuple):
     url: str  # the member's peer URL
     path: str
     body: BaseModel | None  # None: a GET
     answer: type[BaseModel] | None  # None: there is nothing in it
 
 
-class Refusal(NamedTuple):
+class AdminFailure(NamedTuple):
     code: str  # of the member's problem; "" if nobody has answered
     why: str
 
 
-Said: TypeAlias = BaseModel | Refusal | None
-Steps: TypeAlias = Generator[Call, Said, T]
+AdminReply: TypeAlias = BaseModel | AdminFailure | None
+RecoverySteps: TypeAlias = Generator[AdminCall, AdminReply, T]
 
 
-class Everybody(NamedTuple):
+class StepResults(NamedTuple):
     """What came of one step, by peer URL."""
 
     frozen: dict[str, FrozenResponse]
-    refused: dict[str, Refusal]
+    refused: dict[str, AdminFailure]
 
-    def judge(self, gone: Collection[str], *, start_over: bool = False) -> Judgement:
+    def judge(self, gone: Collection[str], *, start_over: bool = False) -> RecoveryDecision:
         """See `recovery.judge`."""
         silent = [url for url, one in self.refused.items() if not one.code]
-        return judge(list(self.frozen.values()), gone, silent, start_over=start_over)
+        return decide_recovery(list(self.frozen.values()), gone, silent, start_over=start_over)
 
 
-def survey(urls: Iterable[str]) -> Steps[dict[str, StatusResponse | Refusal]]:
+def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | AdminFailure]]:
     """The members at these addresses, and at those that their configurations name."""
-    found: dict[str, StatusResponse | Refusal] = {}
+    found: dict[str, StatusResponse | AdminFailure] = {}
     queue = list(urls)
     while queue:
         url = queue.pop(0)
         if url in found:
             continue
-        said = yield Call(url, "/admin/status", None, StatusResponse)
+        said = yield AdminCall(url, "/admin/status", None, StatusResponse)
         if isinstance(said, StatusResponse):
             found[url] = said
             queue += [named for _, named in said.peer_urls()]
@@ -87,19 +87,19 @@ def survey(urls: Iterable[str]) -> Steps[dict[str, StatusResponse | Refusal]]:
     return found
 
 
-def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> Steps[Everybody]:
+def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySteps[StepResults]:
     """Freezes the members of this cluster at these addresses, and at those that their logs name; then all of them
     again, to find out whether somebody else has taken one over meanwhile (`recovery.judge`)."""
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id)
     frozen: dict[str, FrozenResponse] = {}
-    refused: dict[str, Refusal] = {}
+    refused: dict[str, AdminFailure] = {}
     queue = list(urls)
     for again in (False, True):
         while queue:
             url = queue.pop(0)
             if url in refused or (url in frozen and not again):
                 continue
-            said = yield Call(url, "/admin/freeze", body, FrozenResponse)
+            said = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
             if isinstance(said, FrozenResponse):
                 frozen[url] = said
                 if not again:
@@ -109,54 +109,54 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> Steps[Every
                 frozen.pop(url, None)
                 refused[url] = _refusal(said)
         queue = list(frozen)
-    return Everybody(frozen, refused)
+    return StepResults(frozen, refused)
 
 
-def confirmed_leader(found: Mapping[str, StatusResponse | Refusal]) -> Steps[str | None]:
+def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> RecoverySteps[str | None]:
     """Who leads with a quorum behind it, if anybody does: there is nothing to recover then."""
     for url, status in found.items():
         if isinstance(status, StatusResponse) and status.role is Role.LEADER:
-            said = yield Call(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierResponse)
+            said = yield AdminCall(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierResponse)
             if isinstance(said, BarrierResponse):
                 return status.node_id
     return None
 
 
 def recover(
-    request_id: str, cluster_id: str, everybody: Everybody, min_voters: int = 1
-) -> Steps[RecoverResponse | Refusal]:
+    request_id: str, cluster_id: str, everybody: StepResults, min_voters: int = 1
+) -> RecoverySteps[RecoverResponse | AdminFailure]:
     """Tells everybody whose data goes on, and lets it: the step that cannot be taken back. Only after `recovery.judge`
     has allowed it. After an answer that got lost, the member's status says whether it was done."""
     survivor = everybody.judge(()).survivor
     assert survivor is not None, "the judgement has named one"
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id, survivor=survivor.node_id)
     for url in everybody.frozen:
-        said = yield Call(url, "/admin/freeze", body, FrozenResponse)
+        said = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
         if not isinstance(said, FrozenResponse):
-            return Refusal("interrupted", f"{url}: {_refusal(said).why}")
+            return AdminFailure("interrupted", f"{url}: {_refusal(said).why}")
         if not said.before:
-            return Refusal("contested", f"{url}: another recovery has frozen it meanwhile")
+            return AdminFailure("contested", f"{url}: another recovery has frozen it meanwhile")
     url = next(url for url, one in everybody.frozen.items() if one is survivor)
     name = cluster_id.partition("+")[0]
     recovery = RecoverRequest(request_id=request_id, cluster_id=name, min_voters=min_voters)
-    said = yield Call(url, "/admin/recover", recovery, RecoverResponse)
+    said = yield AdminCall(url, "/admin/recover", recovery, RecoverResponse)
     return said if isinstance(said, RecoverResponse) else _refusal(said)
 
 
-def reset(frozen: Mapping[str, str], cluster_id: str) -> Steps[dict[str, ResetResponse | Refusal]]:
+def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str, ResetResponse | AdminFailure]]:
     """Sets the data of the other frozen members aside, so that they can be added to the new cluster. `frozen`: node ids
     by URL."""
-    done: dict[str, ResetResponse | Refusal] = {}
+    done: dict[str, ResetResponse | AdminFailure] = {}
     for url, node_id in frozen.items():
         body = ResetRequest(request_id=f"recovered.{node_id}", node_id=node_id, recovered_as=cluster_id)
-        said = yield Call(url, "/admin/reset", body, ResetResponse)
+        said = yield AdminCall(url, "/admin/reset", body, ResetResponse)
         done[url] = said if isinstance(said, ResetResponse) else _refusal(said)
     return done
 
 
 def cancel(
     request_id: str, cluster_id: str, urls: Iterable[str], gone: Collection[str], *, start_over: bool = False
-) -> Steps[dict[str, Refusal]]:
+) -> RecoverySteps[dict[str, AdminFailure]]:
     """Wakes the frozen members, unless their cluster may have been recovered; who stands in the way, by URL.
 
     As long as a leader has a quorum without them, they are woken as they are. Else this request takes every latch over
@@ -168,22 +168,24 @@ def cancel(
     if not asleep:
         return {}
     here = {url: one for url, one in statuses.items() if one.cluster_id == cluster_id}
-    refused: dict[str, Refusal] = {}
+    refused: dict[str, AdminFailure] = {}
     if (yield from confirmed_leader(here)) is None:
         everybody = yield from freeze(request_id, cluster_id, found)
         judgement = everybody.judge(gone, start_over=start_over)
         if judgement.missing or judgement.contested or judgement.chosen:
-            missing = {m.peer_url: Refusal("missing", f"{m.id} is neither frozen nor gone") for m in judgement.missing}
-            other = Refusal("contested", "another recovery has frozen it meanwhile, or may have come to an end")
+            missing = {
+                m.peer_url: AdminFailure("missing", f"{m.id} is neither frozen nor gone") for m in judgement.missing
+            }
+            other = AdminFailure("contested", "another recovery has frozen it meanwhile, or may have come to an end")
             return missing | {u: other for u, one in everybody.frozen.items() if one.survivor or not one.before}
         refused = {url: one for url, one in everybody.refused.items() if url in asleep}
         asleep = dict.fromkeys(everybody.frozen, request_id)
     for url, holder in asleep.items():
-        said = yield Call(url, "/admin/unfreeze", UnfreezeRequest(request_id=holder), None)
+        said = yield AdminCall(url, "/admin/unfreeze", UnfreezeRequest(request_id=holder), None)
         if said is not None:
             refused[url] = _refusal(said)
     return refused
 
 
-def _refusal(said: Said) -> Refusal:
-    return said if isinstance(said, Refusal) else Refusal("", "no answer")
+def _refusal(said: AdminReply) -> AdminFailure:
+    return said if isinstance(said, AdminFailure) else AdminFailure("", "no answer")

@@ -27,7 +27,7 @@ def decode_token(data: bytes) -> str:
     return token
 
 
-def draw_client_token(name: str) -> str:
+def generate_client_token(name: str) -> str:
     """Its name tells whose it is; the rest is secret."""
     return f"{name}.{secrets.token_urlsafe(SECRET_BYTES)}"
 

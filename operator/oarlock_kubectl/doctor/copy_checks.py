@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observed import Seen
+from oarlock_kubectl.observed import ObservedCluster
 
 
-def copied(seen: Seen) -> Iterator[Finding]:
+def copied(seen: ObservedCluster) -> Iterator[Finding]:
     """This finding explains why there is no leader, so the doctor reports nothing else about the members."""
     told = seen.condition("Degraded")
     if told is not None and told.reason == "Copied":
@@ -16,7 +16,7 @@ def copied(seen: Seen) -> Iterator[Finding]:
         yield Finding("Copied", what, told.message, (raft(seen, "detach"),), "docs/velero.md#copy-a-namespace")
 
 
-def restored(seen: Seen) -> Iterator[Finding]:
+def restored(seen: ObservedCluster) -> Iterator[Finding]:
     told = seen.condition("Degraded")
     if told is not None and told.reason == "VolumesRestored":
         what = f"{seen.name} runs on restored volumes"
@@ -24,9 +24,9 @@ def restored(seen: Seen) -> Iterator[Finding]:
         yield Finding("VolumesRestored", what, told.message, (raft(seen, "recover"),), section)
 
 
-def duplicates(seen: Seen) -> Iterator[Finding]:
+def duplicates(seen: ObservedCluster) -> Iterator[Finding]:
     """Reads the members' own reports, so it also works while the operator is down."""
-    reporting = {pod: status.duplicates for pod, status in sorted(seen.answers.items()) if status.duplicates}
+    reporting = {pod: status.duplicates for pod, status in sorted(seen.statuses.items()) if status.duplicates}
     if reporting:
         ids = ", ".join(sorted({node_id for found in reporting.values() for node_id in found}))
         why = "It probably runs on a copy of a volume. The members reject it, and their logs have its address."

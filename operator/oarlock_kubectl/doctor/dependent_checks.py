@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observed import Manifest, Seen
+from oarlock_kubectl.observed import Manifest, ObservedCluster
 from oarlock_operator import names
 
 GRACE = timedelta(minutes=1)  # a new or changed object is normally pending for a few seconds
@@ -16,7 +16,7 @@ _BACKUPS = "docs/runbook.md#raftbackup"
 _UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "No operator has reported on it."}
 
 
-def backups(seen: Seen) -> Iterator[Finding]:
+def backups(seen: ObservedCluster) -> Iterator[Finding]:
     """Backups that have failed or cannot continue. A schedule's failure is over once it has succeeded again."""
     ours = _of(seen, names.BACKUP_KIND)
     for one in ours:
@@ -37,7 +37,7 @@ def backups(seen: Seen) -> Iterator[Finding]:
             yield Finding("BackupStalled", f"RaftBackup {name} has not started.", _why(result), (look,), _BACKUPS)
 
 
-def schedules(seen: Seen) -> Iterator[Finding]:
+def schedules(seen: ObservedCluster) -> Iterator[Finding]:
     """Schedules that do not produce backups although they should."""
     for one in _of(seen, names.SCHEDULE_KIND):
         name, ready = one["metadata"]["name"], _condition(one, "Ready")
@@ -50,7 +50,7 @@ def schedules(seen: Seen) -> Iterator[Finding]:
             yield Finding("ScheduleNotReady", what, _why(ready), commands, _BACKUPS)
 
 
-def users(seen: Seen) -> Iterator[Finding]:
+def users(seen: ObservedCluster) -> Iterator[Finding]:
     """RaftUsers without a valid token."""
     for one in _of(seen, names.USER_KIND):
         name, namespace, ready = one["metadata"]["name"], one["metadata"]["namespace"], _condition(one, "Ready")
@@ -72,7 +72,7 @@ def without_cluster(found: Iterable[Manifest]) -> list[str]:
     return [f"{one['kind']} {one['metadata']['name']}" for one in found if _is_orphan(one)]
 
 
-def _of(seen: Seen, kind: str) -> list[Manifest]:
+def _of(seen: ObservedCluster, kind: str) -> list[Manifest]:
     """Returns the objects of this cluster, and those of its namespace whose cluster is missing or misspelt."""
 
     def belongs(one: Manifest) -> bool:
@@ -95,7 +95,7 @@ def _why(condition: Manifest) -> str:
     return f"{condition['reason']}: {condition['message']}"
 
 
-def _lasts(seen: Seen, one: Manifest, condition: Manifest) -> bool:
+def _lasts(seen: ObservedCluster, one: Manifest, condition: Manifest) -> bool:
     since = condition.get("lastTransitionTime") or one["metadata"]["creationTimestamp"]
     return seen.now - datetime.fromisoformat(since) > GRACE
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from oarlock_kubectl.observed import Seen
+from oarlock_kubectl.observed import ObservedCluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,11 +18,11 @@ class Finding:
     section: str
 
 
-def on(seen: Seen, command: str) -> str:
+def on(seen: ObservedCluster, command: str) -> str:
     """As the person would type it, in the cluster's namespace."""
     return f"kubectl -n {seen.namespace} {command}"
 
 
-def raft(seen: Seen, verb: str) -> str:
+def raft(seen: ObservedCluster, verb: str) -> str:
     """One of our own commands about this cluster."""
     return f"kubectl raft {verb} {seen.name} -n {seen.namespace}"

@@ -8,7 +8,7 @@ from decimal import Decimal
 
 from oarlock.wire.admin import State
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observed import EXEC, Seen, is_ready, why_absent
+from oarlock_kubectl.observed import EXEC, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
 
 CONTACT_SECONDS = 10.0  # a leader and its followers speak every 100 ms
@@ -16,18 +16,18 @@ SOON = timedelta(days=14)
 _USELESS = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED)
 
 
-def quorum(seen: Seen) -> Iterator[Finding]:
+def quorum(seen: ObservedCluster) -> Iterator[Finding]:
     """No leader: a quorum that is uncertain needs its processes, one that is lost a survivor, or else a backup."""
     voters = seen.voters()
     if seen.leader is not None or EXEC in seen.denied:
         return
     ready = [one["metadata"]["name"] for one in seen.pods if is_ready(one)]
-    if not seen.answers and ready:  # a member that hears no leader is not Ready
+    if not seen.statuses and ready:  # a member that hears no leader is not Ready
         ask = f"exec {ready[0]} -- oarlock member status --token-file /etc/oarlock/token/token"
         why = seen.silent.get(ready[0], "they give no reason")
         what = "Members run, and cannot be asked: nothing is known of their quorum and disks."
         yield Finding("NotAsked", what, why, (on(seen, ask),), "docs/kubectl.md#rights")
-    if not voters or (not seen.answers and ready):
+    if not voters or (not seen.statuses and ready):
         return
     lost = {one: why for one in voters if (why := lost_disk(seen, one))}
     away = {one: why for one in voters if one not in lost and (why := _absence(seen, one))}
@@ -63,10 +63,10 @@ def quorum(seen: Seen) -> Iterator[Finding]:
     )
 
 
-def lost_disk(seen: Seen, node_id: str) -> str:
+def lost_disk(seen: ObservedCluster, node_id: str) -> str:
     """Why this member's disk is lost for certain; empty while nothing proves it. Silence proves nothing."""
     pod = names.member_name(node_id)
-    said, claim = seen.answers.get(pod), seen.claim(pod)
+    said, claim = seen.statuses.get(pod), seen.claim(pod)
     if said is not None and said.node_id != node_id and said.state in _USELESS:
         return f"{said.node_id} answers in its place, and is {said.state.value}"
     if said is not None and said.state in (State.CORRUPT, State.STALE):
@@ -76,9 +76,9 @@ def lost_disk(seen: Seen, node_id: str) -> str:
     return ""
 
 
-def _absence(seen: Seen, node_id: str) -> str:
+def _absence(seen: ObservedCluster, node_id: str) -> str:
     pod = names.member_name(node_id)
-    said = seen.answers.get(pod)
+    said = seen.statuses.get(pod)
     if said is not None:
         return (
             ""
@@ -90,7 +90,7 @@ def _absence(seen: Seen, node_id: str) -> str:
     return why_absent(seen.pod(pod)) or seen.silent.get(pod, "") or "it does not answer"
 
 
-def states(seen: Seen) -> Iterator[Finding]:
+def states(seen: ObservedCluster) -> Iterator[Finding]:
     """The leader compares the members' states at equal places of the log."""
     peers = seen.leader.peers if seen.leader is not None else {}
     if wrong := sorted(one for one, peer in peers.items() if peer.diverged):
@@ -103,13 +103,13 @@ def states(seen: Seen) -> Iterator[Finding]:
         )
 
 
-def contact(seen: Seen) -> Iterator[Finding]:
+def contact(seen: ObservedCluster) -> Iterator[Finding]:
     """Voters without which the cluster goes on."""
     if seen.leader is None:
         return
     for one in seen.voters():
         pod = names.member_name(one)
-        said, peer = seen.answers.get(pod), seen.leader.peers.get(one)
+        said, peer = seen.statuses.get(pod), seen.leader.peers.get(one)
         age = peer.contact_age_seconds if peer is not None else None
         if why := lost_disk(seen, one):
             pass
@@ -132,12 +132,12 @@ def contact(seen: Seen) -> Iterator[Finding]:
         )
 
 
-def disks(seen: Seen) -> Iterator[Finding]:
+def disks(seen: ObservedCluster) -> Iterator[Finding]:
     """Members that are short of space, or whose disk fails."""
-    short = [pod for pod, one in seen.answers.items() if one.storage.low_on_space]
+    short = [pod for pod, one in seen.statuses.items() if one.storage.low_on_space]
     if short:
         free = ", ".join(
-            f"{pod} has {seen.answers[pod].storage.free_bytes / 2**20:.0f} MiB left" for pod in sorted(short)
+            f"{pod} has {seen.statuses[pod].storage.free_bytes / 2**20:.0f} MiB left" for pod in sorted(short)
         )
         patch = f'{{"spec":{{"storage":{{"size":"{twice(seen)}"}}}}}}'
         yield Finding(
@@ -147,24 +147,24 @@ def disks(seen: Seen) -> Iterator[Finding]:
             (on(seen, f"patch raft/{seen.name} --type=merge -p '{patch}'"),),
             "docs/runbook.md#oarlockdiskfillingup",
         )
-    for pod, one in sorted(seen.answers.items()):
+    for pod, one in sorted(seen.statuses.items()):
         if not one.storage.healthy and pod not in short:
             why = one.storage.failure or "it gives no reason"
             look = on(seen, f"logs {pod} --since=10m")
             yield Finding("DiskFails", f"The disk of {pod} fails.", why, (look,), "docs/runbook.md#log-events")
 
 
-def twice(seen: Seen) -> str:
+def twice(seen: ObservedCluster) -> str:
     """Double the size that the spec asks for."""
     size = str((seen.cluster["spec"].get("storage") or {}).get("size", "10Gi"))
     number = size.rstrip("KMGTPEkmi")
     return f"{(Decimal(number) * 2).normalize():f}{size[len(number) :]}"
 
 
-def certificates(seen: Seen) -> Iterator[Finding]:
+def certificates(seen: ObservedCluster) -> Iterator[Finding]:
     """Those that end within two weeks: by then the operator, or cert-manager, should have renewed them."""
     ends = {
-        pod: datetime.fromisoformat(one.certificate.expires_at) for pod, one in seen.answers.items() if one.certificate
+        pod: datetime.fromisoformat(one.certificate.expires_at) for pod, one in seen.statuses.items() if one.certificate
     }
     soon = {pod: end for pod, end in ends.items() if end - seen.now < SOON}
     if soon:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from oarlock_kubectl.doctor.finding import Finding, on
-from oarlock_kubectl.observed import Manifest, Seen, is_ready, why_absent
+from oarlock_kubectl.observed import Manifest, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
 from oarlock_operator.label_selectors import selects
 
@@ -16,7 +16,7 @@ SKEW_SECONDS = 30.0  # a Node renews its Lease every 10 s
 _IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 
 
-def pods(seen: Seen) -> Iterator[Finding]:
+def pods(seen: ObservedCluster) -> Iterator[Finding]:
     """Pods that do not run, each with Kubernetes' reason."""
     if "pods" in seen.denied:
         return
@@ -49,7 +49,7 @@ def pods(seen: Seen) -> Iterator[Finding]:
         yield Finding("PodNotRunning", f"{name} does not run.", why, (look,), "docs/runbook.md#progressing")
 
 
-def claims(seen: Seen) -> Iterator[Finding]:
+def claims(seen: ObservedCluster) -> Iterator[Finding]:
     """Volumes that are being deleted, or that nobody provides."""
     for claim in seen.claims:
         meta, phase = claim["metadata"], claim.get("status", {}).get("phase")
@@ -73,7 +73,7 @@ def claims(seen: Seen) -> Iterator[Finding]:
             )
 
 
-def drains(seen: Seen) -> Iterator[Finding]:
+def drains(seen: ObservedCluster) -> Iterator[Finding]:
     """`kubectl drain` evicts pods, and disruption budgets forbid that."""
     covering = [one for one in seen.budgets if any(_covers(one, pod) for pod in seen.pods)]
     if len(covering) > 1:
@@ -106,7 +106,7 @@ def _covers(budget: Manifest, pod: Manifest) -> bool:
     return selects(budget["spec"].get("selector"), pod["metadata"].get("labels") or {})
 
 
-def clocks(seen: Seen) -> Iterator[Finding]:
+def clocks(seen: ObservedCluster) -> Iterator[Finding]:
     """Nodes write their own time into their Leases every 10 seconds, as long as they are Ready."""
     used = {one["spec"].get("nodeName") for one in seen.pods}
     ready = {one["metadata"]["name"] for one in seen.around.nodes if is_ready(one)} & used

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from oarlock_kubectl.doctor.finding import Finding, raft
-from oarlock_kubectl.observed import Manifest, Seen, why_absent
+from oarlock_kubectl.observed import Manifest, ObservedCluster, why_absent
 from oarlock_operator import names
 
 VERSION_LABEL = "app.kubernetes.io/version"
@@ -15,7 +15,7 @@ LONG = timedelta(hours=1)
 _RUNBOOK = "docs/runbook.md#oarlockoperatorblind"
 
 
-def absent(seen: Seen) -> Iterator[Finding]:
+def absent(seen: ObservedCluster) -> Iterator[Finding]:
     """Nobody holds the cluster's Lease: there is no operator, it does not run, or it looks elsewhere."""
     if seen.managed:
         return
@@ -62,7 +62,7 @@ def _watches(deployment: Manifest) -> str:
     return ""
 
 
-def definition(seen: Seen) -> Iterator[Finding]:
+def definition(seen: ObservedCluster) -> Iterator[Finding]:
     """Kubernetes drops the fields that the installed definition does not know."""
     installed = _version(seen.around.definition)
     newest = max((one for one in seen.around.operators if one["kind"] == "Deployment"), key=_version, default=None)
@@ -91,7 +91,7 @@ def _version(one: Manifest | None) -> tuple[int, ...]:
     return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
 
 
-def paused(seen: Seen) -> Iterator[Finding]:
+def paused(seen: ObservedCluster) -> Iterator[Finding]:
     """For more than an hour: nothing is repaired meanwhile, and pauses are forgotten."""
     since = _since(seen.cluster)
     if seen.paused and since is not None and seen.now - since > LONG:

@@ -8,12 +8,12 @@ import shlex
 from collections.abc import Iterator
 
 from oarlock_kubectl.doctor.finding import on, raft
-from oarlock_kubectl.observed import Seen
+from oarlock_kubectl.observed import ObservedCluster
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition
 
 
-def remedies(seen: Seen, condition: Condition) -> tuple[str, ...]:
+def remedies(seen: ObservedCluster, condition: Condition) -> tuple[str, ...]:
     """Returns commands that show the cause, then commands that get out of it. There is always at least one."""
     return (*_looks(seen, condition), on(seen, f"describe raft/{seen.name}"), *_ways_out(seen, condition))
 
@@ -23,7 +23,7 @@ def _about(condition: Condition, *reasons: str) -> bool:
     return any(condition.reason == one or f" {one}: " in condition.message for one in reasons)
 
 
-def _looks(seen: Seen, condition: Condition) -> Iterator[str]:
+def _looks(seen: ObservedCluster, condition: Condition) -> Iterator[str]:
     if condition.reason == "ReconcileError" or "no lasting effect" in condition.message:
         found = [one["metadata"] for one in seen.around.operators if one["kind"] == "Deployment"]
         meta = found[0] if found else {"namespace": "oarlock-system", "name": "oarlock-operator"}
@@ -42,7 +42,7 @@ def _looks(seen: Seen, condition: Condition) -> Iterator[str]:
                 yield on(seen, f"describe pod {pod}")
 
 
-def _ways_out(seen: Seen, condition: Condition) -> Iterator[str]:
+def _ways_out(seen: ObservedCluster, condition: Condition) -> Iterator[str]:
     status = seen.status
     if _about(condition, "PodsRefused"):
         yield on(seen, f'annotate statefulset {seen.name} retried="$(date +%s)" --overwrite')
@@ -65,5 +65,5 @@ def _ways_out(seen: Seen, condition: Condition) -> Iterator[str]:
         yield on(seen, f"patch raft/{seen.name} --type=merge -p {patch}  # returns to the previous image")
 
 
-def _recovering(seen: Seen) -> bool:
+def _recovering(seen: ObservedCluster) -> bool:
     return seen.status.recovery is not None and not seen.status.recovery.outcome

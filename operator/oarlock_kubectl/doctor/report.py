@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator
 from oarlock_kubectl.doctor import copy_checks, dependent_checks, member_checks, object_checks, operator_checks
 from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import remedies
-from oarlock_kubectl.observed import Seen
+from oarlock_kubectl.observed import ObservedCluster
 from oarlock_operator.api.status import Condition
 
-Check = Callable[[Seen], Iterator[Finding]]
+Check = Callable[[ObservedCluster], Iterator[Finding]]
 
 CHECKS: tuple[Check, ...] = (
     copy_checks.duplicates,
@@ -58,7 +58,7 @@ TOLD_BY = {
 """Reasons of conditions that a finding explains better."""
 
 
-def examine(seen: Seen) -> list[Finding]:
+def examine(seen: ObservedCluster) -> list[Finding]:
     """Everything that is wrong, as far as it could be read."""
     if copy := list(copy_checks.copied(seen)):
         return [*copy, *(finding for check in WITHOUT_MEMBERS for finding in check(seen))]
@@ -67,12 +67,12 @@ def examine(seen: Seen) -> list[Finding]:
     return [*found, *(finding for check in OF_DEPENDENTS for finding in check(seen))]
 
 
-def _hibernates(seen: Seen) -> bool:
+def _hibernates(seen: ObservedCluster) -> bool:
     told = seen.condition("Available")
     return told is not None and told.reason == "Hibernated"
 
 
-def _conditions(seen: Seen, known: set[str]) -> Iterator[Finding]:
+def _conditions(seen: ObservedCluster, known: set[str]) -> Iterator[Finding]:
     """What the operator says is wrong, where no finding above has said it."""
     failed = any(one.type == "Progressing" and one.reason == "ReconcileError" for one in seen.status.conditions)
     for one in seen.status.conditions:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from oarlock.cli.output import CommandError, say
+from oarlock.cli.output import CommandError, print_note
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, Manifest
 
 CREATOR = "kubectl-create"
@@ -24,7 +24,7 @@ def clean_up(kubectl: Kubectl, name: str, uid: str) -> None:
                 kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=json", "-p", json.dumps(patch(cluster, uid)))
         except CommandError as e:
             if not left:
-                say(f"warning: spec.bootstrap was not removed ({e}). Remove it with: {by_hand(name)}")
+                print_note(f"warning: spec.bootstrap was not removed ({e}). Remove it with: {by_hand(name)}")
         else:
             return
 

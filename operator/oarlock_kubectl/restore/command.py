@@ -18,16 +18,16 @@ import typer
 
 from oarlock.cli.inputs import argument_text, stdin_is_terminal
 from oarlock.cli.options import OutputOption
-from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
+from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.stdio import printable
 from oarlock_kubectl import store_options
 from oarlock_kubectl.create_backup import order, wait
-from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, Manifest, lacking
-from oarlock_kubectl.listing_pod import Lister
+from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
-from oarlock_kubectl.recover import Follower
+from oarlock_kubectl.recover import RecoveryTracker
 from oarlock_kubectl.restore import cleanup
-from oarlock_kubectl.restore.source import Verified, from_location, from_record, from_store, try_manifest
+from oarlock_kubectl.restore.source import VerifiedBackup, from_location, from_record, from_store, try_manifest
 from oarlock_kubectl.restore.spec import manifest
 from oarlock_kubectl.store_options import located
 from oarlock_operator import names
@@ -94,7 +94,7 @@ def restore(
     if (latest and "://" not in source) or ((of or cluster_id) and not latest):
         raise CommandError("--latest needs a location in --from, and --of and --cluster-id need --latest", USAGE)
     kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
-    lister, backup = Lister(kubectl, end, image, overrides), None
+    lister, backup = ListingPod(kubectl, end, image, overrides), None
     identity = {"serviceAccountName": account} if account else {}
     if "://" in source:
         place = (
@@ -117,9 +117,9 @@ def restore(
     made, notes = manifest(name, wanted, like[0] if like else None, taken)
     part = f"the keys below {prefix} of " if prefix else ""
     for line in (f"{name} is restored from {part}{source if backup is None else backup.about}", *notes):
-        say(line)
+        print_note(line)
     if dry_run:
-        show(json.dumps(made, indent=2))
+        print_result(json.dumps(made, indent=2))
     else:
         _follow(kubectl, _make(kubectl, made, old, backup=backup, yes=yes, end=end), end, output)
 
@@ -129,9 +129,11 @@ def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> 
     name, uid = cluster["metadata"]["name"], cluster["metadata"]["uid"]
     before = Status.model_validate(cluster.get("status") or {}).restore
     try:
-        done = Follower(kubectl, name, uid, end).until(lambda status: _ended(status, before))
+        done = RecoveryTracker(kubectl, name, uid, end).until(lambda status: _ended(status, before))
     except (CommandError, KeyboardInterrupt):
-        say(f"if the restore finishes without this command, remove spec.bootstrap afterwards: {cleanup.by_hand(name)}")
+        print_note(
+            f"if the restore finishes without this command, remove spec.bootstrap afterwards: {cleanup.by_hand(name)}"
+        )
         raise
     told = done.restore
     if told is not None and told.reason == "RestoreFailed":
@@ -139,11 +141,11 @@ def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> 
     cleanup.clean_up(kubectl, name, uid)
     result = told.model_dump(include={"location", "keys", "revision"}) if told is not None else {}
     if told is not None and told.reason == "Restored":
-        say(f"{name} serves, with {told.keys} keys of the backup")
+        print_note(f"{name} serves, with {told.keys} keys of the backup")
     else:  # the number of keys is not known
         result |= {"keys": None, "revision": None}
-        say(f"{name} serves. {told.message if told is not None else ''}")
-    show_change("", {"name": name, "cluster_id": done.cluster_id, **result}, output)
+        print_note(f"{name} serves. {told.message if told is not None else ''}")
+    print_change("", {"name": name, "cluster_id": done.cluster_id, **result}, output)
 
 
 # -- what is asked for: pure -------------------------------------------------------------------------------------------
@@ -189,12 +191,12 @@ def _read(kubectl: Kubectl, *what: str) -> tuple[Manifest, ...]:
     """Raises CommandError, also where a right is missing."""
     found = kubectl.get(*what)
     if found.denied:
-        raise lacking(found.denied)
+        raise missing_permission(found.denied)
     return found.items
 
 
 def _make(
-    kubectl: Kubectl, made: Manifest, old: tuple[Manifest, ...], *, backup: Verified | None, yes: bool, end: float
+    kubectl: Kubectl, made: Manifest, old: tuple[Manifest, ...], *, backup: VerifiedBackup | None, yes: bool, end: float
 ) -> Manifest:
     """`backup`: None where there is no record that it is whole. Raises CommandError, and has then deleted nothing, or
     has said how to go on."""
@@ -222,7 +224,7 @@ def _make(
     backup.check()  # retention may have deleted it meanwhile
     with tempfile.NamedTemporaryFile("w", prefix=f"{name}-", suffix=".json", delete=False) as file:
         json.dump({**made, "metadata": made["metadata"] | where}, file, indent=1)
-    say(f"if this command breaks off before {name} is there again: kubectl create -f {file.name}")
+    print_note(f"if this command breaks off before {name} is there again: kubectl create -f {file.name}")
     if old:
         _keep_ca(kubectl, old[0])
         kubectl.change("delete", f"{CLUSTERS}/{name}", "--wait=false")
@@ -244,17 +246,17 @@ def _check_spec(name: str) -> None:
         raise CommandError(text, reason="broken_off")
 
 
-def _save(kubectl: Kubectl, old: Manifest, backup: Verified, end: float) -> None:
+def _save(kubectl: Kubectl, old: Manifest, backup: VerifiedBackup, end: float) -> None:
     """A cluster that serves has a backup before it goes, in the same place; one that does not cannot be waited for."""
     name, required = old["metadata"]["name"], old["spec"].get("finalBackup") == "Required"
     held = required and names.FINAL_FINALIZER in (old["metadata"].get("finalizers") or ())  # else nothing waits for it
     if _serves(old) and not held:
-        say(f"{name} serves, and is backed up before it goes")
+        print_note(f"{name} serves, and is backed up before it goes")
         asked = order(name, backup.taking["destination"])
         asked["spec"] |= backup.taking
         made = kubectl.create(asked)["metadata"]["name"]
         told = wait(lambda: kubectl.get(BACKUPS, made).items, made, end - time.monotonic())
-        say(f"{made} is stored at {told['location']}")
+        print_note(f"{made} is stored at {told['location']}")
     if required and not _serves(old):
         patch = json.dumps({"spec": {"finalBackup": "None"}})
         kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=merge", "-p", patch)
@@ -273,23 +275,25 @@ def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
         if all((one.get("status") or {}).get("observedGeneration") == one["metadata"]["generation"] for one in found):
             return
         time.sleep(PAUSE_SECONDS)
-    say(f"the operator does not reconcile {name}, so its CA is replaced: clients must load the new ca.crt")
+    print_note(f"the operator does not reconcile {name}, so its CA is replaced: clients must load the new ca.crt")
 
 
 def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bool) -> None:
     """Says what is in the way. Raises CommandError unless a person agrees that it goes."""
     for one in old:
         told = _available(one)
-        say(
+        print_note(
             printable(f"in the way: the RaftCluster {name}. {f'{told.reason}: {told.message}' if told else ''}".strip())
         )
         if not _serves(one):
-            say("it does not serve, so that no last backup can be taken. If it hibernates, let it resume first")
+            print_note("it does not serve, so that no last backup can be taken. If it hibernates, let it resume first")
         else:
-            say(f"stop your applications first: {name} is backed up, but writes after that backup starts are lost")
+            print_note(
+                f"stop your applications first: {name} is backed up, but writes after that backup starts are lost"
+            )
     if claims:
-        say(f"in the way: the volumes {', '.join(claims)}, with the data on them")
-    say(f"the backup was whole when it was taken; to be sure that it still is, restore it as {name}-copy first")
+        print_note(f"in the way: the volumes {', '.join(claims)}, with the data on them")
+    print_note(f"the backup was whole when it was taken; to be sure that it still is, restore it as {name}-copy first")
     if not ask:
         return
     if not stdin_is_terminal():
@@ -314,7 +318,7 @@ def _until_gone(kubectl: Kubectl, end: float, *what: str) -> None:
         now = next((one["message"] for one in conditions if one.get("reason") == "FinalBackup"), "")
         now = now or f"waiting until {', '.join(one['metadata']['name'] for one in left)} are gone"
         if now != said:
-            say(printable(now))
+            print_note(printable(now))
         said = now
         if time.monotonic() > end:
             raise CommandError(f"not done yet: {now}", UNKNOWN, reason="timeout")

@@ -9,34 +9,34 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from oarlock.cli.output import CommandError
-from oarlock_operator.backups.catalog import Entry
-from oarlock_operator.backups.job_protocol import Taken
+from oarlock_operator.backups.catalog import CatalogEntry
+from oarlock_operator.backups.job_protocol import BackupManifest
 
 MAX_NAMED = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class LatestBackup:
     directory: str
-    taken: Taken
+    taken: BackupManifest
     warnings: tuple[str, ...] = ()
 
 
-def origin(taken: Taken) -> str:
+def origin(taken: BackupManifest) -> str:
     """Returns `NAMESPACE/CLUSTER`, with `?` for a namespace that the manifest does not record."""
     return f"{taken.owned_by.namespace if taken.owned_by else '?'}/{taken.cluster}"
 
 
-def is_of(entry: Entry, wanted: str) -> bool:
+def is_of(entry: CatalogEntry, wanted: str) -> bool:
     """`wanted` is `CLUSTER` or `NAMESPACE/CLUSTER`. Without a manifest, only the directory names the cluster."""
     if entry.taken is None:
         return f"/{entry.directory}".split("/")[-2] == wanted.rpartition("/")[2]
     return wanted in (entry.taken.cluster, origin(entry.taken))
 
 
-def latest(entries: Sequence[Entry], wanted: str, namespace: str, cluster_id: str = "") -> Choice:
+def latest(entries: Sequence[CatalogEntry], wanted: str, namespace: str, cluster_id: str = "") -> LatestBackup:
     """`namespace` is the one into which the backup is restored. Raises CommandError."""
-    complete = [Choice(one.directory, one.taken) for one in entries if one.state == "Complete" and one.taken]
+    complete = [LatestBackup(one.directory, one.taken) for one in entries if one.state == "Complete" and one.taken]
     complete.sort(key=lambda one: (one.taken.taken_at, one.taken.index))
     ours = [one for one in complete if wanted in (one.taken.cluster, origin(one.taken))]
     if not ours:
@@ -51,10 +51,10 @@ def latest(entries: Sequence[Entry], wanted: str, namespace: str, cluster_id: st
     if doubt := _doubt(named):
         raise CommandError(f"{doubt}. Choose one: {_ids(named)}", reason="ambiguous")
     newest = named[-1]
-    return Choice(newest.directory, newest.taken, tuple(_warnings(newest, named, entries)))
+    return LatestBackup(newest.directory, newest.taken, tuple(_warnings(newest, named, entries)))
 
 
-def _doubt(backups: Sequence[Choice]) -> str:
+def _doubt(backups: Sequence[LatestBackup]) -> str:
     """A restore or a recovery also changes the cluster ID, but it continues at a higher revision."""
     newest = backups[-1].taken
     first = next(one.taken for one in backups if one.taken.cluster_id == newest.cluster_id)
@@ -69,7 +69,7 @@ def _doubt(backups: Sequence[Choice]) -> str:
     return ""
 
 
-def _warnings(newest: Choice, backups: Sequence[Choice], entries: Sequence[Entry]) -> list[str]:
+def _warnings(newest: LatestBackup, backups: Sequence[LatestBackup], entries: Sequence[CatalogEntry]) -> list[str]:
     taken, found = newest.taken, []
     if not taken.revision:
         found.append("this backup has revision 0, so the cluster may have been empty")
@@ -82,7 +82,7 @@ def _warnings(newest: Choice, backups: Sequence[Choice], entries: Sequence[Entry
     return found
 
 
-def _may_be_newer(entry: Entry, newest: Choice) -> bool:
+def _may_be_newer(entry: CatalogEntry, newest: LatestBackup) -> bool:
     ours = origin(newest.taken)
     if entry.taken is not None:
         return origin(entry.taken) in (ours, f"?/{newest.taken.cluster}") and (
@@ -92,19 +92,19 @@ def _may_be_newer(entry: Entry, newest: Choice) -> bool:
     return is_of(entry, ours) and entry.directory.rpartition("/")[2] > newest.directory.rpartition("/")[2]
 
 
-def _none(entries: Sequence[Entry], complete: Sequence[Choice], wanted: str) -> str:
+def _none(entries: Sequence[CatalogEntry], complete: Sequence[LatestBackup], wanted: str) -> str:
     text = f"the store has no complete backup of {wanted}"
     if broken := [one for one in entries if one.state != "Complete" and is_of(one, wanted)]:
         text += f" ({broken[-1].directory}: {broken[-1].problem})"
     return f"{text}. It has backups of other clusters: {_origins(complete)}" if complete else text
 
 
-def _origins(backups: Sequence[Choice]) -> str:
+def _origins(backups: Sequence[LatestBackup]) -> str:
     newest = {origin(one.taken): one.taken for one in backups}
     return _choices([f"--of {name} (last backup at {one.taken_at})" for name, one in newest.items()])
 
 
-def _ids(backups: Sequence[Choice]) -> str:
+def _ids(backups: Sequence[LatestBackup]) -> str:
     newest = {one.taken.cluster_id: one.taken for one in backups}.values()
     return _choices(
         [f"--cluster-id {one.cluster_id} (last backup at {one.taken_at}, revision {one.revision})" for one in newest]

@@ -6,30 +6,30 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from oarlock.cli.output import CommandError, say
+from oarlock.cli.output import CommandError, print_note
 from oarlock_kubectl import store_options
 from oarlock_kubectl.create_backup import taking
-from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, lacking
-from oarlock_kubectl.listing_pod import Lister
+from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.restore.latest_backup import latest, origin
-from oarlock_operator.backups.job_protocol import Taken
+from oarlock_operator.backups.job_protocol import BackupManifest
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
 """Errors of the lister that say nothing about the store. The operator may still be able to restore from it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Verified:
+class VerifiedBackup:
     """A backup that is known to be complete, from its RaftBackup or from its manifest."""
 
     about: str
     cluster: str  # the name of the cluster that was backed up
     taking: Manifest  # the fields of a RaftBackup's spec that store another backup beside it
     check: Callable[[], None]  # raises CommandError if the backup is gone by now
-    taken: Taken | None = None  # the manifest, if it was read
+    taken: BackupManifest | None = None  # the manifest, if it was read
 
 
-def from_record(lister: Lister, name: str) -> tuple[dict[str, Any], Verified]:
+def from_record(lister: ListingPod, name: str) -> tuple[dict[str, Any], VerifiedBackup]:
     """Returns the fields of `spec.bootstrap.restore`, and the backup. Raises CommandError."""
     kubectl = lister.kubectl
     backup = _record(kubectl, name)
@@ -43,35 +43,35 @@ def from_record(lister: Lister, name: str) -> tuple[dict[str, Any], Verified]:
 
     size = status.get("sizeBytes", 0) / 2**20
     about = f"{name}, taken at {status.get('startTime', 'an unknown time')}, {size:.1f} MiB"
-    return place, Verified(about, backup["spec"]["cluster"]["name"], taking(backup["spec"]), check)
+    return place, VerifiedBackup(about, backup["spec"]["cluster"]["name"], taking(backup["spec"]), check)
 
 
-def from_location(lister: Lister, location: str, place: Manifest) -> Verified | None:
+def from_location(lister: ListingPod, location: str, place: Manifest) -> VerifiedBackup | None:
     """Returns None if no pod can be run to read the manifest. Raises CommandError if there is no complete backup."""
     taken = try_manifest(lister, place)
     return None if taken is None else _verified(lister, location, place, taken)
 
 
 def from_store(
-    lister: Lister, location: str, store: Manifest, wanted: str, cluster_id: str
-) -> tuple[dict[str, Any], Verified]:
+    lister: ListingPod, location: str, store: Manifest, wanted: str, cluster_id: str
+) -> tuple[dict[str, Any], VerifiedBackup]:
     """Like `from_record`, for the latest backup of the cluster `wanted`."""
     listing = lister.list(store)
     choice = latest(listing.entries, wanted, listing.namespace, cluster_id)
     for warning in choice.warnings:
-        say(f"warning: {warning}")
+        print_note(f"warning: {warning}")
     location = store_options.below(location, choice.directory)
     place = {**store, **store_options.at(store, store_options.directory_of(location))}
     return place, _verified(lister, location, place, choice.taken)
 
 
-def try_manifest(lister: Lister, place: Manifest) -> Taken | None:
+def try_manifest(lister: ListingPod, place: Manifest) -> BackupManifest | None:
     try:
         return _manifest(lister, place)
     except CommandError as e:
         if e.reason not in NO_POD:
             raise
-        say(f"warning: the backup's manifest was not read: {e}")
+        print_note(f"warning: the backup's manifest was not read: {e}")
         return None
 
 
@@ -92,7 +92,7 @@ def stored(backup: Manifest) -> dict[str, Any]:
 def _record(kubectl: Kubectl, name: str) -> Manifest:
     found = kubectl.get(BACKUPS, name)
     if found.denied:
-        raise lacking(found.denied)
+        raise missing_permission(found.denied)
     if not found.items:
         text = (
             f"there is no RaftBackup {name} in this namespace: see kubectl get raftbackups, or list a store with "
@@ -102,7 +102,7 @@ def _record(kubectl: Kubectl, name: str) -> Manifest:
     return found.items[0]
 
 
-def _manifest(lister: Lister, place: Manifest) -> Taken:
+def _manifest(lister: ListingPod, place: Manifest) -> BackupManifest:
     entries = lister.list(place).entries
     entry = next((one for one in entries if not one.directory), None)
     if entry is None:
@@ -113,7 +113,7 @@ def _manifest(lister: Lister, place: Manifest) -> Taken:
     return entry.taken
 
 
-def _verified(lister: Lister, location: str, place: Mapping[str, Any], taken: Taken) -> Verified:
+def _verified(lister: ListingPod, location: str, place: Mapping[str, Any], taken: BackupManifest) -> VerifiedBackup:
     def check() -> None:
         if _manifest(lister, place).sha256 != taken.sha256:
             raise CommandError("the backup has been replaced meanwhile; nothing was deleted", reason="no_backup")
@@ -124,4 +124,6 @@ def _verified(lister: Lister, location: str, place: Mapping[str, Any], taken: Ta
         f"{location}, taken of {origin(taken)} at {taken.taken_at}, revision {taken.revision}, "
         f"{taken.size_bytes / 2**20:.1f} MiB"
     )
-    return Verified(about, taken.cluster, taking({**place, "destination": store_options.at(place, root)}), check, taken)
+    return VerifiedBackup(
+        about, taken.cluster, taking({**place, "destination": store_options.at(place, root)}), check, taken
+    )

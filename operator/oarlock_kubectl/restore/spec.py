@@ -7,7 +7,7 @@ from typing import Any
 
 from oarlock_kubectl.kubectl import Manifest
 from oarlock_operator import names
-from oarlock_operator.backups.job_protocol import Taken
+from oarlock_operator.backups.job_protocol import BackupManifest
 from oarlock_operator.backups.recorded_spec import FIELDS, recall
 
 NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNamespaces",)}
@@ -15,7 +15,7 @@ NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNames
 
 
 def manifest(
-    name: str, wanted: Mapping[str, Any], like: Manifest | None, taken: Taken | None
+    name: str, wanted: Mapping[str, Any], like: Manifest | None, taken: BackupManifest | None
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the RaftCluster and notes about it.
 

@@ -22,7 +22,7 @@ class ClusterName(Model):
     name: Annotated[str, Field(min_length=1, max_length=40, description="Name of the RaftCluster, in this namespace.")]
 
 
-class Taking(Model):
+class BackupOptions(Model):
     """How backups are taken: of one, and of each that a schedule makes."""
 
     cluster: ClusterName = Field(description="The RaftCluster that is backed up.")
@@ -51,7 +51,7 @@ class Taking(Model):
     ] = None
 
 
-class BackupSpec(Taking):
+class BackupSpec(BackupOptions):
     deletion_policy: Policy = Field(
         default="Retain",
         description="What happens to the stored backup when the RaftBackup is deleted.",
@@ -103,7 +103,7 @@ class BackupRetention(Model):
     ] = None
 
 
-class ScheduleSpec(Taking):
+class ScheduleSpec(BackupOptions):
     schedule: Annotated[
         str,
         Field(

@@ -20,14 +20,14 @@ _PART = r"[A-Za-z0-9_-][A-Za-z0-9._-]*"
 Folder = Annotated[str, Field(max_length=512, pattern=rf"^({_PART}(/{_PART})*/?)?$")]
 
 
-class ClaimPlace(Model):
+class ClaimDestination(Model):
     claim_name: Annotated[
         str, Field(min_length=1, max_length=253, description="Name of the PersistentVolumeClaim, in this namespace.")
     ]
     path: Annotated[Folder, Field(description="Directory on it.")] = ""
 
 
-class S3Place(Model):
+class S3Destination(Model):
     bucket: Annotated[str, Field(min_length=3, max_length=63, pattern=r"^[a-z0-9][a-z0-9.-]*$", description="Bucket.")]
     prefix: Annotated[Folder, Field(description="What the names of the objects begin with, as a directory.")] = ""
     endpoint: Annotated[
@@ -62,5 +62,5 @@ class S3Place(Model):
 
 
 class Destination(Model):
-    persistent_volume_claim: Annotated[ClaimPlace | None, Field(description="A volume.")] = None
-    s3: Annotated[S3Place | None, Field(description="Storage that speaks S3.")] = None
+    persistent_volume_claim: Annotated[ClaimDestination | None, Field(description="A volume.")] = None
+    s3: Annotated[S3Destination | None, Field(description="Storage that speaks S3.")] = None

@@ -9,7 +9,7 @@ from pydantic import Field
 from .base import Model
 from .status import MAP_BY_TYPE, Condition, ObservedGeneration
 
-MOST_PREFIXES, LONGEST_PREFIX = 32, 1536  # as members take them (`oarlock.wire.auth`)
+MAX_PREFIXES, LONGEST_PREFIX = 32, 1536  # as members take them (`oarlock.wire.auth`)
 
 Prefixes = tuple[Annotated[str, Field(max_length=LONGEST_PREFIX)], ...]
 
@@ -27,17 +27,17 @@ class UserSpec(Model):
     read: Annotated[
         Prefixes,
         Field(
-            max_length=MOST_PREFIXES,
+            max_length=MAX_PREFIXES,
             description="Keys that begin so may be read, listed and watched; `''` is all keys.",
         ),
     ] = ()
     write: Annotated[
         Prefixes,
-        Field(max_length=MOST_PREFIXES, description="Keys that begin so may be written, deleted, and locked."),
+        Field(max_length=MAX_PREFIXES, description="Keys that begin so may be written, deleted, and locked."),
     ] = ()
     lock: Annotated[
         Prefixes,
-        Field(max_length=MOST_PREFIXES, description="Locks and elections whose names begin so may be taken."),
+        Field(max_length=MAX_PREFIXES, description="Locks and elections whose names begin so may be taken."),
     ] = ()
     call: Annotated[
         tuple[Annotated[str, Field(min_length=1, max_length=128)], ...],

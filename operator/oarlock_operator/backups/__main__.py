@@ -18,30 +18,30 @@ import httpx
 import structlog
 
 from .. import logs, names
-from ..admin_client import MemberError, Members
+from ..admin_client import MemberClient, MemberError
 from ..state.observed import Endpoint
 from . import catalog
-from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order, Outcome, Progress
+from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder, JobOutcome, JobProgress
 from .worker import listing
 from .worker.run_backup import take
 from .worker.run_restore import restore
-from .worker.stored_backups import Failed, delete, find
+from .worker.stored_backups import AttemptFailed, delete, find
 from .worker.stores import StoreError, store
 
 log = structlog.get_logger(__name__)
 
 LAST_WORDS = "/dev/termination-log"
-MOST_WORDS = 1500  # characters; Kubernetes keeps 4096 bytes of all
+MAX_WORDS = 1500  # characters; Kubernetes keeps 4096 bytes of all
 
 
-class Speaker:
+class ProgressServer:
     """Answers whoever connects with how far the backup is."""
 
     def __init__(self) -> None:
-        self._progress = Progress()
+        self._progress = JobProgress()
 
     def note(self, sent: int, size: int) -> None:
-        self._progress = Progress(transferred_bytes=sent, size_bytes=size)
+        self._progress = JobProgress(transferred_bytes=sent, size_bytes=size)
 
     async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         body = self._progress.model_dump_json().encode()
@@ -57,39 +57,43 @@ class Speaker:
             writer.close()
 
 
-async def carry_out(order: Order, environment: Mapping[str, str], members: Members, speaker: Speaker) -> Outcome:
+async def carry_out(
+    order: JobOrder, environment: Mapping[str, str], members: MemberClient, speaker: ProgressServer
+) -> JobOutcome:
     """Never raises for what can go wrong with members and stores."""
     location = ""
     if order.namespace and environment.get(NAMESPACE_VARIABLE, order.namespace) != order.namespace:
-        return Outcome(reason="Copied", message=f"this Job is a copy of one in {order.namespace}, so it does nothing")
+        return JobOutcome(
+            reason="Copied", message=f"this Job is a copy of one in {order.namespace}, so it does nothing"
+        )
     try:
         kept = store(order.destination, order.directory, environment)
         location = kept.location
         if order.action == "delete":
             await delete(order, kept)
-            return Outcome(location=location)
+            return JobOutcome(location=location)
         if order.action == "find":
             return await find(order, kept)
         if order.action == "list":
             for line in catalog.encode(await listing.entries(kept)):
                 print(line, flush=True)
-            return Outcome(location=location)
+            return JobOutcome(location=location)
         token, authorities = _secret("token").strip(), _secret("ca.crt")
         endpoints = [
             Endpoint(one.host, token, one.host if one.tls else "", authorities if one.tls else "")
             for one in order.members
         ]
         if order.action == "restore":
-            return Outcome(location=location, restored=await restore(order, endpoints[0], members, kept))
+            return JobOutcome(location=location, restored=await restore(order, endpoints[0], members, kept))
         taken = await take(order, endpoints, members, kept, lambda: datetime.now(UTC), speaker.note)
-        return Outcome(location=location, taken=taken)
-    except Failed as error:
+        return JobOutcome(location=location, taken=taken)
+    except AttemptFailed as error:
         reason, why = error.reason, str(error)
     except MemberError as error:
         reason, why = "MemberFailed", str(error)
     except StoreError as error:
         reason, why = "StorageFailed", str(error)
-    return Outcome(location=location, reason=reason, message=why[:MOST_WORDS])
+    return JobOutcome(location=location, reason=reason, message=why[:MAX_WORDS])
 
 
 def _secret(name: str) -> str:
@@ -98,17 +102,17 @@ def _secret(name: str) -> str:
 
 
 async def main() -> int:
-    order = Order.model_validate_json(os.environ[ORDER_VARIABLE])
+    order = JobOrder.model_validate_json(os.environ[ORDER_VARIABLE])
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    speaker, members = Speaker(), Members(httpx.AsyncClient(trust_env=False))
+    speaker, members = ProgressServer(), MemberClient(httpx.AsyncClient(trust_env=False))
     server = await asyncio.start_server(speaker.answer, None, names.PROGRESS_PORT)
     try:
         log.info("backup_job_started", action=order.action, backup=order.backup)
         outcome = await carry_out(order, os.environ, members, speaker)
     except asyncio.CancelledError:
-        outcome = Outcome(reason="Ended", message="the Job was ended")
+        outcome = JobOutcome(reason="Ended", message="the Job was ended")
     finally:
         server.close()
         await members.close()

@@ -12,32 +12,32 @@ from typing import Literal
 
 from pydantic import BaseModel
 
-from .job_protocol import Taken
+from .job_protocol import BackupManifest
 
 MARK = "oarlock-catalog "
 LINE_CHARACTERS = 4000  # below the size up to which a write to a pipe is atomic
 
 
-class Entry(BaseModel, frozen=True):
+class CatalogEntry(BaseModel, frozen=True):
     """One backup's directory. Complete means that the manifest is valid, and that the snapshot has the right size."""
 
     directory: str  # relative to the listed location
     state: Literal["Complete", "Incomplete", "Damaged", "Unreadable"]
     problem: str = ""
-    taken: Taken | None = None
+    taken: BackupManifest | None = None
 
 
-def encode(entries: Iterable[Entry]) -> list[str]:
+def encode(entries: Iterable[CatalogEntry]) -> list[str]:
     packer = zlib.compressobj()
     parts = [packer.compress(one.model_dump_json(exclude_defaults=True).encode() + b"\n") for one in entries]
     text = base64.b64encode(b"".join(parts) + packer.flush()).decode()
     return [MARK + text[start : start + LINE_CHARACTERS] for start in range(0, len(text), LINE_CHARACTERS)]
 
 
-def decode(log: str) -> list[Entry]:
+def decode(log: str) -> list[CatalogEntry]:
     """Ignores the log's other lines. Raises ValueError if any part of the list is missing."""
     text = "".join(line.removeprefix(MARK) for line in log.splitlines() if line.startswith(MARK))
     try:
-        return [Entry.model_validate_json(line) for line in zlib.decompress(base64.b64decode(text)).splitlines()]
+        return [CatalogEntry.model_validate_json(line) for line in zlib.decompress(base64.b64decode(text)).splitlines()]
     except zlib.error as error:
         raise ValueError(str(error)) from None

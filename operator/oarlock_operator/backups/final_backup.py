@@ -20,8 +20,8 @@ from ..api.status import FinalBackupStatus
 from ..resources import pvc
 from ..resources.common import owned
 from ..state.observed import Cluster, Manifest
-from .observed import Backup, Ending, View, beginning, moment
-from .plan import Create, Step
+from .observed import Backup, DeletingCluster, ObservedBackups, beginning, moment
+from .plan import BackupStep, Create
 
 FIRST_WAIT, LONGEST_WAIT = timedelta(minutes=10), timedelta(hours=6)  # after a failure; it doubles with each
 
@@ -56,14 +56,14 @@ class Drop:
     backup: Backup
 
 
-FinalStep = Step | Drop | HoldCluster | OwnClaim | LetGo
+FinalStep = BackupStep | Drop | HoldCluster | OwnClaim | LetGo
 
 
 def held(cluster: Cluster) -> bool:
     return names.FINAL_FINALIZER in cluster.finalizers
 
 
-def step(view: View, cluster: Cluster, now: datetime) -> FinalStep | None:
+def step(view: ObservedBackups, cluster: Cluster, now: datetime) -> FinalStep | None:
     wanted = cluster.spec.last_backup_to is not None
     if not cluster.deleting:
         if cluster.paused or wanted == held(cluster):
@@ -83,7 +83,7 @@ def step(view: View, cluster: Cluster, now: datetime) -> FinalStep | None:
     return _outdated(made, cluster) or _take(made, cluster, now)
 
 
-def status(view: View, cluster: Cluster) -> FinalBackupStatus | None:
+def status(view: ObservedBackups, cluster: Cluster) -> FinalBackupStatus | None:
     """None where nothing is waited for."""
     if not cluster.deleting or not held(cluster) or cluster.spec.last_backup_to is None:
         return None
@@ -115,7 +115,7 @@ def status(view: View, cluster: Cluster) -> FinalBackupStatus | None:
     )
 
 
-def _made(view: View, cluster: Cluster) -> list[Backup]:
+def _made(view: ObservedBackups, cluster: Cluster) -> list[Backup]:
     """In the order in which they were begun."""
     mine = [one for one in view.backups if one.last_of == cluster.uid and not one.deleting]
     return sorted(mine, key=lambda one: (one.created, one.name))
@@ -125,7 +125,7 @@ def _verified(made: list[Backup]) -> bool:
     return any(one.succeeded for one in made)
 
 
-def _empty(cluster: Cluster, ending: Ending) -> bool:
+def _empty(cluster: Cluster, ending: DeletingCluster) -> bool:
     """Was there never anything in it? Nobody was chosen to begin, or the backup that it was to begin with is not in."""
     if any(volume.member and not volume.terminating for volume in ending.volumes):
         return False  # The RaftCluster was re-created without its status, and has not adopted its volumes yet.
@@ -138,7 +138,7 @@ def _give_up(made: list[Backup]) -> Drop | None:
     return next((Drop(one) for one in made if one.succeeded is None), None)
 
 
-def _owners(view: View, cluster: Cluster, manager: str) -> Iterator[OwnClaim]:
+def _owners(view: ObservedBackups, cluster: Cluster, manager: str) -> Iterator[OwnClaim]:
     """Of claims that have an owner and shall have none, or the other way round."""
     goes = cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
     for volume in view.endings[cluster.name].volumes:
@@ -166,7 +166,7 @@ def _outdated(made: list[Backup], cluster: Cluster) -> Drop | None:
     return next((Drop(one) for one in stalled if one.spec.model_copy(update={"job": None}) != wanted), None)
 
 
-def _take(made: list[Backup], cluster: Cluster, now: datetime) -> Step | None:
+def _take(made: list[Backup], cluster: Cluster, now: datetime) -> BackupStep | None:
     if any(one.succeeded is None for one in made) or (made and now < _next(made)):
         return None
     return Create(order(cluster, made[-1].uid if made else ""))

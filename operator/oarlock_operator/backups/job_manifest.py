@@ -19,8 +19,8 @@ from ..api.job import JobSettings
 from ..resources.admin_secret import TOKEN
 from ..state.observed import Cluster
 from .job_mounts import of_store
-from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, Order
-from .observed import Backup, View
+from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder
+from .observed import Backup, ObservedBackups
 
 USER = 65532
 CONTAINER = "backup"
@@ -37,7 +37,7 @@ AS_MEMBERS = {
 }
 
 
-def job(view: View, backup: Backup, order: Order, image: str) -> dict[str, Any]:
+def job(view: ObservedBackups, backup: Backup, order: JobOrder, image: str) -> dict[str, Any]:
     """Returns the Job that takes, finds or deletes a backup."""
     spec = backup.spec
     made = _job(order, image, spec.service_account_name)
@@ -57,7 +57,7 @@ def job(view: View, backup: Backup, order: Order, image: str) -> dict[str, Any]:
     return made
 
 
-def restore_job(cluster: Cluster, order: Order, image: str, account: str | None) -> dict[str, Any]:
+def restore_job(cluster: Cluster, order: JobOrder, image: str, account: str | None) -> dict[str, Any]:
     """That begins a cluster with a backup."""
     made = _job(order, image, account)
     made["metadata"] |= {
@@ -70,7 +70,7 @@ def restore_job(cluster: Cluster, order: Order, image: str, account: str | None)
     return made
 
 
-def inherited(view: View, backup: Backup) -> JobSettings:
+def inherited(view: ObservedBackups, backup: Backup) -> JobSettings:
     """Returns the settings of the backup's cluster and schedule. The remembered ones stand in for one that is gone."""
     cluster = view.clusters.get(backup.spec.cluster.name)
     schedule = next((one for one in view.schedules if one.name == backup.schedule), None)
@@ -109,7 +109,7 @@ def _settle(made: dict[str, Any], asked: dict[str, Any]) -> None:
     made["metadata"]["annotations"] = {names.JOB_ANNOTATION: digest}
 
 
-def _job(order: Order, image: str, account: str | None) -> dict[str, Any]:
+def _job(order: JobOrder, image: str, account: str | None) -> dict[str, Any]:
     labels = {
         "app.kubernetes.io/name": "oarlock-backup",
         "app.kubernetes.io/managed-by": names.MANAGER,
@@ -155,7 +155,7 @@ def _job(order: Order, image: str, account: str | None) -> dict[str, Any]:
     }
 
 
-def _files(order: Order) -> tuple[list[Any], list[Any], list[Any]]:
+def _files(order: JobOrder) -> tuple[list[Any], list[Any], list[Any]]:
     """Volumes, where they are mounted, and environment."""
     destination, cluster = order.destination, order.cluster
     volumes: list[dict[str, Any]] = [{"name": "tmp", "emptyDir": {}}]

@@ -32,14 +32,14 @@ class _Value(BaseModel):
     model_config = ConfigDict(extra="ignore", frozen=True)
 
 
-class Address(_Value):
+class MemberAddress(_Value):
     """Of a member. `tls`: port 2380 speaks it."""
 
     host: str
     tls: bool = False
 
 
-class Beginning(_Value):
+class BootstrapParameters(_Value):
     """Of a cluster with a backup. The same request gets the same answer."""
 
     node_id: str  # of the seed: another disk is not to be touched
@@ -50,7 +50,7 @@ class Beginning(_Value):
     keep_tokens: bool = False
 
 
-class Restored(_Value):
+class RestoreResult(_Value):
     """As the member that began with it says; its keys and their hash are those of the backup."""
 
     revision: int
@@ -58,7 +58,7 @@ class Restored(_Value):
     content_hash: str
 
 
-class Owner(_Value):
+class BackupOwner(_Value):
     """The RaftBackup that a stored backup belongs to. It has no uid, so a re-created RaftBackup is the same owner."""
 
     namespace: str
@@ -69,13 +69,13 @@ class Owner(_Value):
         return f"the RaftBackup {self.namespace}/{self.backup} of the cluster {self.cluster}"
 
 
-def _owner(recorded: Owner | None, backup: str, cluster: str) -> Owner | None:
+def _owner(recorded: BackupOwner | None, backup: str, cluster: str) -> BackupOwner | None:
     """Earlier releases recorded no owner, but they did record the RaftBackup as `namespace/name`."""
     namespace, _, name = backup.partition("/")
-    return recorded or (Owner(namespace=namespace, cluster=cluster, backup=name) if name else None)
+    return recorded or (BackupOwner(namespace=namespace, cluster=cluster, backup=name) if name else None)
 
 
-class Order(_Value):
+class JobOrder(_Value):
     """`find` changes nothing. It looks up the backup in `directory`, whoever owns it, or without a directory the newest
     backup of `owner`. It needs no members, and no Secret of the cluster. Neither does `list`, which prints
     every backup below the destination (catalog.py)."""
@@ -86,23 +86,23 @@ class Order(_Value):
     cluster: str
     destination: Destination
     directory: str = ""  # of this backup alone, below what the destination names
-    members: tuple[Address, ...] = ()  # to restore: the seed
-    beginning: Beginning | None = None
+    members: tuple[MemberAddress, ...] = ()  # to restore: the seed
+    beginning: BootstrapParameters | None = None
     # Backup tools restore Jobs too. These two fields keep such a Job from working for the original namespace, and from
     # taking an old backup of a new cluster.
     namespace: str = ""
     cluster_id: str = ""
     kubernetes: str | None = None  # identifies the owner's Kubernetes cluster; it is written into the manifest
     any_namespace: bool = False  # to find: use another namespace's backup of this name if the owner has none
-    owner: Owner | None = None
+    owner: BackupOwner | None = None
     spec: dict[str, Any] | None = None  # for the manifest: see recorded_spec.py
 
     @property
-    def owned_by(self) -> Owner | None:
+    def owned_by(self) -> BackupOwner | None:
         return _owner(self.owner, self.backup, self.cluster)
 
 
-class Taken(_Value):
+class BackupManifest(_Value):
     """The manifest of a stored backup. It is written last: without it there is no backup."""
 
     format: int = 1
@@ -120,27 +120,27 @@ class Taken(_Value):
     source: str
     taken_at: str
     kubernetes: str | None = None
-    owner: Owner | None = None  # read it through `owned_by`
+    owner: BackupOwner | None = None  # read it through `owned_by`
     spec: dict[str, Any] | None = None  # see recorded_spec.py; earlier releases recorded none
     access_rights: bool | None = None  # whether clients needed a token
 
     @property
-    def owned_by(self) -> Owner | None:
+    def owned_by(self) -> BackupOwner | None:
         return _owner(self.owner, self.backup, self.cluster)
 
 
-class Outcome(_Value):
+class JobOutcome(_Value):
     """The last words of a Job's pod."""
 
     location: str = ""
-    taken: Taken | None = None
+    taken: BackupManifest | None = None
     directory: str = ""  # of the backup that `find` found, below the destination
     not_found: bool = False  # `find` read the store, and the backup is not there; the Job succeeds
-    restored: Restored | None = None
+    restored: RestoreResult | None = None
     reason: str = ""  # one word; empty where it did what it was told
     message: str = ""
 
 
-class Progress(_Value):
+class JobProgress(_Value):
     transferred_bytes: int = 0
     size_bytes: int = 0

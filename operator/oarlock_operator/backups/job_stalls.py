@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
-from ..status.conditions import Judgement
-from .observed import Job, View
+from ..status.conditions import ConditionValue
+from .observed import Job, ObservedBackups
 
 
-def stall(view: View, name: str, job: Job | None) -> Judgement | None:
+def stall(view: ObservedBackups, name: str, job: Job | None) -> ConditionValue | None:
     """Returns the condition Stalled for the Job of this name, or None. `job` is None if it does not exist yet."""
-    say = partial(Judgement, "Stalled")
+    say = partial(ConditionValue, "Stalled")
     if job is None:
         why = view.rejections.get(f"Job/{name}")
         return say(True, "JobRefused", f"Kubernetes refuses the Job {name}: {why.rstrip('.')}.") if why else None

@@ -14,7 +14,7 @@ from pydantic import ValidationError
 
 from ..controller import observe
 from .job_manifest import CONTAINER
-from .job_protocol import Outcome, Progress
+from .job_protocol import JobOutcome, JobProgress
 from .observed import Job, Manifest, moment
 
 SLOW_START = timedelta(minutes=1)
@@ -42,7 +42,7 @@ def job(
     raw: Manifest,
     pods: Sequence[Manifest],
     events: Sequence[Manifest],
-    progress: Mapping[str, Progress | None],
+    progress: Mapping[str, JobProgress | None],
     now: datetime,
 ) -> Job:
     """`pods` are the Job's own, the newest last. `events` are those of the object that `explained_by` names."""
@@ -76,17 +76,17 @@ def job(
     )
 
 
-def last_words(pod: Manifest) -> Outcome | None:
+def last_words(pod: Manifest) -> JobOutcome | None:
     """Returns the program's result, or what Kubernetes reports about a program that could not write one."""
     ended = _state(pod).get("terminated")
     if ended is None:
         return None
     try:
-        return Outcome.model_validate_json(ended.get("message") or "")
+        return JobOutcome.model_validate_json(ended.get("message") or "")
     except ValidationError:
         if ended.get("exitCode") == 0:
             return None
-        return Outcome(reason="Killed", message=f"its pod ended with {observe.exit_of(ended)}")
+        return JobOutcome(reason="Killed", message=f"its pod ended with {observe.exit_of(ended)}")
 
 
 def _end(raw: Manifest) -> Manifest | None:

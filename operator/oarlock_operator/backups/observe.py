@@ -20,24 +20,24 @@ from ..resources.common import owned
 from ..state.observed import Cluster
 from ..state.tls_stage import of_template
 from . import final_backup, job_states, observed, restore_plan
-from .job_protocol import Progress
-from .observed import Ending, Job, Manifest, View
+from .job_protocol import JobProgress
+from .observed import DeletingCluster, Job, Manifest, ObservedBackups
 
 log = structlog.get_logger(__name__)
 
 PROGRESS_SECONDS = 2.0
 ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
-Ask = Callable[[str], Awaitable[Progress | None]]
+Ask = Callable[[str], Awaitable[JobProgress | None]]
 _Read = TypeVar("_Read")
 
 
-async def look(kube: Kube, namespace: str, ask: Ask, now: datetime, *, with_jobs: bool) -> View:
+async def observe_backups(kube: Kube, namespace: str, ask: Ask, now: datetime, *, with_jobs: bool) -> ObservedBackups:
     """Reads Jobs and pods only if something is in progress, or if `with_jobs` asks for them. Raises KubeError."""
     backups = _understood(await _listed(kube, names.BACKUP_KIND, namespace), observed.backup)
     schedules = _understood(await _listed(kube, names.SCHEDULE_KIND, namespace), observed.schedule)
     listed = await kube.list(names.API_VERSION, names.KIND, namespace)
     clusters = {one.name: one for one in _understood(listed, observe.cluster)}
-    seen = View(
+    seen = ObservedBackups(
         tuple(backups),
         tuple(schedules),
         clusters=clusters,
@@ -75,7 +75,7 @@ async def _job(kube: Kube, raw: Manifest, pods: list[Manifest], ask: Ask, now: d
     if names.BACKUP_OF_LABEL not in _labels(raw):  # Only the name of an application's Job matters.
         return Job(manifest=raw, owner="")
     mine = job_states.pods_of(raw, pods)
-    progress: dict[str, Progress | None] = {}
+    progress: dict[str, JobProgress | None] = {}
     for pod in mine:
         if raw["metadata"]["name"].endswith("-take") and pod.get("status", {}).get("phase") == "Running":
             progress[pod["metadata"]["uid"]] = await ask(pod["status"].get("podIP", ""))
@@ -85,21 +85,21 @@ async def _job(kube: Kube, raw: Manifest, pods: list[Manifest], ask: Ask, now: d
     return job_states.job(raw, mine, events, progress, now)
 
 
-async def _ending(kube: Kube, cluster: Cluster, pods: Iterable[Manifest]) -> Ending:
+async def _ending(kube: Kube, cluster: Cluster, pods: Iterable[Manifest]) -> DeletingCluster:
     live = await kube.get("apps/v1", "StatefulSet", cluster.namespace, cluster.name)
     listed = await kube.list("v1", "PersistentVolumeClaim", cluster.namespace)
     run = any(
         _labels(pod).get(names.CLUSTER_LABEL) == cluster.name and "deletionTimestamp" not in pod["metadata"]
         for pod in pods
     )
-    return Ending(
+    return DeletingCluster(
         orphaned="orphan" in cluster.finalizers or (live is not None and not owned(live, cluster)),
         pods=run or (live is not None and "deletionTimestamp" not in live["metadata"]),
         volumes=tuple(filter(None, (observe.volume(cluster.name, one) for one in listed))),
     )
 
 
-async def ask_over_http(client: httpx.AsyncClient, ip: str) -> Progress | None:
+async def ask_over_http(client: httpx.AsyncClient, ip: str) -> JobProgress | None:
     """A network policy may forbid it: then only the number of bytes is missing."""
     if not ip:
         return None
@@ -107,7 +107,7 @@ async def ask_over_http(client: httpx.AsyncClient, ip: str) -> Progress | None:
     try:
         async with asyncio.timeout(PROGRESS_SECONDS):
             answer = await client.get(f"http://{host}:{names.PROGRESS_PORT}/")
-        return Progress.model_validate_json(answer.content)
+        return JobProgress.model_validate_json(answer.content)
     except (httpx.HTTPError, TimeoutError, ValidationError):
         return None
 

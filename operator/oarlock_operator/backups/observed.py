@@ -15,7 +15,7 @@ from ..api.job import JobSettings
 from ..api.spec import Restore
 from ..state.observed import Cluster, Volume
 from ..state.tls_stage import TlsStage
-from .job_protocol import Outcome, Progress
+from .job_protocol import JobOutcome, JobProgress
 from .schedules import expression
 
 Manifest = dict[str, Any]
@@ -23,7 +23,7 @@ VELERO_LABEL = "velero.io/restore-name"  # Velero sets it on every object that i
 _Model = TypeVar("_Model", bound=BaseModel)
 
 
-class Record(BaseModel):
+class BackupRecord(BaseModel):
     """Where a RaftBackup's backup is stored, and who owns it. It is an annotation, because backup tools keep those."""
 
     model_config = ConfigDict(extra="ignore", frozen=True)
@@ -54,7 +54,7 @@ class Backup:
     expired: bool = False
     last_of: str = ""  # uid of the RaftCluster that goes once it is verified
     annotations: Mapping[str, str] = field(default_factory=dict)
-    record: Record | None = None  # as it is stored; `records.record` says what it should be
+    record: BackupRecord | None = None  # as it is stored; `records.record` says what it should be
     remembered: JobSettings | None = None  # of its cluster and schedule, which may be gone
     restored: bool = False  # a backup tool has marked it
 
@@ -108,8 +108,8 @@ class Job:
     ended: str = ""
     why: str = ""
     waits: str = ""
-    outcome: Outcome | None = None  # the last words of its newest pod that had any
-    progress: Progress | None = None
+    outcome: JobOutcome | None = None  # the last words of its newest pod that had any
+    progress: JobProgress | None = None
     deleting: bool = False
     slow: bool = False  # its pod has been waiting for longer than a normal start takes
     refused: str = ""  # why Kubernetes does not create its pod
@@ -132,7 +132,7 @@ class Job:
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class DeletingCluster:
     """What is left of a RaftCluster that is being deleted, and held."""
 
     orphaned: bool  # its children are to stay
@@ -141,19 +141,19 @@ class Ending:
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class ObservedBackups:
     backups: tuple[Backup, ...] = ()
     schedules: tuple[Schedule, ...] = ()
     jobs: Mapping[str, Job] = field(default_factory=dict)  # by name
     clusters: Mapping[str, Cluster] = field(default_factory=dict)
     members: Mapping[str, tuple[tuple[str, TlsStage], ...]] = field(default_factory=dict)  # pods by cluster
-    endings: Mapping[str, Ending] = field(default_factory=dict)  # by cluster
+    endings: Mapping[str, DeletingCluster] = field(default_factory=dict)  # by cluster
     cluster_created: Mapping[str, datetime] = field(default_factory=dict)
     kubernetes: str = ""  # identifies this Kubernetes cluster
     rejections: Mapping[str, str] = field(default_factory=dict)  # the API server's message, by Kind/name
 
 
-def job_of(view: View, backup: Backup, action: str) -> Job | None:
+def job_of(view: ObservedBackups, backup: Backup, action: str) -> Job | None:
     """Its own, and not that of an earlier RaftBackup of this name."""
     found = view.jobs.get(names.backup_job(backup.name, action))
     return found if found is not None and found.owner == backup.uid else None
@@ -195,7 +195,7 @@ def backup(raw: Manifest) -> Backup:
     """Raises ValidationError for one that this version does not understand."""
     meta = raw["metadata"]
     annotations = meta.get("annotations") or {}
-    record = _parsed(Record, annotations.get(names.RECORD_ANNOTATION))
+    record = _parsed(BackupRecord, annotations.get(names.RECORD_ANNOTATION))
     return Backup(
         namespace=meta["namespace"],
         name=meta["name"],

@@ -16,13 +16,13 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias
 
 from .. import names
-from ..api.backup import BackupSpec, Taking
+from ..api.backup import BackupOptions, BackupSpec
 from ..state.tls_stage import TlsStage
 from . import recorded_spec, records
 from .job_manifest import KEPT_SECONDS, job
-from .job_protocol import NOT_OWNER, Address, Order, Owner, location
-from .observed import Backup, Job, Manifest, Schedule, View, beginning, job_of, moment, stamp, unavailable
-from .schedules import Made, expired, missed, mistake
+from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, location
+from .observed import Backup, Job, Manifest, ObservedBackups, Schedule, beginning, job_of, moment, stamp, unavailable
+from .schedules import ScheduledBackup, expired, missed, schedule_error
 
 CONCURRENT_JOBS = 3
 """Limits the Jobs that find or delete backups in one destination. A restored namespace may have thousands."""
@@ -30,7 +30,7 @@ CLEANUP_SECONDS = 120
 """Deadline of the single attempt to delete the files that a failed backup may have left."""
 OUTAGE = ("NoMember", "NoLeader", "MemberFailed")
 
-Action: TypeAlias = Literal["take", "find", "delete"]
+JobAction: TypeAlias = Literal["take", "find", "delete"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,10 +78,10 @@ class Expire:
     why: str
 
 
-Step: TypeAlias = Create | EndJob | EndPod | Annotate | Hold | Release | Expire
+BackupStep: TypeAlias = Create | EndJob | EndPod | Annotate | Hold | Release | Expire
 
 
-def of_backup(view: View, backup: Backup, image: str, *, queued: bool = False) -> Step | None:
+def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bool = False) -> BackupStep | None:
     """`queued`: it is in the result of `queue`."""
     if backup.deleting:
         return _removal(view, backup, image, queued=queued)
@@ -106,14 +106,14 @@ def possible(backup: Backup) -> bool:
     return re.fullmatch("[a-z]([-a-z0-9]*[a-z0-9])?", backup.spec.cluster.name) is not None
 
 
-def interrupted(view: View, backup: Backup, taking: Job) -> bool:
+def interrupted(view: ObservedBackups, backup: Backup, taking: Job) -> bool:
     """Returns True if the Job failed because its cluster is down. The backup then waits, and gets a new Job later."""
     cluster = view.clusters.get(backup.spec.cluster.name)
     failed = taking.ended != "Complete" and taking.outcome is not None and taking.outcome.reason in OUTAGE
     return failed and cluster is not None and bool(unavailable(cluster))
 
 
-def run(view: View, wanted: Manifest) -> Step | None:
+def run(view: ObservedBackups, wanted: Manifest) -> BackupStep | None:
     """Creates the Job, or replaces it if it has not started and its settings have changed."""
     meta = wanted["metadata"]
     there = view.jobs.get(meta["name"])
@@ -126,7 +126,7 @@ def run(view: View, wanted: Manifest) -> Step | None:
     return EndJob(there) if changed and (there.refused or there.waits) else None
 
 
-def queue(view: View) -> set[str]:
+def queue(view: ObservedBackups) -> set[str]:
     """Returns the uids of the RaftBackups that must wait before they get a Job. The newest go first."""
     running: Counter[str] = Counter()
     waiting = []
@@ -144,7 +144,7 @@ def queue(view: View) -> set[str]:
     return later
 
 
-def leftovers(view: View, now: datetime) -> Iterator[Step]:
+def leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:
     """Removes Jobs that a backup tool has restored, and Jobs and pods that only a sidecar keeps running."""
     backups = {one.name for one in view.backups}
     restores = {names.restore_job(name) for name in view.clusters}
@@ -160,7 +160,7 @@ def leftovers(view: View, now: datetime) -> Iterator[Step]:
             yield EndJob(one)
 
 
-def _recorded(view: View, finished: Job) -> bool:
+def _recorded(view: ObservedBackups, finished: Job) -> bool:
     """Returns True if the Job's owner holds its result. Its pod should then free its quota and the backups' volume."""
     for backup in view.backups:
         if backup.uid == finished.owner and not backup.deleting:
@@ -170,12 +170,12 @@ def _recorded(view: View, finished: Job) -> bool:
     return any(one is not None and one.reason == "Restored" for one in restores)
 
 
-def _holds_storage(view: View, backup: Backup) -> bool:
+def _holds_storage(view: ObservedBackups, backup: Backup) -> bool:
     held = names.STORED_FINALIZER in backup.finalizers
     return held and removes(view, backup) and records.record(view, backup) is not None
 
 
-def _removal(view: View, backup: Backup, image: str, *, queued: bool) -> Step | None:
+def _removal(view: ObservedBackups, backup: Backup, image: str, *, queued: bool) -> BackupStep | None:
     if names.STORED_FINALIZER not in backup.finalizers:
         return None
     if not _holds_storage(view, backup):
@@ -199,15 +199,15 @@ def _not_owner(deleting: Job) -> bool:
     return deleting.outcome is not None and deleting.outcome.reason == NOT_OWNER
 
 
-def removes(view: View, backup: Backup) -> bool:
+def removes(view: ObservedBackups, backup: Backup) -> bool:
     """Does what is stored go with the object?"""
     return (backup.expired or backup.spec.deletion_policy == "Delete") and not records.foreign(view, backup)
 
 
-def _job(view: View, backup: Backup, action: Action, image: str) -> Manifest:
+def _job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -> Manifest:
     name = backup.spec.cluster.name
     cluster, pods = view.clusters.get(name), view.members.get(name, ()) if action == "take" else ()
-    order = Order(
+    order = JobOrder(
         action=action,
         backup=f"{backup.namespace}/{backup.name}",
         uid=backup.uid,
@@ -215,10 +215,10 @@ def _job(view: View, backup: Backup, action: Action, image: str) -> Manifest:
         destination=backup.spec.destination,
         directory=records.directory(view, backup),
         members=tuple(
-            Address(host=names.host(name, backup.namespace, pod), tls=stage is not TlsStage.PLAIN)
+            MemberAddress(host=names.host(name, backup.namespace, pod), tls=stage is not TlsStage.PLAIN)
             for pod, stage in pods
         ),
-        owner=Owner(namespace=backup.namespace, cluster=name, backup=backup.name),
+        owner=BackupOwner(namespace=backup.namespace, cluster=name, backup=backup.name),
         namespace=backup.namespace,
         cluster_id=cluster.status.cluster_id if cluster is not None and action == "take" else "",
         spec=recorded_spec.record(cluster.spec) if cluster is not None and action == "take" else None,
@@ -228,7 +228,7 @@ def _job(view: View, backup: Backup, action: Action, image: str) -> Manifest:
     return job(view, backup, order, image)
 
 
-def of_schedule(view: View, schedule: Schedule, now: datetime) -> Step | None:
+def plan_schedule(view: ObservedBackups, schedule: Schedule, now: datetime) -> BackupStep | None:
     """Returns the step that starts the backup that is due."""
     if schedule.deleting or silent(view, schedule) is not None:
         return None
@@ -241,7 +241,7 @@ def of_schedule(view: View, schedule: Schedule, now: datetime) -> Step | None:
     return None
 
 
-def retention(view: View, schedule: Schedule, now: datetime) -> Step | None:
+def retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> BackupStep | None:
     """Returns the step that deletes an old backup. Backups that belong elsewhere are neither counted nor deleted."""
     if schedule.deleting or silent(view, schedule) is not None:
         return None
@@ -258,27 +258,27 @@ def retention(view: View, schedule: Schedule, now: datetime) -> Step | None:
     )
 
 
-def taken_by(view: View, schedule: Schedule) -> list[Backup]:
+def taken_by(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
     """Returns the schedule's RaftBackups that were not re-created and are not being deleted, the newest last."""
     mine = [one for one in made_by(view, schedule) if not one.deleting and records.original(view, one)]
     return sorted(mine, key=lambda one: one.at or one.created)
 
 
-def made_by(view: View, schedule: Schedule) -> list[Backup]:
+def made_by(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
     return [one for one in view.backups if one.schedule == schedule.name]
 
 
-def kept_until(view: View, schedule: Schedule) -> datetime:
+def kept_until(view: ObservedBackups, schedule: Schedule) -> datetime:
     """The last time of the schedule for which a backup was begun, also where the status does not say so yet."""
     told = schedule.status.last_schedule_time
     begun: Iterable[datetime] = (one.at for one in made_by(view, schedule) if one.at is not None)
     return max([schedule.created, *begun, *([datetime.fromisoformat(told)] if told else [])])
 
 
-def silent(view: View, schedule: Schedule) -> tuple[str, str] | None:
+def silent(view: ObservedBackups, schedule: Schedule) -> tuple[str, str] | None:
     """Why it makes no backups: one word, and a sentence."""
     name, cluster = schedule.spec.cluster.name, view.clusters.get(schedule.spec.cluster.name)
-    if why := mistake(schedule.spec, both_days=schedule.both_days):
+    if why := schedule_error(schedule.spec, both_days=schedule.both_days):
         return "InvalidSchedule", why
     if schedule.spec.suspend:
         return "Suspended", "spec.suspend is true."
@@ -295,7 +295,7 @@ def silent(view: View, schedule: Schedule) -> tuple[str, str] | None:
 
 def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
     """The RaftBackup of this time. Its name is the time's. It inherits `job`, so that a correction reaches it too."""
-    taking = {name: getattr(schedule.spec, name) for name in Taking.model_fields if name != "job"}
+    taking = {name: getattr(schedule.spec, name) for name in BackupOptions.model_fields if name != "job"}
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.BACKUP_KIND,
@@ -309,8 +309,8 @@ def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
     }
 
 
-def _made(backup: Backup) -> Made:
-    return Made(
+def _made(backup: Backup) -> ScheduledBackup:
+    return ScheduledBackup(
         backup.name,
         backup.at or moment(backup.status.start_time) or backup.created,
         verified=backup.succeeded is True,

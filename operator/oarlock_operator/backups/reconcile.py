@@ -24,12 +24,12 @@ from ..k8s.client import Kube, KubeError
 from ..metrics import Metrics
 from ..resources.common import covers
 from ..state.observed import Cluster
-from ..status.cluster_status import Happening
+from ..status.cluster_status import StatusChange
 from . import final_backup, observed, plan, restore_plan
 from . import status as statuses
 from .job_admission import REJECTED, admitted
-from .observe import Ask, look
-from .observed import Backup, Manifest, Schedule, View
+from .observe import Ask, observe_backups
+from .observed import Backup, Manifest, ObservedBackups, Schedule
 from .plan import Annotate, Create, EndJob, EndPod, Expire, Hold, Release
 from .retries import Retries
 
@@ -38,7 +38,7 @@ log = structlog.get_logger(__name__)
 IDLE_SECONDS, WAITING_SECONDS, BUSY_SECONDS, AT_ONCE_SECONDS = 30.0, 15.0, 3.0, 0.5
 
 
-class BackupPasses:
+class BackupReconciler:
     """`ask` gives how far the Job in the pod of this address is; None where it does not answer."""
 
     def __init__(
@@ -54,7 +54,7 @@ class BackupPasses:
 
     async def one_pass(self, *, woken: bool) -> float | None:
         """Returns the seconds until the next pass; never None, as there may be a backup again. Raises KubeError."""
-        seen = await look(self._kube, self._namespace, self._ask, self._wall(), with_jobs=self._jobs_active)
+        seen = await observe_backups(self._kube, self._namespace, self._ask, self._wall(), with_jobs=self._jobs_active)
         now, writes, self._pending = self._wall(), self._writes, False
         self._jobs_active = any(one.active for one in seen.jobs.values())
         self._retries.forget_old(now)
@@ -73,18 +73,18 @@ class BackupPasses:
     async def close(self) -> None:
         """Nothing is held."""
 
-    async def _backups(self, seen: View, now: datetime) -> tuple[View, bool]:
+    async def _backups(self, seen: ObservedBackups, now: datetime) -> tuple[ObservedBackups, bool]:
         """Returns the view with the new statuses, and whether every new result was stored."""
         known = {one.uid: one for one in seen.backups}
         for one in seen.backups:
             with self._isolated(one.uid):
-                known[one.uid] = replace(one, status=statuses.of_backup(seen, one, now))
+                known[one.uid] = replace(one, status=statuses.backup_status(seen, one, now))
         after = replace(seen, backups=tuple(known.values()))  # what has just succeeded is no more under way
         queue, steps, told = plan.queue(after), {}, True
         for before in seen.backups:
             backup = known[before.uid]
             with self._isolated(backup.uid):
-                steps[backup.uid] = plan.of_backup(after, backup, self._image, queued=backup.uid in queue)
+                steps[backup.uid] = plan.plan_backup(after, backup, self._image, queued=backup.uid in queue)
             status = backup.status
             if backup.uid in self._crashes:
                 status = statuses.backup_crashed(before, self._crashes[backup.uid], now)
@@ -97,12 +97,12 @@ class BackupPasses:
             await self._do(step, Release(known[uid]) if known[uid].deleting else None)  # what is stored stays
         return after, told
 
-    async def _schedule(self, seen: View, schedule: Schedule, now: datetime, *, told: bool) -> None:
+    async def _schedule(self, seen: ObservedBackups, schedule: Schedule, now: datetime, *, told: bool) -> None:
         """An old backup is deleted only if `told`: once it is written down that a newer one is whole."""
         said, steps = schedule.status, []
         with self._isolated(schedule.uid):
-            said = statuses.of_schedule(seen, schedule, now)
-            steps = [plan.of_schedule(seen, schedule, now), plan.retention(seen, schedule, now)]
+            said = statuses.schedule_status(seen, schedule, now)
+            steps = [plan.plan_schedule(seen, schedule, now), plan.retention(seen, schedule, now)]
         if schedule.uid in self._crashes:
             said = statuses.schedule_crashed(schedule, self._crashes[schedule.uid], now)
         if said != schedule.status:
@@ -120,7 +120,7 @@ class BackupPasses:
             self._crashes[uid] = f"The operator hit an unexpected {type(error).__name__}. Its log has the traceback."
             self._pending = True
 
-    async def _cluster(self, seen: View, cluster: Cluster, now: datetime) -> None:
+    async def _cluster(self, seen: ObservedBackups, cluster: Cluster, now: datetime) -> None:
         restore_step = final_step = None
         stands, newest, last = None, cluster.status.last_backup, None
         with self._isolated(cluster.uid):
@@ -142,7 +142,7 @@ class BackupPasses:
             await self._tell(_status_field(cluster, "finalBackup", last), names.FINAL_MANAGER)
         await self._do(final_step, final_backup.LetGo(cluster))
 
-    def _pause(self, seen: View, now: datetime) -> float:
+    def _pause(self, seen: ObservedBackups, now: datetime) -> float:
         """Jobs are not watched, so they are polled: often while one runs, less often while everything only waits."""
         due = [observed.moment(one.status.next_schedule_time) for one in seen.schedules]
         soon = min(((one - now).total_seconds() for one in due if one is not None and one > now), default=IDLE_SECONDS)
@@ -164,7 +164,7 @@ class BackupPasses:
             self._pending = True
             return
         if isinstance(step, final_backup.LetGo) and step.warning:  # before it is gone
-            told = Happening("NoFinalBackup", step.warning, type="Warning")
+            told = StatusChange("NoFinalBackup", step.warning, type="Warning")
             await events.post(self._kube, step.cluster, [told], self._wall())
         try:
             await act(step, self._kube)
@@ -197,7 +197,7 @@ class BackupPasses:
             self._retries.succeeded(key)
         return True
 
-    def _measure(self, seen: View) -> None:
+    def _measure(self, seen: ObservedBackups) -> None:
         found = {}
         for one in (one for one in seen.schedules if one.uid not in self._crashes):
             last, due = statuses.last_success(seen, one), statuses.overdue_from(seen, one)

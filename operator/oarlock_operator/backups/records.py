@@ -18,14 +18,14 @@ from pydantic import ValidationError
 
 from .. import names
 from .job_manifest import inherited
-from .job_protocol import Taken
-from .observed import Backup, Record, View, job_of, moment
+from .job_protocol import BackupManifest
+from .observed import Backup, BackupRecord, ObservedBackups, job_of, moment
 
 SAME_RESTORE = timedelta(hours=1)
 """A RaftBackup that is created within this time after its cluster may be part of the same restore."""
 
 
-def record(view: View, backup: Backup) -> Record | None:
+def record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     """Returns the record that the RaftBackup should have, or None while that is not known."""
     known = backup.record or _upgraded(view, backup) or _created_here(view, backup) or _looked_up(view, backup)
     if known is None or not _owns(view, backup, known):
@@ -33,31 +33,31 @@ def record(view: View, backup: Backup) -> Record | None:
     return known.model_copy(update={"held_by": backup.uid, "kubernetes": view.kubernetes or known.kubernetes or ""})
 
 
-def original(view: View, backup: Backup) -> bool:
+def original(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if this very object takes the backup, or has taken it."""
     known = record(view, backup)
     return known is not None and known.taken_by == backup.uid
 
 
-def foreign(view: View, backup: Backup) -> bool:
+def foreign(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if the stored backup may belong to a RaftBackup elsewhere."""
     known = record(view, backup)
     return known is not None and known.held_by != backup.uid
 
 
-def directory(view: View, backup: Backup) -> str:
+def directory(view: ObservedBackups, backup: Backup) -> str:
     known = record(view, backup)
     return known.directory if known is not None else ""
 
 
-def recreated(view: View, backup: Backup) -> bool:
+def recreated(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if the object is certainly not new, so that it must never be taken."""
     if (known := record(view, backup)) is not None:
         return known.taken_by != backup.uid
     return backup.restored or bool(backup.last_of) or backup.at is not None
 
 
-def changes(view: View, backup: Backup) -> dict[str, str | None]:
+def changes(view: ObservedBackups, backup: Backup) -> dict[str, str | None]:
     """Returns the annotations that must change; None removes one."""
     known = record(view, backup)
     if known is None:
@@ -71,28 +71,28 @@ def changes(view: View, backup: Backup) -> dict[str, str | None]:
     return {key: value for key, value in wanted.items() if backup.annotations.get(key) != value}
 
 
-def _owns(view: View, backup: Backup, known: Record) -> bool:
+def _owns(view: ObservedBackups, backup: Backup, known: BackupRecord) -> bool:
     if backup.uid in (known.taken_by, known.held_by):
         return True
     confirmed = backup.annotations.get(names.TAKE_OVER_ANNOTATION) == "true"
     return known.namespace == backup.namespace and (confirmed or known.kubernetes == view.kubernetes)
 
 
-def _record(backup: Backup, stored_in: str, **fields: str | None) -> Record | None:
+def _record(backup: Backup, stored_in: str, **fields: str | None) -> BackupRecord | None:
     """Returns None for a directory that no backup can have, such as one below an invalid cluster name."""
     try:
-        return Record.model_validate(
+        return BackupRecord.model_validate(
             {"name": backup.name, "namespace": backup.namespace, "directory": stored_in, **fields}
         )
     except ValidationError:
         return None
 
 
-def _new(backup: Backup) -> Record | None:
+def _new(backup: Backup) -> BackupRecord | None:
     return _record(backup, backup.new_directory, taken_by=backup.uid)
 
 
-def _upgraded(view: View, backup: Backup) -> Record | None:
+def _upgraded(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     """Returns the record of a RaftBackup that an operator without records has started."""
     stored_in = "/".join(backup.status.location.split("/")[-2:])
     if stored_in not in ("", backup.new_directory):  # It was re-created with its status.
@@ -100,14 +100,14 @@ def _upgraded(view: View, backup: Backup) -> Record | None:
     return _new(backup) if backup.status.start_time or job_of(view, backup, "take") is not None else None
 
 
-def _created_here(view: View, backup: Backup) -> Record | None:
+def _created_here(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     """Returns a new record if a schedule or a deleted cluster that still exists has created the RaftBackup."""
     parents = {one.uid for one in view.schedules} | {one.uid for one in view.clusters.values()}
     parent = backup.last_of or backup.annotations.get(names.CREATED_FOR_ANNOTATION)
     return _new(backup) if parent in parents else None
 
 
-def _looked_up(view: View, backup: Backup) -> Record | None:
+def _looked_up(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     job = job_of(view, backup, "find")
     if job is None or job.outcome is None or backup.succeeded is not None:
         return None
@@ -122,7 +122,7 @@ def _looked_up(view: View, backup: Backup) -> Record | None:
     return _record(backup, job.outcome.directory, namespace=namespace, kubernetes=kubernetes)
 
 
-def _of_this_object(view: View, backup: Backup, found: Taken) -> bool:
+def _of_this_object(view: ObservedBackups, backup: Backup, found: BackupManifest) -> bool:
     """Returns True if the backup was taken of the RaftCluster that exists now, and not of one that it replaces."""
     cluster, taken_at = view.clusters.get(backup.spec.cluster.name), moment(found.taken_at)
     if cluster is None or taken_at is None or cluster.status.bootstrap is None:
@@ -132,7 +132,7 @@ def _of_this_object(view: View, backup: Backup, found: Taken) -> bool:
     return same_data and view.cluster_created[cluster.name] <= taken_at
 
 
-def _restored_long_before(view: View, backup: Backup) -> bool:
+def _restored_long_before(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if the cluster was re-created with data, and the RaftBackup was not re-created along with it."""
     cluster = view.clusters.get(backup.spec.cluster.name)
     if cluster is None or (latch := cluster.status.bootstrap) is None or not latch.cluster_id:

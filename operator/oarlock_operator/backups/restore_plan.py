@@ -13,10 +13,10 @@ from ..api.status import RestoreStatus
 from ..state.observed import Cluster
 from ..state.tls_stage import TlsStage
 from .job_manifest import CONTAINER, restore_job
-from .job_protocol import ORDER_VARIABLE, Address, Beginning, Order
+from .job_protocol import ORDER_VARIABLE, BootstrapParameters, JobOrder, MemberAddress
 from .job_stalls import stall
-from .observed import Job, View, beginning
-from .plan import EndJob, Step, run
+from .observed import Job, ObservedBackups, beginning
+from .plan import BackupStep, EndJob, run
 
 OPEN = ("Restoring", "RestoreFailed", "JobStalled")
 
@@ -33,7 +33,7 @@ def unsettled(cluster: Cluster) -> bool:
     return begins(cluster) or (said is not None and said.reason in OPEN)
 
 
-def step(view: View, cluster: Cluster, image: str) -> Step | None:
+def step(view: ObservedBackups, cluster: Cluster, image: str) -> BackupStep | None:
     latch, there = cluster.status.bootstrap, _job(view, cluster)
     if latch is None or cluster.deleting or cluster.paused or (there is not None and there.deleting):
         return None
@@ -45,7 +45,7 @@ def step(view: View, cluster: Cluster, image: str) -> Step | None:
     return None if order is None else run(view, restore_job(cluster, order, image, _account(cluster)))
 
 
-def status(view: View, cluster: Cluster) -> RestoreStatus | None:
+def status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | None:
     """None where there is nothing new to say."""
     there, name = _job(view, cluster), names.restore_job(cluster.name)
     stalled, said = stall(view, name, there), cluster.status.restore
@@ -92,12 +92,12 @@ def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
     return RestoreStatus(reason="ResultLost", message=why)
 
 
-def _essence(order: Order) -> object:
+def _essence(order: JobOrder) -> object:
     """Leaves out the fields that a Job of an earlier release lacks, so that an upgrade does not restart a restore."""
     return order.destination, order.members, order.beginning
 
 
-def _order(view: View, cluster: Cluster) -> Order | None:
+def _order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
     """None while the seed's pod is not there."""
     latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
     assert latch is not None
@@ -107,13 +107,13 @@ def _order(view: View, cluster: Cluster) -> Order | None:
     if stage is None:
         return None
     host = names.host(cluster.name, cluster.namespace, latch.seed)
-    return Order(
+    return JobOrder(
         action="restore",
         cluster=cluster.name,
         namespace=cluster.namespace,
         destination=Destination(persistent_volume_claim=wanted.restore.persistent_volume_claim, s3=wanted.restore.s3),
-        members=(Address(host=host, tls=stage is not TlsStage.PLAIN),),
-        beginning=Beginning(
+        members=(MemberAddress(host=host, tls=stage is not TlsStage.PLAIN),),
+        beginning=BootstrapParameters(
             node_id=latch.node_id,
             request_id=latch.request_id,
             cluster_id=latch.requested_cluster_id,
@@ -129,11 +129,11 @@ def _account(cluster: Cluster) -> str | None:
     return wanted.restore.service_account_name if wanted is not None and wanted.restore is not None else None
 
 
-def _job(view: View, cluster: Cluster) -> Job | None:
+def _job(view: ObservedBackups, cluster: Cluster) -> Job | None:
     found = view.jobs.get(names.restore_job(cluster.name))
     return found if found is not None and found.owner == cluster.uid else None
 
 
-def _told(job: Job) -> Order:
+def _told(job: Job) -> JobOrder:
     container = next(one for one in job.manifest["spec"]["template"]["spec"]["containers"] if one["name"] == CONTAINER)
-    return Order.model_validate_json(next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE))
+    return JobOrder.model_validate_json(next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE))

@@ -33,7 +33,7 @@ MACROS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Made:
+class ScheduledBackup:
     """A backup of a schedule. `at`: the time of the schedule that it was made for."""
 
     name: str
@@ -63,7 +63,7 @@ def expression(schedule: str, *, both_days: bool = False) -> str:
     return " ".join(fields)
 
 
-def mistake(spec: ScheduleSpec, *, both_days: bool = False) -> str:
+def schedule_error(spec: ScheduleSpec, *, both_days: bool = False) -> str:
     """Why it names no times; empty where it does."""
     try:
         zone = ZoneInfo(spec.time_zone)
@@ -99,7 +99,7 @@ def missed(spec: ScheduleSpec, since: datetime, now: datetime, *, both_days: boo
     return last if last > since and (late is None or (now - last).total_seconds() <= late) else None
 
 
-def expired(made: Sequence[Made], retention: BackupRetention, now: datetime) -> list[Made]:
+def expired(made: Sequence[ScheduledBackup], retention: BackupRetention, now: datetime) -> list[ScheduledBackup]:
     """Those to be deleted."""
     verified = sorted((one for one in made if one.verified), key=lambda one: one.at, reverse=True)
     most = len(verified) if retention.keep_last is None else retention.keep_last

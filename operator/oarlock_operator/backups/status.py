@@ -13,12 +13,12 @@ from ..api.backup import BackupCondition, BackupStatus, ScheduleCondition, Sched
 from ..api.status import LastBackupStatus
 from ..state.observed import Cluster
 from ..status.cluster_status import condition
-from ..status.conditions import Judgement
+from ..status.conditions import ConditionValue
 from . import records
 from .job_stalls import stall
-from .observed import Backup, Job, Manifest, Schedule, View, job_of, moment, stamp, unavailable
+from .observed import Backup, Job, Manifest, ObservedBackups, Schedule, job_of, moment, stamp, unavailable
 from .plan import Create, interrupted, kept_until, made_by, possible, removes, silent, taken_by
-from .plan import of_schedule as next_step
+from .plan import plan_schedule as next_step
 from .schedules import expression, following
 
 _FROM_MANIFEST = ("size_bytes", "sha256", "index", "term", "revision", "cluster_id", "version", "source")
@@ -31,9 +31,9 @@ def manifest(one: Backup | Schedule, kind: str, wanted: BaseModel) -> Manifest:
     return {"apiVersion": names.API_VERSION, "kind": kind, "metadata": meta, "status": body}
 
 
-def of_backup(view: View, backup: Backup, now: datetime) -> BackupStatus:
+def backup_status(view: ObservedBackups, backup: Backup, now: datetime) -> BackupStatus:
     """The result does not change once the backup has succeeded or failed."""
-    found: dict[str, Judgement | None] = {"Owned": _owned(view, backup), "Stalled": None}
+    found: dict[str, ConditionValue | None] = {"Owned": _owned(view, backup), "Stalled": None}
     changes: dict[str, object] = {}
     if backup.deleting:
         if removes(view, backup) and names.STORED_FINALIZER in backup.finalizers:
@@ -48,16 +48,16 @@ def of_backup(view: View, backup: Backup, now: datetime) -> BackupStatus:
 
 
 def backup_crashed(backup: Backup, why: str, now: datetime) -> BackupStatus:
-    say = partial(Judgement, "Stalled")
+    say = partial(ConditionValue, "Stalled")
     return _with(backup, {"Stalled": say(True, "ReconcileError", why)}, now)
 
 
 def schedule_crashed(schedule: Schedule, why: str, now: datetime) -> ScheduleStatus:
-    conditions = _ready_condition(schedule, Judgement("Ready", False, "ReconcileError", why), now)
+    conditions = _ready_condition(schedule, ConditionValue("Ready", False, "ReconcileError", why), now)
     return schedule.status.model_copy(update={"conditions": conditions, "effective_schedule": schedule.expression})
 
 
-def _with(backup: Backup, found: Mapping[str, Judgement | None], now: datetime) -> BackupStatus:
+def _with(backup: Backup, found: Mapping[str, ConditionValue | None], now: datetime) -> BackupStatus:
     """Returns the status with these conditions set. None removes a condition."""
     conditions = {one.type: one for one in backup.status.conditions}
     for type_, judgement in found.items():
@@ -72,7 +72,9 @@ def _with(backup: Backup, found: Mapping[str, Judgement | None], now: datetime) 
     return backup.status.model_copy(update={"observed_generation": backup.generation, "conditions": ordered})
 
 
-def _result(backup: Backup, job: Job | None, result: Judgement, now: datetime, *, taking: bool) -> dict[str, object]:
+def _result(
+    backup: Backup, job: Job | None, result: ConditionValue, now: datetime, *, taking: bool
+) -> dict[str, object]:
     changes: dict[str, object] = {"completion_time": stamp(now)} if result.status is not None else {}
     if job is None:
         return changes
@@ -88,9 +90,9 @@ def _result(backup: Backup, job: Job | None, result: Judgement, now: datetime, *
     return changes
 
 
-def _taken(view: View, backup: Backup) -> Judgement:
+def _taken(view: ObservedBackups, backup: Backup) -> ConditionValue:
     """True: the backup is stored, and was read back."""
-    say, name = partial(Judgement, "Succeeded"), backup.spec.cluster.name
+    say, name = partial(ConditionValue, "Succeeded"), backup.spec.cluster.name
     job, cluster = job_of(view, backup, "take"), view.clusters.get(name)
     if job is None or job.deleting or interrupted(view, backup, job):
         if cluster is None:
@@ -111,9 +113,9 @@ def _taken(view: View, backup: Backup) -> Judgement:
     return _unfinished(view, backup, "take", "Running", "takes the backup")
 
 
-def _found(view: View, backup: Backup) -> Judgement:
+def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
     """True: an earlier RaftBackup of this name has stored the backup, and it is still there."""
-    say, job = partial(Judgement, "Succeeded"), job_of(view, backup, "find")
+    say, job = partial(ConditionValue, "Succeeded"), job_of(view, backup, "find")
     cluster, last = view.clusters.get(backup.spec.cluster.name), job.outcome if job is not None else None
     if not possible(backup):
         return say(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid name of a RaftCluster.")
@@ -142,9 +144,9 @@ def _found(view: View, backup: Backup) -> Judgement:
     return _unfinished(view, backup, "find", "LookingUp", "checks whether a backup of this name is already stored")
 
 
-def _unfinished(view: View, backup: Backup, action: str, reason: str, does: str) -> Judgement:
+def _unfinished(view: ObservedBackups, backup: Backup, action: str, reason: str, does: str) -> ConditionValue:
     """Describes a Job without a result. `reason` and `does` apply while nothing is wrong with it."""
-    say, name = partial(Judgement, "Succeeded"), names.backup_job(backup.name, action)
+    say, name = partial(ConditionValue, "Succeeded"), names.backup_job(backup.name, action)
     job = job_of(view, backup, action)
     if (stalled := stall(view, name, job)) is not None:
         return say(None, "JobRefused" if job is None else "PodWaiting", stalled.message)
@@ -170,8 +172,8 @@ def _failure(job: Job) -> tuple[str, str]:
     return "JobFailed", f"The Job {job.name} failed: {(job.why or 'no reason given').rstrip('.')}{refused}".rstrip(".")
 
 
-def _removed(view: View, backup: Backup) -> Judgement:
-    say, job = partial(Judgement, "Removed"), job_of(view, backup, "delete")
+def _removed(view: ObservedBackups, backup: Backup) -> ConditionValue:
+    say, job = partial(ConditionValue, "Removed"), job_of(view, backup, "delete")
     keep = f"To keep the stored backup and delete only the RaftBackup, remove its finalizer {names.STORED_FINALIZER}."
     if job is not None and job.ended == "Failed":
         why = f"The stored backup cannot be deleted: {_failure(job)[1]}. It is tried again every ten minutes."
@@ -183,15 +185,15 @@ def _removed(view: View, backup: Backup) -> Judgement:
     return say(None, "Deleting", "What is stored is being deleted.")
 
 
-def _stalled(view: View, backup: Backup, action: str, said: Judgement | None) -> Judgement | None:
+def _stalled(view: ObservedBackups, backup: Backup, action: str, said: ConditionValue | None) -> ConditionValue | None:
     if said is not None and said.reason in ("LookupFailed", "DeletionFailed"):
-        return Judgement("Stalled", True, said.reason, said.message)
+        return ConditionValue("Stalled", True, said.reason, said.message)
     return stall(view, names.backup_job(backup.name, action), job_of(view, backup, action))
 
 
-def _owned(view: View, backup: Backup) -> Judgement | None:
+def _owned(view: ObservedBackups, backup: Backup) -> ConditionValue | None:
     """Returns None for the owner, which is the usual case."""
-    say, known = partial(Judgement, "Owned"), records.record(view, backup)
+    say, known = partial(ConditionValue, "Owned"), records.record(view, backup)
     if known is None or not records.foreign(view, backup):
         return None
     kept = "It can be restored, but it is never deleted from here."
@@ -205,9 +207,9 @@ def _owned(view: View, backup: Backup) -> Judgement | None:
     )
 
 
-def of_schedule(view: View, schedule: Schedule, now: datetime) -> ScheduleStatus:
+def schedule_status(view: ObservedBackups, schedule: Schedule, now: datetime) -> ScheduleStatus:
     quiet = silent(view, schedule)
-    found = Judgement("Ready", False, *quiet) if quiet is not None else _ready(view, schedule, now)
+    found = ConditionValue("Ready", False, *quiet) if quiet is not None else _ready(view, schedule, now)
     kept = kept_until(view, schedule)
     return ScheduleStatus(
         observed_generation=schedule.generation,
@@ -219,13 +221,13 @@ def of_schedule(view: View, schedule: Schedule, now: datetime) -> ScheduleStatus
     )
 
 
-def _ready_condition(schedule: Schedule, found: Judgement, now: datetime) -> tuple[ScheduleCondition]:
+def _ready_condition(schedule: Schedule, found: ConditionValue, now: datetime) -> tuple[ScheduleCondition]:
     before = next(iter(schedule.status.conditions), None)
     return (ScheduleCondition.model_validate(condition(found, before, schedule.generation, now).model_dump()),)
 
 
-def _ready(view: View, schedule: Schedule, now: datetime) -> Judgement:
-    say, mine = partial(Judgement, "Ready"), taken_by(view, schedule)
+def _ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> ConditionValue:
+    say, mine = partial(ConditionValue, "Ready"), taken_by(view, schedule)
     step = next_step(view, schedule, now)
     if isinstance(step, Create) and (why := view.rejections.get(f"RaftBackup/{step.manifest['metadata']['name']}")):
         return say(False, "BackupStalled", f"Kubernetes refuses to create the next RaftBackup: {why.rstrip('.')}.")
@@ -246,14 +248,14 @@ def _ready(view: View, schedule: Schedule, now: datetime) -> Judgement:
     return say(True, "Scheduled", f"Backups are made at the times of the schedule.{legacy}")
 
 
-def last_success(view: View, schedule: Schedule) -> datetime | None:
+def last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:
     """Includes a backup that has since been deleted, but no backup that was copied from elsewhere."""
     mine = [one for one in made_by(view, schedule) if one.succeeded and not records.foreign(view, one)]
     times = [schedule.status.last_success_time, *(one.status.start_time for one in mine)]
     return max(filter(None, map(moment, times)), default=None)
 
 
-def overdue_from(view: View, schedule: Schedule) -> datetime | None:
+def overdue_from(view: ObservedBackups, schedule: Schedule) -> datetime | None:
     """When the first backup after the last one that succeeded was due. None while the schedule is silent."""
     if silent(view, schedule) is not None:
         return None
@@ -261,7 +263,7 @@ def overdue_from(view: View, schedule: Schedule) -> datetime | None:
     return following(schedule.spec, since, both_days=schedule.both_days)
 
 
-def last_backup(view: View, cluster: Cluster) -> LastBackupStatus | None:
+def last_backup(view: ObservedBackups, cluster: Cluster) -> LastBackupStatus | None:
     """Returns the newest backup of this cluster's data. It stays named after its RaftBackup is deleted, unless the
     stored backup is deleted too."""
     latch, before = cluster.status.bootstrap, cluster.status.last_backup
@@ -277,6 +279,6 @@ def last_backup(view: View, cluster: Cluster) -> LastBackupStatus | None:
     return max((one for one in known if one.location not in gone), key=lambda one: (one.time, one.name), default=None)
 
 
-def _copied(view: View, backup: Backup) -> bool:
+def _copied(view: ObservedBackups, backup: Backup) -> bool:
     known = records.record(view, backup)
     return known is not None and known.namespace != backup.namespace

@@ -21,11 +21,11 @@ from __future__ import annotations
 import secrets
 from datetime import UTC, datetime
 
-from oarlock.ca import Pair, issue, new_authority
+from oarlock.ca import KeyPair, issue, new_ca
 from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, NotesRequest, ResetRequest, TransferRequest
 
 from .. import names
-from ..admin_client import MemberError, Members
+from ..admin_client import MemberClient, MemberError
 from ..api.base import Model
 from ..diagnosis.copies import our_secret
 from ..k8s.client import Kube, KubeError
@@ -48,18 +48,18 @@ from ..planner.actions import (
     WriteRollout,
     WriteTokens,
 )
-from ..planner.certificates import AUTHORITY_DAYS, DAYS, SINCE, MakeAuthority, WriteCertificate
-from ..planner.children import Apply, DeleteChild, Step
+from ..planner.certificates import CA_DAYS, DAYS, SINCE, MakeCa, WriteCertificate
+from ..planner.children import Apply, ChildStep, DeleteChild
 from ..planner.field_ownership import TakeFields
 from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
 from ..resources import certificates
 from ..resources.admin_secret import TOKEN, copy_of, secret, with_tokens
-from ..state.observed import Cluster, Manifest, SnapshotTry, World
+from ..state.observed import Cluster, Manifest, ObservedState, SnapshotAttempt
 from . import quorum_recovery
 from .eviction import remove
 
 
-async def make(step: Step, world: World, kube: Kube) -> str:
+async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
     """Bring one child to what it shall be; says what was done. Raises KubeError."""
     if isinstance(step, Apply):
         # What was not there is made, never taken: should somebody have made it meanwhile, the API server refuses.
@@ -76,8 +76,8 @@ async def make(step: Step, world: World, kube: Kube) -> str:
     if isinstance(step, ReplaceToken):
         return await _replace_token(world, kube)
     now = datetime.fromtimestamp(world.now, UTC)
-    if isinstance(step, MakeAuthority):
-        pair = new_authority(f"Oarlock {world.cluster.namespace}/{world.cluster.name}", now, AUTHORITY_DAYS)
+    if isinstance(step, MakeCa):
+        pair = new_ca(f"Oarlock {world.cluster.namespace}/{world.cluster.name}", now, CA_DAYS)
         annotations = {SINCE: now.isoformat(), names.ROTATE_CA_ANNOTATION: step.request}
         return await _write(certificates.authority(world.cluster, pair, annotations), step.live, kube)
     if isinstance(step, WriteCertificate):
@@ -87,7 +87,7 @@ async def make(step: Step, world: World, kube: Kube) -> str:
     return await _write(secret(world.cluster, {TOKEN: _token()}), None, kube)
 
 
-async def _replace_token(world: World, kube: Kube) -> str:
+async def _replace_token(world: ObservedState, kube: Kube) -> str:
     """The spare Secret is written first. Otherwise the old token could be restored from it after a crash."""
     cluster = world.cluster
     admin = secret(cluster, {TOKEN: _token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
@@ -96,7 +96,7 @@ async def _replace_token(world: World, kube: Kube) -> str:
     return await _write(admin, our_secret(world, names.admin_secret(cluster.name)), kube)
 
 
-def _issued(step: WriteCertificate, world: World, now: datetime) -> Pair:
+def _issued(step: WriteCertificate, world: ObservedState, now: datetime) -> KeyPair:
     assert step.signer is not None
     return issue(step.signer, world.cluster.name, step.hosts, now, DAYS)
 
@@ -120,7 +120,7 @@ def _token() -> str:
     return secrets.token_urlsafe(32)
 
 
-async def act(action: Action, world: World, kube: Kube, members: Members) -> str:
+async def act(action: Action, world: ObservedState, kube: Kube, members: MemberClient) -> str:
     """Do it; says what was done, as a sentence without a full stop. Raises KubeError, MemberError and NotNow."""
     match action:
         case WriteLatch():
@@ -140,7 +140,7 @@ async def act(action: Action, world: World, kube: Kube, members: Members) -> str
         case Recover() | Wake():
             return await quorum_recovery.perform(action, world, kube, members)
         case Reset(lost=str()):
-            return await quorum_recovery.set_aside(action, world, members)
+            return await quorum_recovery.quarantine_member(action, world, members)
         case RemovePod(pod=removed):
             await remove(removed, world, kube)
             return action.why
@@ -182,13 +182,13 @@ async def act(action: Action, world: World, kube: Kube, members: Members) -> str
             return f"deleted the volume claim {volume.name}: {why}"
 
 
-async def try_snapshot(action: TakeSnapshot, world: World, members: Members) -> SnapshotTry:
+async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: MemberClient) -> SnapshotAttempt:
     """Ask for it. Never raises: what went wrong is part of the answer, and stands in status."""
     try:
         taken = await members.snapshot(world.endpoint(action.pod))
     except MemberError as error:
-        return SnapshotTry(action.node_id, action.request, failure=error.why)
-    return SnapshotTry(action.node_id, action.request, taken.index)
+        return SnapshotAttempt(action.node_id, action.request, failure=error.why)
+    return SnapshotAttempt(action.node_id, action.request, taken.index)
 
 
 async def _latch(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **latch: Model) -> None:

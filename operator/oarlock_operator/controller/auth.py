@@ -16,17 +16,17 @@ import structlog
 from pydantic import ValidationError
 
 from oarlock.wire.auth import AuthRequest, TokenRequest
-from oarlock.wire.token import draw_client_token
+from oarlock.wire.token import generate_client_token
 
 from .. import names
-from ..admin_client import MemberError, Members
+from ..admin_client import MemberClient, MemberError
 from ..diagnosis.diagnose import Diagnosis
 from ..k8s.client import Kube, KubeError, Manifest
 from ..planner.actions import KeepRights
-from ..planner.rules.auth import accepted, may_ask, same_rights
+from ..planner.rules.auth import accepted, may_ask, same_permissions
 from ..resources.client_secrets import secret, token_name
-from ..state.observed import Endpoint, World
-from ..state.users import Access, Issue, Key, Revoke, Switch, User, WriteSecret, user
+from ..state.observed import Endpoint, ObservedState
+from ..state.users import Issue, Key, ObservedAuth, Revoke, Switch, User, WriteSecret, user
 from ..status import user_status
 from . import reconcile_errors
 
@@ -37,10 +37,10 @@ TOLD = 100  # statuses that are written in a pass
 RETRY_SECONDS = 60.0
 
 
-class Logins:
+class AuthReconciler:
     """Of one cluster. What it remembers saves work; a restart loses nothing that matters."""
 
-    def __init__(self, kube: Kube, members: Members, namespace: str, monotonic: Callable[[], float]):
+    def __init__(self, kube: Kube, members: MemberClient, namespace: str, monotonic: Callable[[], float]):
         """`namespace`: the one whose RaftUsers may be listed; empty for all."""
         self._kube, self._members, self._namespace, self._monotonic = kube, members, namespace, monotonic
         self._failures: dict[Key, tuple[float, str]] = {}
@@ -48,7 +48,7 @@ class Logins:
         self._unread_since: float | None = None
         self.error = ""  # why tokens and RaftUsers have not been readable for some time, for the cluster's status
 
-    async def look(self, world: World, diagnosis: Diagnosis) -> Access | None:
+    async def look(self, world: ObservedState, diagnosis: Diagnosis) -> ObservedAuth | None:
         """None where there is nothing to look at, or nobody who answers. Never raises: the cluster must be carried."""
         cluster, leader = world.cluster, diagnosis.leader
         since, self._unread_since, self.error = self._unread_since, None, ""
@@ -71,7 +71,7 @@ class Logins:
         secrets = dict(filter(None, await asyncio.gather(*map(self._secret, chosen))))
         return replace(found, secrets=secrets, failures=self._failed())
 
-    async def do(self, action: KeepRights, world: World, diagnosis: Diagnosis) -> str:
+    async def do(self, action: KeepRights, world: ObservedState, diagnosis: Diagnosis) -> str:
         """Says what was done. Raises KubeError and MemberError, but for a step of one user: that one is told."""
         assert diagnosis.leader is not None
         whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None
@@ -89,7 +89,7 @@ class Logins:
                 self._fail(whose, error)  # the next pass tells this user, and continues with the others
             raise
 
-    async def tell(self, world: World, now: datetime) -> None:
+    async def tell(self, world: ObservedState, now: datetime) -> None:
         """Write the statuses that differ. Never raises: no RaftUser is worth a pass over its cluster."""
         access, written = world.access, 0
         for one in (access.users or ()) if access is not None else ():
@@ -111,10 +111,10 @@ class Logins:
                     log.warning("users_not_told", cluster=world.cluster.name, why=str(error))
                     return
 
-    async def _do(self, action: KeepRights, world: World, endpoint: Endpoint) -> str:
+    async def _do(self, action: KeepRights, world: ObservedState, endpoint: Endpoint) -> str:
         match action.step:
             case WriteSecret(user=whose, live=live, token=token):
-                wanted = secret(world, whose, token or draw_client_token(token_name(whose)))
+                wanted = secret(world, whose, token or generate_client_token(token_name(whose)))
                 if live is None:
                     await self._kube.create(wanted)  # never over one that somebody has made meanwhile
                 else:
@@ -144,7 +144,7 @@ class Logins:
                 await self._members.revoke(endpoint, name)
                 return f"revoked the token {name}: {action.why}"
 
-    async def _users(self, cluster: Key) -> Access:
+    async def _users(self, cluster: Key) -> ObservedAuth:
         """Those that name this cluster; or why they cannot be listed."""
         try:
             listed = await self._kube.list(names.API_VERSION, names.USER_KIND, self._namespace)
@@ -155,7 +155,7 @@ class Logins:
                 why = f"RaftUsers may not be listed: give the operator the rights that its chart has ({error.why})."
             else:
                 raise
-            return Access(users=None, hidden=why)
+            return ObservedAuth(users=None, hidden=why)
         found, unread = [], set()
         for raw in listed:
             try:
@@ -165,15 +165,15 @@ class Logins:
                 unread.add(names.user_token(meta["namespace"], meta["name"]))
                 log.warning("user_not_understood", namespace=meta["namespace"], name=meta["name"], why=str(error))
         ours = sorted((one for one in found if one.cluster == cluster), key=lambda one: one.key)
-        return Access(users=tuple(ours), unread=frozenset(unread))
+        return ObservedAuth(users=tuple(ours), unread=frozenset(unread))
 
-    def _chosen(self, users: list[User], access: Access) -> list[User]:
+    def _chosen(self, users: list[User], access: ObservedAuth) -> list[User]:
         lacking: list[User] = []
         others: list[User] = []
         for one in users:
             known = access.tokens.get(one.token_name)
             told = one.status.observed_generation == one.generation and _is_ready(one)
-            (others if told and known is not None and same_rights(one, known) else lacking).append(one)
+            (others if told and known is not None and same_permissions(one, known) else lacking).append(one)
         failed = self._failed()
         lacking = [one for one in lacking if one.key not in failed]
         self._turn += LOOKS

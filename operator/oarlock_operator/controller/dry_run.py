@@ -18,13 +18,13 @@ from ..planner import rollout
 from ..planner.children import this
 from ..quantities import quantity
 from ..resources.statefulset import Template, sample_pod, statefulset
-from ..state.observed import Manifest, World
+from ..state.observed import Manifest, ObservedState
 
 
-async def refusal(kube: Kube, world: World) -> str:
+async def template_rejection(kube: Kube, world: ObservedState) -> str:
     """Why it would refuse them, in its words; empty where it would not, and where no update is about to begin."""
     live, want = world.statefulset, rollout.wanted(world)
-    if live is None or world.cluster.deleting or rollout.latched(world) or not rollout.outdated(world):
+    if live is None or world.cluster.deleting or rollout.is_recorded(world) or not rollout.outdated(world):
         return ""
     if rollout.failed(world):
         return ""  # to go back to the last good template can only help
@@ -50,7 +50,7 @@ def _unable(why: str) -> bool:
     return "does not support dry run" in why or re.search(r"User .* cannot (create|patch) resource", why) is not None
 
 
-def _fits(why: str, world: World, want: Template) -> bool:
+def _fits(why: str, world: ObservedState, want: Template) -> bool:
     """A quota that has no room for one pod more may have room for new pods in the place of the old."""
     told = re.search(r"exceeded quota: .*, requested: .*, used: (\S+), limited: (\S+)", why)
     if told is None or world.statefulset is None:

@@ -21,12 +21,12 @@ from ..planner.actions import (
     WriteRollout,
 )
 from ..state.observed import Cluster
-from ..status.cluster_status import Happening
+from ..status.cluster_status import StatusChange
 
 log = structlog.get_logger(__name__)
 
 
-def event(cluster: Cluster, happening: Happening, now: datetime) -> Manifest:
+def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
     """The name is made of what happened and when, so that a repeat within the second is the same Event."""
     stamp = now.strftime("%Y-%m-%dT%H:%M:%SZ")
     digest = hashlib.sha256(f"{cluster.uid} {happening.reason} {happening.message} {stamp}".encode()).hexdigest()[:16]
@@ -52,31 +52,31 @@ def event(cluster: Cluster, happening: Happening, now: datetime) -> Manifest:
     }
 
 
-def of(action: Action | TakeSnapshot | KeepRights) -> list[Happening]:
+def of(action: Action | TakeSnapshot | KeepRights) -> list[StatusChange]:
     """What an act that was done tells people. Changes that show in the status have their own (`status.happenings`)."""
     match action:
         case WriteOperation(operation=None, before=before) if before is not None:
-            return [Happening(f"{before.type}Finished", action_descriptions.sentence(action))]
+            return [StatusChange(f"{before.type}Finished", action_descriptions.sentence(action))]
         case WriteOperation(operation=begun) if begun is not None:
-            return [Happening(f"{begun.type}Started", action_descriptions.sentence(action))]
+            return [StatusChange(f"{begun.type}Started", action_descriptions.sentence(action))]
         case WriteRollout(rollout=latch) if latch.failed_hash:
-            return [Happening("RolledBack", f"{action.why}.", type="Warning")]
+            return [StatusChange("RolledBack", f"{action.why}.", type="Warning")]
         case WriteRecovery(recovery=latch) if latch is not None and latch.outcome:
-            return [Happening("RecoveryFinished", f"The recovery has finished: {action.why}.")]
+            return [StatusChange("RecoveryFinished", f"The recovery has finished: {action.why}.")]
         case WriteRecovery(recovery=latch) if latch is not None:
             lost = f" The disks of {', '.join(latch.lost)} are lost." if latch.lost else ""
-            return [Happening("RecoveryStarted", f"{action.why}.{lost}", type="Warning")]
+            return [StatusChange("RecoveryStarted", f"{action.why}.{lost}", type="Warning")]
         case WriteLatch(latch=founded) if founded.recovered_from:
-            return [Happening("ClusterRecovered", f"{action.why}.", type="Warning")]
+            return [StatusChange("ClusterRecovered", f"{action.why}.", type="Warning")]
         case RemovePod(warning=""):
-            return [Happening("PodRestarted", f"{action.why}.")]
+            return [StatusChange("PodRestarted", f"{action.why}.")]
         case RemovePod(warning=warning):
-            return [Happening("NoFaultTolerance", warning, type="Warning")]
+            return [StatusChange("NoFaultTolerance", warning, type="Warning")]
         case _:
             return []
 
 
-async def post(kube: Kube, cluster: Cluster, happenings: list[Happening], now: datetime) -> None:
+async def post(kube: Kube, cluster: Cluster, happenings: list[StatusChange], now: datetime) -> None:
     for happening in happenings:
         try:
             await kube.create(event(cluster, happening, now))

@@ -9,10 +9,10 @@ from .. import names
 from ..k8s.client import Kube, KubeError, Manifest
 from ..label_selectors import selects
 from ..planner.actions import Wait
-from ..state.observed import Pod, World
+from ..state.observed import ObservedState, Pod
 
 
-class NotNow(Exception):
+class ActionDeferred(Exception):
     """What was to be done must wait for somebody else, as the reason tells."""
 
     def __init__(self, wait: Wait):
@@ -20,8 +20,8 @@ class NotNow(Exception):
         self.wait = wait
 
 
-async def remove(pod: Pod, world: World, kube: Kube) -> None:
-    """Raises KubeError, and NotNow where a budget forbids it."""
+async def remove(pod: Pod, world: ObservedState, kube: Kube) -> None:
+    """Raises KubeError, and ActionDeferred where a budget forbids it."""
     namespace = world.cluster.namespace
     meta = {"name": pod.name, "namespace": namespace, "uid": pod.uid, "resourceVersion": pod.resource_version}
     manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": meta}
@@ -36,7 +36,7 @@ async def remove(pod: Pod, world: World, kube: Kube) -> None:
         budgets = await _budgets(pod, namespace, kube)
         if len(budgets) == 1:
             await _refresh(budgets[0], world, kube)
-        raise NotNow(Wait("EvictionRefused", _words(pod, world, error.why, budgets))) from error
+        raise ActionDeferred(Wait("EvictionRefused", _words(pod, world, error.why, budgets))) from error
 
 
 async def _budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:
@@ -48,7 +48,7 @@ async def _budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:
     return [one for one in found if selects(one["spec"].get("selector"), pod.labels)]
 
 
-async def _refresh(budget: Manifest, world: World, kube: Kube) -> None:
+async def _refresh(budget: Manifest, world: ObservedState, kube: Kube) -> None:
     """Kubernetes counts the pods of a budget anew when one of them changes. While they are under two budgets it does so
     for one of these only, and the other keeps its old count when it is left alone. A change of the budget helps."""
     ready = sum(pod.ready and not pod.terminating for pod in world.pods)
@@ -61,7 +61,7 @@ async def _refresh(budget: Manifest, world: World, kube: Kube) -> None:
     await kube.apply({**kind, "metadata": {**meta, "annotations": annotations}}, manager=names.REFRESH_MANAGER)
 
 
-def _words(pod: Pod, world: World, why: str, budgets: list[Manifest]) -> str:
+def _words(pod: Pod, world: ObservedState, why: str, budgets: list[Manifest]) -> str:
     found = sorted(one["metadata"]["name"] for one in budgets)
     named = f" Its PodDisruptionBudgets: {', '.join(found)}." if found else ""
     if len(found) > 1:  # Kubernetes then never evicts it: the request is refused, whatever the budgets allow

@@ -17,7 +17,7 @@ from ..resources import defaults
 from ..resources.defaults import NONE, REQUESTS, Defaults
 from ..resources.pod_settings import IDS, without_ids
 from ..resources.statefulset import CONTAINER, sample_pod, template
-from ..state.observed import Manifest, World
+from ..state.observed import Manifest, ObservedState
 
 REJECTED = (400, 403, 422, 500)  # An admission webhook that is down causes 500.
 NOT_READY = re.compile(
@@ -26,7 +26,7 @@ NOT_READY = re.compile(
 """A namespace rejects every pod with these errors for a moment after it was created, so the reconcile is retried."""
 
 
-async def new_defaults(kube: Kube, world: World) -> str:
+async def new_defaults(kube: Kube, world: ObservedState) -> str:
     """Returns the defaults as JSON, or an empty string for an existing cluster. Raises KubeError."""
     if not defaults.is_new(world) or world.cluster.deleting or world.cluster.paused:
         return ""
@@ -44,7 +44,7 @@ async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
     return await rejects_ids(pod["spec"]) and not await rejects_ids(without_ids(pod["spec"]))
 
 
-async def _with_requests(kube: Kube, world: World, base: Defaults) -> Defaults:
+async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> Defaults:
     """If no candidate is accepted, the cause is something else, which the status of the cluster then reports."""
     bare = await _dry_run(kube, _pod(world, base))
     supplied = {} if isinstance(bare, str) else _requests(bare)
@@ -63,7 +63,7 @@ def _requests(pod: Manifest) -> Manifest:
     return dict(member.get("resources", {}).get("requests", {}))
 
 
-def _pod(world: World, candidate: Defaults) -> Manifest:
+def _pod(world: ObservedState, candidate: Defaults) -> Manifest:
     cluster = world.cluster.with_spec(resources=None)
     return sample_pod(cluster.name, cluster.namespace, template(cluster, world.default_image, stage(world), candidate))
 

@@ -17,7 +17,7 @@ import structlog
 from oarlock.wire.admin import Role
 
 from .. import names
-from ..admin_client import MemberError, Members
+from ..admin_client import MemberClient, MemberError
 from ..api.spec import Spec
 from ..api.status import Status
 from ..diagnosis import copies, disk_loss
@@ -29,7 +29,17 @@ from ..planner import rollout
 from ..resources.admin_secret import TOKEN, is_copy, tokens_in
 from ..resources.common import orphaned, owned
 from ..resources.services import pod_services
-from ..state.observed import Around, Barrier, Cluster, Crash, Node, Pod, Seen, Volume, World
+from ..state.observed import (
+    Barrier,
+    Cluster,
+    Crash,
+    KubeNode,
+    MemberObservation,
+    ObservedState,
+    Pod,
+    Surroundings,
+    Volume,
+)
 from ..state.tls_stage import of_template
 
 log = structlog.get_logger(__name__)
@@ -48,12 +58,12 @@ CHILDREN: tuple[tuple[str, str, Callable[[str], str]], ...] = (
 
 CERTIFICATES: tuple[tuple[str, str, Callable[[str], str]], ...] = (
     ("v1", "Secret", names.certificate_secret),
-    ("v1", "Secret", names.authority_secret),
-    ("v1", "ConfigMap", names.authority_map),
+    ("v1", "Secret", names.ca_secret),
+    ("v1", "ConfigMap", names.ca_config_map),
 )
 
 
-async def objects(kube: Kube, namespace: str, name: str, uid: str) -> World | None:
+async def objects(kube: Kube, namespace: str, name: str, uid: str) -> ObservedState | None:
     """The cluster and its children, read live. None when this very object is gone. Raises KubeError."""
     raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
     if raw is None or raw["metadata"]["uid"] != uid:
@@ -74,7 +84,7 @@ async def objects(kube: Kube, namespace: str, name: str, uid: str) -> World | No
     live = present.get(f"StatefulSet/{name}")
     if awaits_backup(found_cluster, live):
         found_cluster = replace(found_cluster, deleting=False, ending=True)
-    world = World(
+    world = ObservedState(
         cluster=found_cluster,
         statefulset=live,
         children=present,
@@ -89,7 +99,7 @@ async def objects(kube: Kube, namespace: str, name: str, uid: str) -> World | No
     return await certificates(kube, world) if found_cluster.spec.tls or speaks or needed(world) else world
 
 
-async def _pod_services(kube: Kube, world: World) -> dict[str, Manifest]:
+async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]:
     """Services of single pods: ours, wanted or not, and whatever else has a name that is wanted."""
     of, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
     try:
@@ -107,7 +117,7 @@ async def _pod_services(kube: Kube, world: World) -> dict[str, Manifest]:
     return {f"Service/{name}": one for name, one in found.items()}
 
 
-async def certificates(kube: Kube, world: World) -> World:
+async def certificates(kube: Kube, world: ObservedState) -> ObservedState:
     """The same world with the operator's certificates, and the one that the spec names."""
     of, present = world.cluster, dict(world.children)
     given = of.spec.tls.secret_name if of.spec.tls is not None else None
@@ -135,27 +145,27 @@ async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str)
         return None
 
 
-async def members(members: Members, world: World) -> World:
+async def members(members: MemberClient, world: ObservedState) -> ObservedState:
     """The same world with what each member answers now, and the barrier of its leader. Never raises for a member.
 
     If all refuse the token in the Secret, somebody has changed it: perhaps they know the one in its copy.
     """
     refused = False
 
-    async def ask(pod: Pod) -> Seen:
+    async def ask(pod: Pod) -> MemberObservation:
         nonlocal refused
         if not pod.ip:
-            return Seen(pod, None, pod.why or "its pod has no address yet")
+            return MemberObservation(pod, None, pod.why or "its pod has no address yet")
         if not world.token:
-            return Seen(pod, None, pod.why or "the operator has no admin token to ask it with")
+            return MemberObservation(pod, None, pod.why or "the operator has no admin token to ask it with")
         try:
             status = await members.status(world.endpoint(pod))
         except MemberError as error:
             refused |= error.status == 401
-            return Seen(pod, None, pod.why or error.why)
+            return MemberObservation(pod, None, pod.why or error.why)
         if status.name != pod.name or status.pod_uid != pod.uid:
-            return Seen(pod, None, f"{status.name} with pod uid {status.pod_uid} answers at its address")
-        return Seen(pod, status)
+            return MemberObservation(pod, None, f"{status.name} with pod uid {status.pod_uid} answers at its address")
+        return MemberObservation(pod, status)
 
     seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
     if refused and world.spare_token not in ("", world.token) and not any(one.status for one in seen):
@@ -190,7 +200,7 @@ async def _good_template(kube: Kube, of: Cluster, live: Manifest | None) -> Mani
     return None if kept is None else rollout.of_revision(kept)
 
 
-async def around(kube: Kube, world: World) -> Around | None:
+async def around(kube: Kube, world: ObservedState) -> Surroundings | None:
     """Why pods are missing, the Nodes of silent disks, and who uses which claim: looked at where something is wrong.
 
     Nodes and PersistentVolumes belong to no namespace; an operator that may not read them says so, and sees less.
@@ -206,12 +216,12 @@ async def around(kube: Kube, world: World) -> Around | None:
     try:
         found = await asyncio.gather(*(_hosts(kube, world, one) for one in silent))
     except KubeError as error:
-        return Around(mounts=mounts, warnings=warnings, hidden=_hidden(error))
+        return Surroundings(mounts=mounts, warnings=warnings, hidden=_hidden(error))
     hosts = {one.disk: nodes for one, nodes in zip(silent, found, strict=True) if nodes is not None}
-    return Around(hosts, mounts, warnings)
+    return Surroundings(hosts, mounts, warnings)
 
 
-async def _warnings(kube: Kube, world: World) -> dict[str, str]:
+async def _warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
     """What keeps pods from being made, and claims from getting a disk: a quota, a StorageClass that is missing."""
     cluster = world.cluster
     asked = [("PersistentVolumeClaim", one.name) for one in world.volumes if one.pending]
@@ -230,7 +240,7 @@ async def _warnings(kube: Kube, world: World) -> dict[str, str]:
     return found
 
 
-async def _hosts(kube: Kube, world: World, volume: Volume) -> tuple[Node, ...] | None:
+async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[KubeNode, ...] | None:
     """What is left of the only Node that can use this volume; None when others may. Never asks for all Nodes."""
     disk = await kube.get("v1", "PersistentVolume", "", volume.disk)
     pods = [pod.node for pod in world.pods if pod.ordinal == volume.ordinal]
@@ -264,10 +274,10 @@ def _mounts(pods: list[Manifest]) -> dict[str, tuple[str, ...]]:
     return found
 
 
-def node(raw: Manifest) -> Node:
+def node(raw: Manifest) -> KubeNode:
     meta, taints = raw["metadata"], raw.get("spec", {}).get("taints") or []
     off = any(taint["key"] == OUT_OF_SERVICE for taint in taints)
-    return Node(meta["name"], off)
+    return KubeNode(meta["name"], off)
 
 
 def cluster(raw: Manifest) -> Cluster:

@@ -16,24 +16,24 @@ from datetime import datetime
 import structlog
 
 from .. import names
-from ..admin_client import MemberError, Members
+from ..admin_client import MemberClient, MemberError
 from ..api.status import OperationStatus, Status
 from ..backoff import LONGEST_SECONDS, Backoff
 from ..diagnosis.diagnose import Diagnosis, diagnose
 from ..diagnosis.tls_migration import needed
 from ..k8s.client import Kube, KubeError
-from ..k8s.leader_election import Lease
+from ..k8s.leader_election import ClusterLease
 from ..metrics import Metrics
 from ..planner import action_descriptions, children, operation, plan
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation
-from ..state.observed import World
+from ..state.observed import ObservedState
 from ..status import cluster_status, stall_detection
 from . import act, events, observe, reconcile_errors
-from .auth import Logins
-from .dry_run import refusal
-from .eviction import NotNow
+from .auth import AuthReconciler
+from .dry_run import template_rejection
+from .eviction import ActionDeferred
 from .namespace_limits import new_defaults
-from .rollout_limiter import Turns
+from .rollout_limiter import RolloutLimiter
 
 log = structlog.get_logger(__name__)
 
@@ -53,7 +53,7 @@ def _rolls(latch: OperationStatus | None) -> bool:
 class _Read:
     """Objects as read from the API server, and when (monotonic seconds)."""
 
-    world: World
+    world: ObservedState
     at: float
 
 
@@ -67,25 +67,25 @@ class Reconciler:
         uid: str,
         *,
         kube: Kube,
-        members: Members,
-        lease: Lease,
+        members: MemberClient,
+        lease: ClusterLease,
         metrics: Metrics,
         default_image: str,
         monotonic: Callable[[], float],
         wall: Callable[[], datetime],
         operator_namespace: str = "",
-        turns: Turns | None = None,
+        turns: RolloutLimiter | None = None,
         watch_namespace: str = "",
     ):
         self._namespace, self._name, self._uid = namespace, name, uid
         self._kube, self._members, self._lease, self._metrics = kube, members, lease, metrics
         self._default_image, self._operator_namespace = default_image, operator_namespace
         self._monotonic, self._wall = monotonic, wall
-        self._turns = turns if turns is not None else Turns(1)
-        self._logins = Logins(kube, members, watch_namespace, monotonic)
+        self._turns = turns if turns is not None else RolloutLimiter(1)
+        self._logins = AuthReconciler(kube, members, watch_namespace, monotonic)
         self._read: _Read | None = None
         self._backoff = Backoff()
-        self._progress = stall_detection.Progress()
+        self._progress = stall_detection.ProgressTracker()
         self._failing_since: float | None = None
         self._reported: Exception | None = None  # the last exception that a complete status has reported
         self._told: tuple[Status, Status] | None = None  # the last status written, and as it was stored
@@ -150,11 +150,11 @@ class Reconciler:
             diagnosis = diagnose(world)
             if fresh:
                 world = replace(world, new_defaults=await new_defaults(self._kube, world))
-                access, refused = await self._logins.look(world, diagnosis), await refusal(self._kube, world)
+                access, refused = await self._logins.look(world, diagnosis), await template_rejection(self._kube, world)
                 self._read.world = replace(self._read.world, access=access, refused=refused)
                 world = self._placed(replace(world, access=access, refused=refused))  # others may have begun meanwhile
             steps = children.ensure(world, diagnosis)
-            decision = operation.latched(world, diagnosis, plan.plan(world, diagnosis))
+            decision = operation.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
             self._progress.observe(world, diagnosis, decision, self._monotonic())
             if fresh or (
                 not steps and isinstance(decision, Wait) and not self._status_differs(world, diagnosis, decision)
@@ -172,7 +172,7 @@ class Reconciler:
         self._turns.give(self._uid)
         await self._lease.release()
 
-    def _placed(self, world: World) -> World:
+    def _placed(self, world: ObservedState) -> ObservedState:
         """With what this operator knows besides: the time, its own settings, and whose turn it is."""
         if _rolls(world.cluster.status.operation) and not world.cluster.spec.hibernated:
             self._turns.hold(self._uid)
@@ -186,7 +186,9 @@ class Reconciler:
             may_roll=self._turns.free(self._uid),
         )
 
-    async def _write(self, world: World, diagnosis: Diagnosis, steps: list[children.Step], decision: Decision) -> float:
+    async def _write(
+        self, world: ObservedState, diagnosis: Diagnosis, steps: list[children.ChildStep], decision: Decision
+    ) -> float:
         """Children, then at most one action, then the status: each only while the lease is held."""
         error, doing, done, acted, refused = "", "Creating the child objects", [], False, False
         required = [step for step in steps if not children.is_optional(step)]
@@ -214,7 +216,7 @@ class Reconciler:
                 self._metrics.actions.labels(self._namespace, self._name, type(decision).__name__).inc()
                 log.info("action_done", cluster=self._name, what=done[-1])
                 await events.post(self._kube, world.cluster, events.of(decision), self._wall())
-        except NotNow as later:
+        except ActionDeferred as later:
             decision, refused = later.wait, True
         except (KubeError, MemberError) as failed:
             error = f"{doing} failed: {failed}."
@@ -263,10 +265,10 @@ class Reconciler:
         if not self._lease.held:
             raise KubeError(0, "the Lease was lost in the middle of a pass")
 
-    def _status_differs(self, world: World, diagnosis: Diagnosis, decision: Decision) -> bool:
+    def _status_differs(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> bool:
         return self._status(world, diagnosis, decision, "") != self._known(world.cluster.status)
 
-    def _status(self, world: World, diagnosis: Diagnosis, decision: Decision, error: str) -> Status:
+    def _status(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> Status:
         stall = self._progress.stall(self._monotonic())
         return cluster_status.status(world, diagnosis, decision, error or self._logins.error, self._wall(), stall)
 
@@ -275,14 +277,14 @@ class Reconciler:
         seen = cluster_status.seen_part(live)
         return self._told[0] if self._told is not None and self._told[1] == seen else seen
 
-    async def _write_status(self, world: World, diagnosis: Diagnosis, decision: Decision, error: str) -> None:
+    async def _write_status(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> None:
         now = self._wall()
         live = world.cluster.status
         wanted, before = self._status(world, diagnosis, decision, error), self._known(live)
         self._metrics.note_served(self._namespace, self._name, cluster_status.served(wanted, world.cluster))
         if wanted == before:
             return
-        found = cluster_status.happenings(before, wanted)
+        found = cluster_status.status_changes(before, wanted)
         for happening in found:
             if happening.kind is not None:
                 self._metrics.membership.labels(self._namespace, self._name, happening.kind).inc()
@@ -291,5 +293,5 @@ class Reconciler:
         stored = await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
         self._told = wanted, cluster_status.seen_part(Status.model_validate(stored.get("status", {})))
         if self._read is not None:
-            cluster = replace(self._read.world.cluster, status=cluster_status.with_latches(wanted, live))
+            cluster = replace(self._read.world.cluster, status=cluster_status.with_recorded_intents(wanted, live))
             self._read.world = replace(self._read.world, cluster=cluster)

@@ -7,7 +7,7 @@ restarted operator finds out by reading. One that began without asking, to mend 
 from __future__ import annotations
 
 
-class Turns:
+class RolloutLimiter:
     """Shared by all loops; called between two awaits, so that nobody comes in between."""
 
     def __init__(self, most: int):

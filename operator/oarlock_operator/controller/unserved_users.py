@@ -17,14 +17,14 @@ from functools import partial
 import structlog
 from pydantic import ValidationError
 
-from oarlock.wire.token import draw_client_token
+from oarlock.wire.token import generate_client_token
 
 from .. import names
 from ..k8s.client import Kube, KubeError, Manifest
 from ..resources.client_secrets import detached, is_copy, token_name
 from ..state.users import Key, User, user
 from ..status import user_status
-from ..status.conditions import Judgement
+from ..status.conditions import ConditionValue
 
 log = structlog.get_logger(__name__)
 
@@ -34,9 +34,9 @@ MOST = 100  # statuses that are written, and Secrets that are read, in one pass
 WITHOUT_CLUSTER = ("ClusterNotFound", "AuthNotConfigured", "ClusterNotWatched")
 
 
-def ready(one: User, cluster: Manifest | None, watched: str) -> Judgement | None:
+def ready(one: User, cluster: Manifest | None, watched: str) -> ConditionValue | None:
     """Returns the condition Ready, or None if the cluster's loop knows better. An empty `watched` means all."""
-    say, where = partial(Judgement, "Ready"), "/".join(one.cluster)
+    say, where = partial(ConditionValue, "Ready"), "/".join(one.cluster)
     told = next(iter(one.status.conditions), None)
     current = told is not None and told.observed_generation == one.generation
     if watched not in ("", one.cluster[0]):
@@ -63,7 +63,7 @@ def _is_bootstrapped(cluster: Manifest) -> bool:
     return bool(((cluster.get("status") or {}).get("bootstrap") or {}).get("clusterID"))
 
 
-class WaitingUsers:
+class UnservedUsersReconciler:
     """The passes of this loop. `namespace` is the one that the operator watches, or empty for all."""
 
     def __init__(
@@ -128,7 +128,7 @@ class WaitingUsers:
         try:
             live = await self._kube.get("v1", "Secret", *key)
             if live is not None and is_copy(live, whose):
-                await self._kube.merge(detached(live, cluster, draw_client_token(token_name(whose))))
+                await self._kube.merge(detached(live, cluster, generate_client_token(token_name(whose))))
                 log.info("object_applied", what=f"gave the copied Secret {'/'.join(key)} a new endpoint and token")
         except KubeError as error:
             log.warning("users_not_told", secret="/".join(key), why=str(error))

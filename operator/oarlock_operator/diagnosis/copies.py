@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from oarlock.scopes import scope_of
-from oarlock.tls import is_for, shown_by
+from oarlock.tls import certificate_infos, is_for
 from oarlock.wire.admin import ConfigurationModel, StatusResponse
 from oarlock.wire.recovery_decision import members_of
 
 from .. import names
 from ..resources.common import orphaned, owned
-from ..state.observed import Manifest, Pod, World, pair_of, quorum, voters_of
+from ..state.observed import Manifest, ObservedState, Pod, pair_of, quorum, voters_of
 
 
 def scope_of_pod(pod: Manifest, name: str) -> str:
@@ -27,22 +27,22 @@ def scope_of_pod(pod: Manifest, name: str) -> str:
     return scope_of(url.replace("$(POD_NAME)", name))
 
 
-def is_foreign(world: World, scope: str | None) -> bool:
+def is_foreign(world: ObservedState, scope: str | None) -> bool:
     """An unknown scope is not foreign."""
     return bool(scope) and scope != world.cluster.scope
 
 
-def has_foreign_template(world: World) -> bool:
+def has_foreign_template(world: ObservedState) -> bool:
     live = world.statefulset
     first = names.pod(world.cluster.name, 0)
     return live is not None and is_foreign(world, scope_of_pod(live["spec"]["template"], first))
 
 
-def foreign_pods(world: World) -> list[Pod]:
+def foreign_pods(world: ObservedState) -> list[Pod]:
     return [pod for pod in world.pods if is_foreign(world, pod.scope)]
 
 
-def copied_from(world: World, cluster_id: str) -> str:
+def copied_from(world: ObservedState, cluster_id: str) -> str:
     """Returns the scope of the original if this cluster's data or pods are a copy, or an empty string.
 
     Members of another cluster id do not count. After a copy was detached, they are only waiting to be reset.
@@ -60,7 +60,7 @@ def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
             yield scope_of(member.peer_url)
 
 
-def restored(world: World, configuration: ConfigurationModel | None, lost: frozenset[str]) -> frozenset[str]:
+def restored(world: ObservedState, configuration: ConfigurationModel | None, lost: frozenset[str]) -> frozenset[str]:
     """Returns the voters that run on a restored volume, if too few others are left to replace them one at a time."""
     voters = voters_of(configuration) if configuration is not None else frozenset()
     if len(voters - lost) >= quorum(len(voters) - 1):
@@ -80,13 +80,13 @@ def origin_of(secret: Manifest) -> str:
     return str(secret["metadata"].get("annotations", {}).get(names.ORIGIN_ANNOTATION, ""))
 
 
-def our_secret(world: World, name: str) -> Manifest | None:
+def our_secret(world: ObservedState, name: str) -> Manifest | None:
     """Returns the Secret unless it is absent or something other than an operator made it."""
     live = world.children.get(f"Secret/{name}")
     return live if live is not None and (owned(live, world.cluster) or orphaned(live, world.cluster)) else None
 
 
-def inherits_token(world: World, *, is_copy: bool) -> bool:
+def inherits_token(world: ObservedState, *, is_copy: bool) -> bool:
     """Might another cluster accept the admin token?
 
     A token of unknown origin is also replaced if it arrived without pods, because nothing depends on it yet.
@@ -103,22 +103,22 @@ def inherits_token(world: World, *, is_copy: bool) -> bool:
     return is_copy or not (world.pods or owned(found[0], world.cluster))
 
 
-def inherits_authority(world: World, *, is_copy: bool) -> bool:
-    live = our_secret(world, names.authority_secret(world.cluster.name))
+def inherits_ca(world: ObservedState, *, is_copy: bool) -> bool:
+    live = our_secret(world, names.ca_secret(world.cluster.name))
     if live is None:
         return False
     return is_foreign(world, origin_of(live)) if origin_of(live) else is_copy or _certifies_others(world)
 
 
-def inherits_certificate(world: World, *, is_copy: bool) -> bool:
+def inherits_certificate(world: ObservedState, *, is_copy: bool) -> bool:
     live = our_secret(world, names.certificate_secret(world.cluster.name))
     if live is None:
         return False
     return is_foreign(world, origin_of(live)) if origin_of(live) else is_copy or _certifies_others(world)
 
 
-def _certifies_others(world: World) -> bool:
+def _certifies_others(world: ObservedState) -> bool:
     """The operator only ever stores a certificate that is valid for its cluster's members."""
     pair, cluster = pair_of(world.certificate), world.cluster
     host = f"{names.pod(cluster.name, 0)}.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
-    return pair is not None and not is_for(shown_by(pair.certificate)[0].names, host)
+    return pair is not None and not is_for(certificate_infos(pair.certificate)[0].names, host)

@@ -18,15 +18,15 @@ from enum import StrEnum
 
 from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusResponse
 
-from ..state.observed import Seen, World, quorum, voters_of
+from ..state.observed import MemberObservation, ObservedState, quorum, voters_of
 from .copies import copied_from, restored
-from .disk_loss import Loss, loss
+from .disk_loss import DiskLoss, loss
 from .hibernation import hibernates, replicas_before
 from .storage_class import changing
 from .tls_migration import place
 
 
-class Verdict(StrEnum):
+class ClusterHealth(StrEnum):
     HIBERNATED = "Hibernated"  # there shall be no pods: nobody is judged, and nothing counts as lost
     UNINITIALISED = "Uninitialised"  # nobody holds data, and nobody ever did
     FOREIGN_VOLUMES = "ForeignVolumes"  # disks of an earlier cluster of this name, and no quorum of it to adopt
@@ -40,16 +40,16 @@ class Verdict(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    verdict: Verdict
+    verdict: ClusterHealth
     cluster_id: str  # effective; empty when none is known
-    leader: Seen | None  # only one that passed the barrier
+    leader: MemberObservation | None  # only one that passed the barrier
     configuration: ConfigurationModel | None  # the leader's; else the newest that anybody told
     confirmed: bool
     participating: frozenset[str]
     lost: frozenset[str]
     target: int  # voters that the plan works towards
     replicas: int  # that the StatefulSet shall have now
-    losses: Mapping[str, Loss] = field(default_factory=dict)  # of each that is lost: how that is known
+    losses: Mapping[str, DiskLoss] = field(default_factory=dict)  # of each that is lost: how that is known
     copied_from: str = ""  # the scope of the original, if this cluster is a copy; a copy never has a leader
     restored: frozenset[str] = frozenset()  # voters on restored volumes that only a recovery can replace
 
@@ -58,7 +58,7 @@ class Diagnosis:
         return self.configuration is not None and bool(self.cluster_id)
 
 
-def diagnose(world: World) -> Diagnosis:
+def diagnose(world: ObservedState) -> Diagnosis:
     """The meaning of a world. Never raises."""
     latch = world.cluster.status.bootstrap
     founded = latch.cluster_id if latch else ""
@@ -96,17 +96,17 @@ def diagnose(world: World) -> Diagnosis:
     )
 
 
-def _cluster_ids(world: World, founded: str) -> list[str]:
+def _cluster_ids(world: ObservedState, founded: str) -> list[str]:
     """Returns the ids that members report. A retained volume of a recovered cluster does not prevent an adoption."""
     found = {status.cluster_id for _, status in answers(world) if status.cluster_id and status.state != State.STALE}
     replaced = set() if founded else {status.recovered_from for _, status in answers(world)}
     return sorted(found - replaced)
 
 
-def _hibernated(world: World, cluster_id: str, configuration: ConfigurationModel | None) -> Diagnosis:
+def _hibernated(world: ObservedState, cluster_id: str, configuration: ConfigurationModel | None) -> Diagnosis:
     """Also while the last pods end: what they say, and what is missing, is no reason to act."""
     return Diagnosis(
-        verdict=Verdict.HIBERNATED,
+        verdict=ClusterHealth.HIBERNATED,
         cluster_id=cluster_id,
         leader=None,
         configuration=configuration,
@@ -118,7 +118,7 @@ def _hibernated(world: World, cluster_id: str, configuration: ConfigurationModel
     )
 
 
-def answers(world: World) -> Iterator[tuple[Seen, StatusResponse]]:
+def answers(world: ObservedState) -> Iterator[tuple[MemberObservation, StatusResponse]]:
     """Those that answered, with their answers."""
     for seen in world.seen:
         if seen.status is not None:
@@ -135,7 +135,7 @@ def differing(diagnosis: Diagnosis) -> list[str]:
     return sorted(id_ for id_ in known if id_ in peers and peers[id_].diverged)
 
 
-def heir(diagnosis: Diagnosis, leaving: Set[str]) -> str:
+def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
     """Who leads best when these leave; empty when nobody can. Of sound members one whose state is not that of the
     leader who leaves (a person may have given it up for that), then who has most of its log, then by name."""
     assert diagnosis.leader is not None
@@ -146,7 +146,7 @@ def heir(diagnosis: Diagnosis, leaving: Set[str]) -> str:
     return max(heirs, key=lambda id_: (id_ not in diagnosis.lost, id_ in others, match.get(id_, -1)), default="")
 
 
-def blocked_claims(world: World, diagnosis: Diagnosis) -> list[str]:
+def blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]:
     """Claims that are ending but not gone: until then the controller recreates no pod of that or a later ordinal."""
     return [volume.name for volume in world.volumes if volume.terminating and volume.ordinal < diagnosis.replicas]
 
@@ -160,7 +160,7 @@ def everybody(configuration: ConfigurationModel) -> Iterator[MemberModel]:
             yield member
 
 
-def _leader(world: World, cluster_id: str) -> Seen | None:
+def _leader(world: ObservedState, cluster_id: str) -> MemberObservation | None:
     if world.barrier is None or not cluster_id:
         return None
     for seen, status in answers(world):
@@ -170,7 +170,9 @@ def _leader(world: World, cluster_id: str) -> Seen | None:
     return None
 
 
-def _configuration(world: World, leader: Seen | None, cluster_id: str) -> ConfigurationModel | None:
+def _configuration(
+    world: ObservedState, leader: MemberObservation | None, cluster_id: str
+) -> ConfigurationModel | None:
     """The leader's; without a leader the newest that a member of this cluster told (by term, then index)."""
     if leader is not None and leader.status is not None:
         return leader.status.configuration
@@ -180,13 +182,17 @@ def _configuration(world: World, leader: Seen | None, cluster_id: str) -> Config
     return max(told, key=place, default=None) if cluster_id else None
 
 
-def _losses(world: World, configuration: ConfigurationModel) -> dict[str, Loss]:
+def _losses(world: ObservedState, configuration: ConfigurationModel) -> dict[str, DiskLoss]:
     found = {member.id: loss(world, member.id) for member in everybody(configuration)}
     return {id_: one for id_, one in found.items() if one is not None}
 
 
 def _participating(
-    world: World, configuration: ConfigurationModel, leader: Seen | None, cluster_id: str, lost: frozenset[str]
+    world: ObservedState,
+    configuration: ConfigurationModel,
+    leader: MemberObservation | None,
+    cluster_id: str,
+    lost: frozenset[str],
 ) -> Iterator[str]:
     if leader is None or leader.status is None:
         return
@@ -205,47 +211,47 @@ def _participating(
 
 
 def _verdict(
-    world: World,
+    world: ObservedState,
     founded: str,
     claims: list[str],
     configuration: ConfigurationModel | None,
-    leader: Seen | None,
+    leader: MemberObservation | None,
     participating: frozenset[str],
     lost: frozenset[str],
-) -> Verdict:
+) -> ClusterHealth:
     if founded and claims and founded not in claims:
-        return Verdict.SPLIT_IDENTITY
+        return ClusterHealth.SPLIT_IDENTITY
     if not founded and len(claims) > 1:
-        return Verdict.SPLIT_IDENTITY
+        return ClusterHealth.SPLIT_IDENTITY
     if configuration is None:
         if founded:
             empty = [status.state is State.IDLE for _, status in answers(world)]
             all_answer = len(empty) == len(world.seen) == (world.live_replicas or 0) and bool(empty)
-            return Verdict.DATA_LOST if all_answer and all(empty) else Verdict.QUORUM_UNCERTAIN
-        return Verdict.FOREIGN_VOLUMES if foreign(world) else Verdict.UNINITIALISED
+            return ClusterHealth.DATA_LOST if all_answer and all(empty) else ClusterHealth.QUORUM_UNCERTAIN
+        return ClusterHealth.FOREIGN_VOLUMES if foreign(world) else ClusterHealth.UNINITIALISED
     voters = voters_of(configuration)
     if leader is not None:
-        return Verdict.HEALTHY if participating == voters else Verdict.DEGRADED
+        return ClusterHealth.HEALTHY if participating == voters else ClusterHealth.DEGRADED
     if len(voters - lost) < quorum(len(voters)):
-        return Verdict.QUORUM_LOST
+        return ClusterHealth.QUORUM_LOST
     if not founded and foreign(world):
-        return Verdict.FOREIGN_VOLUMES
-    return Verdict.QUORUM_UNCERTAIN
+        return ClusterHealth.FOREIGN_VOLUMES
+    return ClusterHealth.QUORUM_UNCERTAIN
 
 
-def holds_data(world: World) -> bool:
+def holds_data(world: ObservedState) -> bool:
     """Was there ever a cluster on these volumes, whoever answers now?"""
     latch = world.cluster.status.bootstrap
     return bool(latch and latch.cluster_id) or any(volume.member for volume in world.volumes)
 
 
-def foreign(world: World) -> list[str]:
+def foreign(world: ObservedState) -> list[str]:
     """Names of the volumes that were made for another object than this one."""
     return [volume.name for volume in world.volumes if volume.cluster_uid != world.cluster.uid]
 
 
 def _replicas(
-    world: World, configuration: ConfigurationModel | None, confirmed: bool, target: int, *, adopted: bool
+    world: ObservedState, configuration: ConfigurationModel | None, confirmed: bool, target: int, *, adopted: bool
 ) -> int:
     """How many pods there shall be: raised from anybody's configuration, lowered only from a confirmed one.
 
@@ -270,6 +276,6 @@ def _replicas(
     return max(spec, before, needed, disks)
 
 
-def _pods_for(world: World, configuration: ConfigurationModel, dead: frozenset[str]) -> int:
+def _pods_for(world: ObservedState, configuration: ConfigurationModel, dead: frozenset[str]) -> int:
     ordinals = [world.ordinal(member.id) for member in everybody(configuration) if member.id not in dead]
     return 1 + max((ordinal for ordinal in ordinals if ordinal is not None), default=-1)

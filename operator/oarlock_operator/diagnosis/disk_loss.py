@@ -10,8 +10,8 @@ A member that does not answer is uncertain, never lost: its node may come back. 
   Nodes is none of these: it is there again with the next Node;
 * a person says so, by the annotation `oarlock.dev/replace` with its node id.
 
-To recover a lost quorum more is wanted (`gone_for_good`): a claim that is gone says nothing of a process on a Node that
-nobody reaches.
+To recover a lost quorum more is wanted (`permanently_gone`): a claim that is gone says nothing of a process on a Node
+that nobody reaches.
 
 Outdated is none of them: that disk is sound, and only waits for a newer version.
 """
@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from oarlock.wire.admin import State, StatusResponse
 
 from .. import names
-from ..state.observed import Manifest, Pod, Volume, World
+from ..state.observed import Manifest, ObservedState, Pod, Volume
 from .storage_class import outlived
 
 NODE_NAME = "metadata.name"
@@ -33,14 +33,14 @@ _GONE = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED, State.COPIED)
 
 
 @dataclass(frozen=True, slots=True)
-class Loss:
+class DiskLoss:
     """`why` completes "its disk is lost: ". `given_up`: it may still participate, on a disk that will not stay."""
 
     why: str
     given_up: bool = False
 
 
-def loss(world: World, node_id: str) -> Loss | None:
+def loss(world: ObservedState, node_id: str) -> DiskLoss | None:
     """Why the disk of this member is lost; None while nothing proves it."""
     ordinal = world.ordinal(node_id)
     if ordinal is None:
@@ -49,22 +49,22 @@ def loss(world: World, node_id: str) -> Loss | None:
     status = seen.status if seen is not None else None
     if status is not None and status.node_id != node_id:
         gone = status.state in _GONE
-        return Loss(f"{status.node_id} answers in its place and is {status.state}") if gone else None
+        return DiskLoss(f"{status.node_id} answers in its place and is {status.state}") if gone else None
     if status is not None and (own := _own_word(status, volume)) is not None:
         return own
     if volume is not None and volume.terminating:
-        return Loss(f"its volume claim {volume.name} is being deleted", given_up=seen is not None)
+        return DiskLoss(f"its volume claim {volume.name} is being deleted", given_up=seen is not None)
     if node_id in world.cluster.given_up:
-        return Loss(f"the annotation {names.REPLACE_ANNOTATION} says so", given_up=status is not None)
+        return DiskLoss(f"the annotation {names.REPLACE_ANNOTATION} says so", given_up=status is not None)
     if status is not None:
         return None
     if volume is None:
-        return Loss(f"its volume claim {names.claim(world.cluster.name, ordinal)} is gone")
+        return DiskLoss(f"its volume claim {names.claim(world.cluster.name, ordinal)} is gone")
     stranded_ = stranded(world, seen.pod if seen is not None else None, volume)
-    return Loss(stranded_) if stranded_ else None
+    return DiskLoss(stranded_) if stranded_ else None
 
 
-def gone_for_good(world: World, node_id: str) -> bool:
+def permanently_gone(world: ObservedState, node_id: str) -> bool:
     """Will this member's data never run again, so that others may go on without it (rule 37)? Never of one that answers
     as itself: that one is frozen."""
     ordinal = world.ordinal(node_id)
@@ -77,16 +77,16 @@ def gone_for_good(world: World, node_id: str) -> bool:
     return volume is not None and bool(stranded(world, seen.pod if seen is not None else None, volume))
 
 
-def _own_word(status: StatusResponse, volume: Volume | None) -> Loss | None:
+def _own_word(status: StatusResponse, volume: Volume | None) -> DiskLoss | None:
     if status.state in (State.CORRUPT, State.STALE):
-        return Loss(f"it is {status.state}: {status.reason}" if status.reason else f"it is {status.state}")
+        return DiskLoss(f"it is {status.state}: {status.reason}" if status.reason else f"it is {status.state}")
     moved = volume is not None and status.volume_uid is not None and status.volume_uid != volume.uid
     if moved and status.state is not State.OUTDATED:
-        return Loss("it has another volume claim than before")
+        return DiskLoss("it has another volume claim than before")
     return None
 
 
-def condemned(world: World, ordinal: int) -> str:
+def condemned(world: ObservedState, ordinal: int) -> str:
     """Why the volume of a place that no member holds is to be replaced by a new one; empty when it is not.
 
     A member that answers is reset instead, which keeps its data in quarantine; but not where the volume is to get
@@ -107,7 +107,7 @@ def condemned(world: World, ordinal: int) -> str:
     return stranded(world, seen.pod if seen is not None else None, volume)
 
 
-def stranded(world: World, pod: Pod | None, volume: Volume) -> str:
+def stranded(world: ObservedState, pod: Pod | None, volume: Volume) -> str:
     """Why no Node can use this volume any more; empty when one may, or when that cannot be known."""
     hosts = world.around.hosts.get(volume.disk) if world.around is not None else None
     if hosts is None or any(not node.out_of_service for node in hosts):

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from .. import names
-from ..state.observed import World
+from ..state.observed import ObservedState
 
 
-def away(world: World, ordinal: int) -> str:
+def why_unreachable(world: ObservedState, ordinal: int) -> str:
     """Half a sentence. What Kubernetes warns of may lie with the claim, or with the StatefulSet that makes the pod."""
     seen, cluster = world.at(ordinal), world.cluster.name
     warnings = world.around.warnings if world.around is not None else {}

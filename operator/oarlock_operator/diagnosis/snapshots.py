@@ -13,7 +13,7 @@ from oarlock.wire.admin import StatusResponse
 
 from .. import names
 from ..api.status import LastSnapshot
-from ..state.observed import Cluster, SnapshotTry, World
+from ..state.observed import Cluster, ObservedState, SnapshotAttempt
 from .diagnose import Diagnosis, answers
 
 REQUEST_LENGTH = 128
@@ -24,7 +24,7 @@ def requested(cluster: Cluster) -> str:
     return cluster.annotations.get(names.SNAPSHOT_ANNOTATION, "")[:REQUEST_LENGTH]
 
 
-def records(world: World) -> dict[str, LastSnapshot]:
+def records(world: ObservedState) -> dict[str, LastSnapshot]:
     """By node id: what stood in status, brought up to what was seen and done in this pass."""
     found = {m.node_id: m.last_snapshot for m in world.cluster.status.members if m.last_snapshot is not None}
     for _, answer in answers(world):
@@ -35,7 +35,7 @@ def records(world: World) -> dict[str, LastSnapshot]:
     return found
 
 
-def carried_out(world: World, diagnosis: Diagnosis) -> str:
+def carried_out(world: ObservedState, diagnosis: Diagnosis) -> str:
     """For `status.snapshotNow`: the last request that every participating member has answered with a snapshot."""
     request, last = requested(world.cluster), world.cluster.status.snapshot_now
     found = records(world)
@@ -46,7 +46,7 @@ def carried_out(world: World, diagnosis: Diagnosis) -> str:
     return request if request and everybody else last
 
 
-def failures(world: World) -> Iterator[str]:
+def failures(world: ObservedState) -> Iterator[str]:
     """A sentence for each member whose last try failed."""
     for node_id, record in sorted(records(world).items()):
         if record.failure:
@@ -72,7 +72,7 @@ def _seen(before: LastSnapshot | None, answer: StatusResponse, now: float) -> La
     return before  # a failure stands, in its first words, until a snapshot is taken
 
 
-def _tried(before: LastSnapshot | None, tried: SnapshotTry, now: float) -> LastSnapshot:
+def _tried(before: LastSnapshot | None, tried: SnapshotAttempt, now: float) -> LastSnapshot:
     request = tried.request or (before.request if before is not None else "")
     if tried.failure:
         index = before.index if before is not None else 0

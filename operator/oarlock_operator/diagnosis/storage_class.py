@@ -10,10 +10,10 @@ class: else a new volume would be like the old one.
 
 from __future__ import annotations
 
-from ..state.observed import Manifest, Volume, World
+from ..state.observed import Manifest, ObservedState, Volume
 
 
-def differs(world: World, volume: Volume) -> bool:
+def differs(world: ObservedState, volume: Volume) -> bool:
     """Has it another class than is asked for? A class that is absent means whatever the volumes got.
 
     Not where that class was asked for when it was made: an admission policy chose another, and would do so again.
@@ -30,14 +30,14 @@ def _created(manifest: Manifest) -> str:
     return str(manifest.get("metadata", {}).get("creationTimestamp") or "")
 
 
-def _makes_new_ones(world: World) -> bool:
+def _makes_new_ones(world: ObservedState) -> bool:
     """Does the StatefulSet ask for the class that is asked for?"""
     templates = (world.statefulset or {}).get("spec", {}).get("volumeClaimTemplates") or []
     wanted = world.cluster.spec.storage.storage_class_name
     return any(one["spec"].get("storageClassName") == wanted for one in templates)
 
 
-def outlived(world: World, volume: Volume) -> bool:
+def outlived(world: ObservedState, volume: Volume) -> bool:
     """Is it to be replaced by one of another class, and would a new one be of that?
 
     Beyond the members that shall stay, only one that never got a disk: others may hold what a person has kept.
@@ -46,7 +46,7 @@ def outlived(world: World, volume: Volume) -> bool:
     return not kept and differs(world, volume) and _makes_new_ones(world)
 
 
-def changing(world: World) -> bool:
+def changing(world: ObservedState) -> bool:
     """Are volumes replaced one by one? Only those of a cluster that exists: it has one member more meanwhile."""
     latch = world.cluster.status.bootstrap
     founded = latch is not None and bool(latch.cluster_id)
@@ -54,7 +54,7 @@ def changing(world: World) -> bool:
     return founded and any(outlived(world, volume) for volume in places)
 
 
-def progress(world: World) -> str:
+def progress(world: ObservedState) -> str:
     replicas = world.cluster.spec.replicas
     old = sum(differs(world, volume) for volume in world.volumes if volume.ordinal < replicas)
     return f"{replicas - old} of {replicas} volumes have class {world.cluster.spec.storage.storage_class_name}"

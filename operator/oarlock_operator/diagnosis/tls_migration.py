@@ -12,16 +12,16 @@ from __future__ import annotations
 from oarlock.wire.admin import ConfigurationModel
 
 from ..resources.common import orphaned, owned
-from ..state.observed import World
+from ..state.observed import ObservedState
 from ..state.tls_stage import TlsStage, of_spec, of_template
 
 
-def wanted(world: World) -> TlsStage:
+def wanted(world: ObservedState) -> TlsStage:
     """What the spec asks for in the end."""
     return of_spec(world.cluster.spec.tls)
 
 
-def stage(world: World) -> TlsStage:
+def stage(world: ObservedState) -> TlsStage:
     """What a pod that is made now shall speak."""
     want, live = wanted(world), world.statefulset
     there = of_template(live["spec"]["template"]) if live is not None else want
@@ -33,20 +33,20 @@ def stage(world: World) -> TlsStage:
     return want if schemes(configuration) == {want.scheme} else TlsStage.BOTH
 
 
-def needed(world: World) -> bool:
+def needed(world: ObservedState) -> bool:
     """Must there be a certificate? Also for members of before, which call each other by https."""
     told = _told(world)
     speaks = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
     return wanted(world) is not TlsStage.PLAIN or speaks or (told is not None and "https" in schemes(told))
 
 
-def follows(world: World, stage: TlsStage) -> bool:
+def follows(world: ObservedState, stage: TlsStage) -> bool:
     """Do pods that speak so reach the others at the members' present URLs?"""
     told = _told(world)
     return told is None or stage is TlsStage.BOTH or schemes(told) == {stage.scheme}
 
 
-def _mountable(world: World) -> bool:
+def _mountable(world: ObservedState) -> bool:
     secret = world.certificate
     ours = secret is not None and (owned(secret, world.cluster) or orphaned(secret, world.cluster))
     return ours and world.certified
@@ -58,7 +58,7 @@ def schemes(configuration: ConfigurationModel) -> set[str]:
     return {member.peer_url.partition(":")[0] for member in members}
 
 
-def _told(world: World) -> ConfigurationModel | None:
+def _told(world: ObservedState) -> ConfigurationModel | None:
     """The newest configuration that a member tells."""
     told = [seen.status.configuration for seen in world.seen if seen.status is not None and seen.status.configuration]
     return max(told, key=place, default=None)

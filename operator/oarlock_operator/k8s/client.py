@@ -231,7 +231,7 @@ class KubeClient:
                 return False
             try:
                 client = _client(await kubeconfig.load())
-            except kubeconfig.NoAccess as error:
+            except kubeconfig.KubeconfigError as error:
                 raise KubeError(401, str(error)) from error
             finally:
                 self._renewed = time.monotonic()

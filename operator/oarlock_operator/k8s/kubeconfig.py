@@ -26,12 +26,12 @@ LOAD_SECONDS = 60.0  # a plugin may ask its cloud
 RENEW_SECONDS = 15.0  # longer than any request
 
 
-class NoAccess(CannotStart):
+class KubeconfigError(CannotStart):
     """Nothing says how to reach the API server, or as whom. One that runs tries again."""
 
 
 async def load() -> aio_client.Configuration:
-    """By the pod's service account, or else KUBECONFIG. Raises NoAccess."""
+    """By the pod's service account, or else KUBECONFIG. Raises KubeconfigError."""
     configuration = aio_client.Configuration()
     # Python 3.13 refuses certificates without an authority key identifier; many clusters' API servers have such,
     # and every other client takes them. Chain, name and dates are checked all the same.
@@ -52,7 +52,7 @@ async def load() -> aio_client.Configuration:
     except Exception as error:  # of many kinds: the library walks through the file as it finds it
         where = "the pod's service account" if in_pod else file or "~/.kube/config"
         why = str(error) or f"it took more than {LOAD_SECONDS:.0f} s"
-        raise NoAccess(f"{where} does not say how to reach Kubernetes: {why}") from error
+        raise KubeconfigError(f"{where} does not say how to reach Kubernetes: {why}") from error
     return configuration
 
 

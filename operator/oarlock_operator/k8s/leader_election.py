@@ -1,4 +1,4 @@
-"""The Lease `oarlock-<cluster>`: one operator at a time acts on a cluster.
+"""The ClusterLease `oarlock-<cluster>`: one operator at a time acts on a cluster.
 
 It saves work and confusion; safety does not hang on it (membership is a compare-and-set in the Raft log, everything
 else has a uid and a resourceVersion). Rules: another's lease is judged by how long *we* have seen it unchanged on our
@@ -27,7 +27,7 @@ class _Foreign:
     since: float
 
 
-class Lease:
+class ClusterLease:
     """One cluster's lease. `monotonic` is injected; `ensure` is called before each act and renews at need."""
 
     def __init__(

@@ -13,7 +13,7 @@ from ..backups.restore_plan import OPEN
 from .loops import Loops
 
 
-class BackupNews:
+class BackupEvents:
     def __init__(self, loops: Loops):
         """`loops`: one for each namespace that has had a backup."""
         self._loops = loops

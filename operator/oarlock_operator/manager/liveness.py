@@ -30,7 +30,7 @@ class _Watch:
     status: int = 0
 
 
-class Watches:
+class WatchHealth:
     """Tracks the watch of each resource, by its plural name. `dead` and `rejected` may be called from any thread."""
 
     def __init__(self, monotonic: Callable[[], float]):

@@ -26,7 +26,7 @@ STALE_SECONDS = 180.0
 FIRST_RETRY_SECONDS, LAST_RETRY_SECONDS = 1.0, 30.0
 
 
-class Passes(Protocol):
+class Reconciles(Protocol):
     """What a loop runs (`reconcile.Reconciler`)."""
 
     async def one_pass(self, *, woken: bool) -> float | None: ...
@@ -36,7 +36,7 @@ class Passes(Protocol):
 class Loop:
     """The loop of one cluster object."""
 
-    def __init__(self, uid: str, passes: Passes, monotonic: Callable[[], float], rng: random.Random):
+    def __init__(self, uid: str, passes: Reconciles, monotonic: Callable[[], float], rng: random.Random):
         self.uid = uid
         self._passes = passes
         self._monotonic = monotonic
@@ -93,7 +93,7 @@ class Loops:
 
     def __init__(
         self,
-        make: Callable[[str, str, str], Passes],
+        make: Callable[[str, str, str], Reconciles],
         *,
         monotonic: Callable[[], float],
         rng: random.Random,

@@ -16,22 +16,22 @@ import httpx
 import structlog
 
 from .. import names
-from ..admin_client import Members
+from ..admin_client import MemberClient
 from ..backups.observe import ask_over_http
-from ..backups.reconcile import BackupPasses
+from ..backups.reconcile import BackupReconciler
 from ..controller.reconcile import Reconciler
-from ..controller.rollout_limiter import Turns
-from ..controller.unserved_users import WaitingUsers
+from ..controller.rollout_limiter import RolloutLimiter
+from ..controller.unserved_users import UnservedUsersReconciler
 from ..k8s.client import Kube, KubeClient, KubeError, Manifest
-from ..k8s.leader_election import Lease
+from ..k8s.leader_election import ClusterLease
 from ..metrics import Metrics
 from ..planner.rules.rolling_update import ROLLING
 from ..settings import CannotStart, MustRestart, Settings
-from . import watches as handlers
 from .health_server import serve
-from .liveness import Watches, supervise
+from .liveness import WatchHealth, supervise
 from .loops import STALE_SECONDS, Loops
 from .readiness import Readiness
+from .watches import REQUIRED, run_watches
 
 log = structlog.get_logger(__name__)
 
@@ -40,7 +40,7 @@ SERVED_SECONDS = 5
 ENDING_SECONDS = 10.0  # kopf needs up to 5 s after its cleanup handlers
 
 
-class Pulse:
+class EventLoopHeartbeat:
     """Is the event loop turning? Beaten once a second from within, read from the thread that answers the probe."""
 
     def __init__(self) -> None:
@@ -124,7 +124,7 @@ async def restart_when_hung(ended: asyncio.Event) -> None:
     raise MustRestart("the watches have ended; the preceding log lines have the cause")
 
 
-def take_up(clusters: Iterable[Manifest], turns: Turns, loops: Loops) -> None:
+def take_up(clusters: Iterable[Manifest], turns: RolloutLimiter, loops: Loops) -> None:
     """Clusters that an earlier operator left in a rolling update hold their turns before any other asks for one.
 
     Their loops begin here, so that a turn is given back also where the object is gone by now.
@@ -152,8 +152,8 @@ async def operate(settings: Settings) -> None:
     end_on_signals()
     kube = await KubeClient.connect()
     http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_keepalive_connections=50))
-    members, metrics, pulse = Members(http), Metrics(), Pulse()
-    turns = Turns(settings.rolling_clusters)
+    members, metrics, pulse = MemberClient(http), Metrics(), EventLoopHeartbeat()
+    turns = RolloutLimiter(settings.rolling_clusters)
 
     def make(namespace: str, name: str, uid: str) -> Reconciler:
         return Reconciler(
@@ -162,7 +162,7 @@ async def operate(settings: Settings) -> None:
             uid,
             kube=kube,
             members=members,
-            lease=Lease(kube, namespace, name, uid, settings.identity, time.monotonic),
+            lease=ClusterLease(kube, namespace, name, uid, settings.identity, time.monotonic),
             metrics=metrics,
             default_image=settings.node_image,
             monotonic=time.monotonic,
@@ -176,8 +176,8 @@ async def operate(settings: Settings) -> None:
         make, monotonic=time.monotonic, rng=random.Random(), on_count=metrics.clusters.set, on_gone=metrics.forget
     )
 
-    def make_backups(namespace: str, name: str, uid: str) -> BackupPasses:
-        return BackupPasses(
+    def make_backups(namespace: str, name: str, uid: str) -> BackupReconciler:
+        return BackupReconciler(
             namespace,
             kube=kube,
             image=settings.image,
@@ -189,11 +189,11 @@ async def operate(settings: Settings) -> None:
     backups = Loops(make_backups, monotonic=time.monotonic, rng=random.Random())
 
     waiting = Loops(
-        lambda *_: WaitingUsers(kube, settings.watch_namespace, lambda: datetime.now(UTC)),
+        lambda *_: UnservedUsersReconciler(kube, settings.watch_namespace, lambda: datetime.now(UTC)),
         monotonic=time.monotonic,
         rng=random.Random(),
     )
-    watches, ended = Watches(time.monotonic), asyncio.Event()
+    watches, ended = WatchHealth(time.monotonic), asyncio.Event()
 
     async def stop_loops() -> None:
         await asyncio.gather(loops.stop(), backups.stop(), waiting.stop())
@@ -217,7 +217,7 @@ async def operate(settings: Settings) -> None:
     readiness = Readiness(time.monotonic)
 
     def unready() -> str:
-        return readiness.unready() or watches.rejected(handlers.REQUIRED)
+        return readiness.unready() or watches.rejected(REQUIRED)
 
     try:
         _, stop_serving = serve(settings.host, settings.port, metrics.registry, sick, unready)
@@ -239,7 +239,7 @@ async def operate(settings: Settings) -> None:
         optional = {(names.USER_PLURAL,): users, (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL): served is not None}
         missing = [plurals for plurals, watched in optional.items() if not watched]
         beside.append(asyncio.create_task(restart_when_served(kube, missing), name="missing resources"))
-        watching = handlers.run(
+        watching = run_watches(
             loops,
             on_exit,
             settings.watch_namespace,

@@ -11,7 +11,7 @@ from typing import Any
 from ..state.users import Key
 
 
-class UserNews:
+class UserEvents:
     """`wake` takes the namespace and the name of a RaftCluster."""
 
     def __init__(self, wake: Callable[[str, str], None]):

@@ -19,10 +19,10 @@ import kopf
 
 from .. import names
 from ..k8s import kubeconfig
-from .backup_watch import BackupNews
-from .liveness import Watches
+from .backup_watch import BackupEvents
+from .liveness import WatchHealth
 from .loops import Loops
-from .user_watch import UserNews
+from .user_watch import UserEvents
 
 CHILDREN = (("apps", "v1", "statefulsets"), ("", "v1", "pods"), ("", "v1", "persistentvolumeclaims"))
 REQUIRED = (names.PLURAL, *(plural for _, _, plural in CHILDREN))  # no cluster is managed well without these watches
@@ -35,19 +35,19 @@ class Backoffs:
         return (random.uniform(0.5, 1.0) * min(30.0, 2.0**n) for n in itertools.count())
 
 
-def registry(
+def watch_registry(
     loops: Loops,
     on_exit: Callable[[], Awaitable[None]],
     *,
     users: bool,
     backups: Loops | None = None,
-    watches: Watches | None = None,
+    watches: WatchHealth | None = None,
     waiting: Loops | None = None,
 ) -> kopf.OperatorRegistry:
     """Every handler of the operator. `on_exit` runs when kopf ends, before it cancels what it finds running."""
     found = kopf.OperatorRegistry()
-    heard = BackupNews(backups) if backups is not None else None
-    watches = watches or Watches(time.monotonic)
+    heard = BackupEvents(backups) if backups is not None else None
+    watches = watches or WatchHealth(time.monotonic)
     of_backups = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL) if heard is not None else ()
     watches.expect((*REQUIRED, *((names.USER_PLURAL,) if users else ()), *of_backups))
 
@@ -80,7 +80,7 @@ def registry(
         last_login = time.monotonic()
         try:
             configuration = await kubeconfig.load()
-        except kubeconfig.NoAccess as error:
+        except kubeconfig.KubeconfigError as error:
             raise kopf.TemporaryError(str(error), delay=kubeconfig.RENEW_SECONDS) from error
         session = kubeconfig.session(configuration, watches.middleware)
         return kopf.AiohttpSession(server=configuration.host, aiohttp_session=session)
@@ -117,7 +117,7 @@ def registry(
             loops.child_seen(namespace, cluster, pod=True)
             wake_waiting()
 
-        news = UserNews(user_changed)
+        news = UserEvents(user_changed)
 
         @kopf.on.event(names.GROUP, names.VERSION, names.USER_PLURAL, registry=found, id="user")
         async def user_event(type: str | None, body: Any, **_: Any) -> None:
@@ -134,14 +134,14 @@ def registry(
     return found
 
 
-async def run(
+async def run_watches(
     loops: Loops,
     on_exit: Callable[[], Awaitable[None]],
     namespace: str,
     *,
     users: bool = True,
     backups: Loops | None = None,
-    watches: Watches | None = None,
+    watches: WatchHealth | None = None,
     waiting: Loops | None = None,
 ) -> None:
     """Watch until SIGTERM or SIGINT, one namespace or, when it is empty, all.
@@ -152,5 +152,5 @@ async def run(
     """
     logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # each event would say that its handler succeeded
     where: dict[str, Any] = {"namespaces": [namespace]} if namespace else {"clusterwide": True}
-    found = registry(loops, on_exit, users=users, backups=backups, watches=watches, waiting=waiting)
+    found = watch_registry(loops, on_exit, users=users, backups=backups, watches=watches, waiting=waiting)
     await kopf.operator(registry=found, standalone=True, **where)

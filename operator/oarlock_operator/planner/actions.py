@@ -10,7 +10,7 @@ from oarlock.wire.admin import MemberModel
 
 from ..api.status import BootstrapStatus, OperationStatus, RecoveryStatus, RolloutStatus
 from ..state.observed import Manifest, Pod, Volume
-from ..state.users import Step
+from ..state.users import AuthStep
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +159,7 @@ class TakeSnapshot:
 class KeepRights:
     """One step of access rights, or of one user's token. `calm`: as above."""
 
-    step: Step
+    step: AuthStep
     why: str
     calm: Wait
 

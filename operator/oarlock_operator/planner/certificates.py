@@ -16,16 +16,16 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from oarlock import pem as pem_files
-from oarlock.ca import Pair, chain_expiry
-from oarlock.tls import Shown, TlsError, TlsPem, is_for, loaded, shown_by
+from oarlock.ca import KeyPair, chain_expiry
+from oarlock.tls import CertificateInfo, TlsError, TlsPem, certificate_infos, is_for, loaded
 from oarlock.tls_checks import chain_rejection, missing_usages
 
 from .. import names
 from ..diagnosis.tls_migration import needed, wanted
-from ..state.observed import Cluster, Manifest, World, pair_of
+from ..state.observed import Cluster, Manifest, ObservedState, pair_of
 from ..state.tls_stage import TlsStage
 
-AUTHORITY_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)
+CA_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)
 DAYS, ENDS = 90, timedelta(days=30)  # how long one lasts, and how long before its end it is renewed
 MISSING = "CertificateMissing"
 SOON = timedelta(days=14)  # then something is wrong
@@ -41,7 +41,7 @@ _CERTIFICATE = re.compile(b"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE--
 
 
 @dataclass(frozen=True, slots=True)
-class MakeAuthority:
+class MakeCa:
     """Draw a new authority of the operator's, in the place of `live`."""
 
     live: Manifest | None = field(repr=False)
@@ -53,8 +53,8 @@ class WriteCertificate:
     """In the place of `live`. `shown` is the certificate with its key; None: `signer` issues one for `hosts`."""
 
     live: Manifest | None = field(repr=False)
-    shown: Pair | None
-    signer: Pair | None
+    shown: KeyPair | None
+    signer: KeyPair | None
     hosts: tuple[str, ...]
     authorities: bytes
     annotations: Mapping[str, str]
@@ -66,12 +66,12 @@ class _Issuer:
 
     id: str
     authorities: bytes
-    signer: Pair | None = None
-    given: Pair | None = None
+    signer: KeyPair | None = None
+    given: KeyPair | None = None
     since: datetime | None = None
 
 
-def next_step(world: World) -> MakeAuthority | WriteCertificate | None:
+def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     """What is to be written next; None where all is in order, or where nobody can issue one (`trouble`)."""
     cluster, now = world.cluster, datetime.fromtimestamp(world.now, UTC)
     if not needed(world):
@@ -135,23 +135,23 @@ def _written(host: str) -> str:
         return host
 
 
-def next_authority(world: World) -> str:
+def next_ca(world: ObservedState) -> str:
     """Id of an authority that is published, and does not sign yet; empty where there is none."""
     issuer = _issuer(world)
     return issuer.id if world.certificate is not None and issuer is not None and signed_by(world) != issuer.id else ""
 
 
-def current(world: World) -> Shown | None:
+def current(world: ObservedState) -> CertificateInfo | None:
     """The certificate that members show."""
     pair = pair_of(world.certificate)
     return _shown(pair.certificate)[0] if pair is not None else None
 
 
-def signed_by(world: World) -> str:
+def signed_by(world: ObservedState) -> str:
     return _annotation(world.certificate, SIGNED_BY)
 
 
-def trouble(world: World) -> tuple[str, str] | None:
+def trouble(world: ObservedState) -> tuple[str, str] | None:
     """A reason and a sentence, where a certificate is missing, unfit, or about to expire."""
     tls, shown = world.cluster.spec.tls, current(world)
     if wanted(world) is not TlsStage.PLAIN and tls is not None and tls.secret_name and (why := _unfit(world)):
@@ -172,28 +172,28 @@ def trouble(world: World) -> tuple[str, str] | None:
     )
 
 
-def _authority_due(world: World, live: Manifest | None, now: datetime) -> MakeAuthority | None:
+def _authority_due(world: ObservedState, live: Manifest | None, now: datetime) -> MakeCa | None:
     """Never a next one while the last is not in use everywhere."""
     cluster = world.cluster
     if cluster.spec.tls is not None and cluster.spec.tls.secret_name:
         return None
-    secret = world.children.get(f"Secret/{names.authority_secret(cluster.name)}")
+    secret = world.children.get(f"Secret/{names.ca_secret(cluster.name)}")
     asked = cluster.annotations.get(names.ROTATE_CA_ANNOTATION, "")
     done = _annotation(secret, names.ROTATE_CA_ANNOTATION)
     pair = world.authority
     if pair is None:
-        return MakeAuthority(secret, asked)
+        return MakeCa(secret, asked)
     shown = _shown(pair.certificate)[0]
     if live is None:
         return None
     if _annotation(live, SIGNED_BY) != shown.id:
         # One that signed long ago, and was forgotten since: applications need a day for it as for a new one.
         since, forgotten = _time(_annotation(secret, SINCE)), shown.id not in _ids(_authorities(live))
-        return MakeAuthority(secret, asked) if forgotten and since and now - since >= PUBLISHED else None
-    return MakeAuthority(secret, asked) if asked not in ("", done) or shown.until - now < AUTHORITY_ENDS else None
+        return MakeCa(secret, asked) if forgotten and since and now - since >= PUBLISHED else None
+    return MakeCa(secret, asked) if asked not in ("", done) or shown.until - now < AUTHORITY_ENDS else None
 
 
-def _issuer(world: World) -> _Issuer | None:
+def _issuer(world: ObservedState) -> _Issuer | None:
     cluster = world.cluster
     if cluster.spec.tls is not None and cluster.spec.tls.secret_name:
         given = pair_of(world.given_certificate)
@@ -201,7 +201,7 @@ def _issuer(world: World) -> _Issuer | None:
             return None
         authorities = _given_authorities(world)
         return _Issuer(_ids(authorities), authorities, given=given)
-    secret = world.children.get(f"Secret/{names.authority_secret(cluster.name)}")
+    secret = world.children.get(f"Secret/{names.ca_secret(cluster.name)}")
     pair = world.authority
     if pair is None:
         return None
@@ -209,7 +209,7 @@ def _issuer(world: World) -> _Issuer | None:
     return _Issuer(_ids(pair.certificate), pair.certificate, signer=pair, since=since)
 
 
-def _unfit(world: World) -> str:
+def _unfit(world: ObservedState) -> str:
     """What is wrong with the Secret that the spec names, as half a sentence; empty where it is of use."""
     secret, cluster = world.given_certificate, world.cluster
     if secret is None:
@@ -243,7 +243,7 @@ def _unfit(world: World) -> str:
     return _unfit_chain(pair, authorities, world.now, as_client=as_client)
 
 
-def _unfit_chain(pair: Pair, authorities: bytes, now: float, *, as_client: bool) -> str:
+def _unfit_chain(pair: KeyPair, authorities: bytes, now: float, *, as_client: bool) -> str:
     """Returns why members would reject the chain from this certificate to these CAs, or an empty string."""
     until = _expiry(pair, authorities)
     if until is None:
@@ -255,7 +255,7 @@ def _unfit_chain(pair: Pair, authorities: bytes, now: float, *, as_client: bool)
     return f"holds a certificate that members would reject: {why}" if why else ""
 
 
-def _expiry(pair: Pair, authorities: bytes) -> datetime | None:
+def _expiry(pair: KeyPair, authorities: bytes) -> datetime | None:
     """Returns until when these CAs can verify the certificate, or None if they cannot."""
     try:
         return chain_expiry(pair.certificate, authorities)
@@ -273,7 +273,7 @@ def _unreadable(secret: Manifest, *keys: str) -> str:
     return ""
 
 
-def _given_authorities(world: World) -> bytes:
+def _given_authorities(world: ObservedState) -> bytes:
     """Without those that have expired: no member ever says that it trusts them."""
     now = datetime.fromtimestamp(world.now, UTC)
     try:
@@ -282,7 +282,7 @@ def _given_authorities(world: World) -> bytes:
         return b""
 
 
-def _urgent(shown: Pair, authorities: bytes, now: datetime) -> bool:
+def _urgent(shown: KeyPair, authorities: bytes, now: datetime) -> bool:
     """Returns whether the certificate in use, or its CA, expires too soon to wait until a new CA is trusted."""
     until = _expiry(shown, authorities)
     if until is None:
@@ -292,7 +292,7 @@ def _urgent(shown: Pair, authorities: bytes, now: datetime) -> bool:
     return until - now < min(LAST_MOMENT, lifetime / 6)
 
 
-def _trusted(world: World, issuer: _Issuer, now: datetime) -> bool:
+def _trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
     """May a certificate of a new authority be shown? By members who say so, and by applications that had the time."""
     ids = set(issuer.id.split(","))
     for seen in world.seen:
@@ -311,7 +311,7 @@ def _together(new: bytes, old: bytes, now: datetime) -> bytes:
     return b"".join(found.values())
 
 
-def _each(pem: bytes) -> Iterable[tuple[Shown, bytes]]:
+def _each(pem: bytes) -> Iterable[tuple[CertificateInfo, bytes]]:
     return [(shown, text + b"\n") for text in _CERTIFICATE.findall(pem) for shown in _shown(text)]
 
 
@@ -319,10 +319,10 @@ def _ids(pem: bytes) -> str:
     return ",".join(sorted(shown.id for shown in _shown(pem)))
 
 
-def _shown(pem: bytes) -> tuple[Shown, ...]:
+def _shown(pem: bytes) -> tuple[CertificateInfo, ...]:
     """Empty for what is no certificate."""
     try:
-        return shown_by(pem)
+        return certificate_infos(pem)
     except ValueError:
         return ()
 

@@ -16,15 +16,15 @@ from oarlock.wire.admin import State
 
 from .. import names
 from ..diagnosis import copies
-from ..diagnosis.diagnose import Diagnosis, Verdict, blocked_claims, everybody
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis, blocked_claims, everybody
 from ..diagnosis.hibernation import places, replicas_before, resumes
 from ..diagnosis.storage_class import differs
 from ..resources import admin_secret, defaults, network_policy, pdb, pvc, services, statefulset
 from ..resources.certificates import published
 from ..resources.common import covers, orphaned, owned
-from ..state.observed import Manifest, Pod, Volume, World
+from ..state.observed import Manifest, ObservedState, Pod, Volume
 from . import rollout, secret_lifecycle
-from .certificates import MakeAuthority, WriteCertificate, next_step
+from .certificates import MakeCa, WriteCertificate, next_step
 from .field_ownership import TakeFields, take_over
 from .rules.scale_up import joining
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
@@ -51,17 +51,17 @@ class DeleteChild:
     orphan: bool = False
 
 
-Step: TypeAlias = (
-    Apply | MakeSecret | DeleteChild | MakeAuthority | WriteCertificate | ReplaceToken | ReplaceSecret | TakeFields
+ChildStep: TypeAlias = (
+    Apply | MakeSecret | DeleteChild | MakeCa | WriteCertificate | ReplaceToken | ReplaceSecret | TakeFields
 )
 
 
-def is_optional(step: Step) -> bool:
+def is_optional(step: ChildStep) -> bool:
     """A failure of an optional step is reported, and stops nothing else."""
     return isinstance(step, ReplaceSecret) or (isinstance(step, Apply) and step.optional)
 
 
-def taken(world: World) -> list[str]:
+def taken(world: ObservedState) -> list[str]:
     """Children of our names that something else made: "Kind/name"."""
     copy = f"Secret/{names.admin_copy(world.cluster.name)}"  # without it everything else goes on
     return [
@@ -74,7 +74,7 @@ def taken(world: World) -> list[str]:
     ]
 
 
-def _put_back(world: World, key: str, live: Manifest) -> bool:
+def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
     """Is this the admin Secret, made again by a person for pods that run?"""
     admin = key == f"Secret/{names.admin_secret(world.cluster.name)}"
     running = any(pod.started for pod in world.pods)
@@ -86,7 +86,7 @@ def _put_back(world: World, key: str, live: Manifest) -> bool:
     )
 
 
-def ensure(world: World, diagnosis: Diagnosis) -> list[Step]:
+def ensure(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]:
     """What differs, in the order it is to be made. Nothing while deleting or paused.
 
     Nothing for a new cluster, one of whose names is taken; one that is there keeps its other children as they shall be,
@@ -99,7 +99,7 @@ def ensure(world: World, diagnosis: Diagnosis) -> list[Step]:
     return list(_steps(world, diagnosis))
 
 
-def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
+def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     cluster = world.cluster
     if replacements := secret_lifecycle.uninherited(world, diagnosis):
         yield from replacements  # No pod is created before the credentials are the cluster's own.
@@ -109,9 +109,9 @@ def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
         world, diagnosis, names.admin_secret(cluster.name), like_volumes=False
     )
     yield from _certificates(world, diagnosis)
-    resuming = resumes(world) and diagnosis.verdict is not Verdict.HEALTHY
+    resuming = resumes(world) and diagnosis.verdict is not ClusterHealth.HEALTHY
     noted = 0  # replicas, as they were
-    if resuming or diagnosis.verdict is Verdict.HIBERNATED:
+    if resuming or diagnosis.verdict is ClusterHealth.HIBERNATED:
         noted = diagnosis.replicas if diagnosis.confirmed else replicas_before(world)
     stages = {pod.tls_stage for pod in world.pods}
     wanted = [
@@ -144,7 +144,7 @@ def _steps(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
     yield from _renewed(world, diagnosis)
 
 
-def _restarted(world: World, pods: Iterable[Pod]) -> Iterator[Step]:
+def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]:
     """Deletes pods of a copy. An init container may be restoring the volume, and is not interrupted."""
     for pod in pods:
         if not (pod.terminating or pod.initializing):
@@ -152,7 +152,7 @@ def _restarted(world: World, pods: Iterable[Pod]) -> Iterator[Step]:
             yield DeleteChild({"apiVersion": "v1", "kind": "Pod", "metadata": meta})
 
 
-def _unwanted_services(world: World) -> Iterator[Step]:
+def _unwanted_services(world: ObservedState) -> Iterator[ChildStep]:
     """Of pods that are gone for good, or of all when nobody asks for them any more."""
     wanted = {one["metadata"]["name"] for one in services.pod_services(world.cluster, places(world))}
     for key, live in world.children.items():
@@ -162,7 +162,7 @@ def _unwanted_services(world: World) -> Iterator[Step]:
             yield DeleteChild(live)
 
 
-def _claim(world: World, diagnosis: Diagnosis, volume: Volume) -> Iterator[Step]:
+def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:
     """A member is noted on its claim before it may hold data: where the note is missing, there never was any."""
     coming = _coming(world, diagnosis, volume)
     member = coming or _member_on(world, diagnosis, volume)
@@ -175,7 +175,7 @@ def _claim(world: World, diagnosis: Diagnosis, volume: Volume) -> Iterator[Step]
         yield Apply(manifest, optional=True)
 
 
-def _needed(world: World, diagnosis: Diagnosis, volume: Volume) -> bool:
+def _needed(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
     """Returns True if the volume must have the requested size. A retained volume grows when it is used again.
 
     The volume of a leaving member grows only if it is short of space, since a full disk could block the scale-in.
@@ -185,21 +185,21 @@ def _needed(world: World, diagnosis: Diagnosis, volume: Volume) -> bool:
     return volume.ordinal < diagnosis.target or short
 
 
-def _untouched(world: World, volume: Volume) -> bool:
+def _untouched(world: ObservedState, volume: Volume) -> bool:
     """Was there never anything on it? Its member is Idle."""
     seen = world.at(volume.ordinal)
     storage = seen.status.storage if seen is not None and seen.status is not None else None
     return storage is not None and storage.quarantines_known and not (storage.quarantines or volume.member)
 
 
-def _has_room(world: World, diagnosis: Diagnosis, volume: Volume) -> bool:
+def _has_room(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
     seen = world.at(volume.ordinal)
     if seen is None or seen.status is None or seen.status.node_id not in diagnosis.participating:
         return False
     return not seen.status.storage.low_on_space
 
 
-def _coming(world: World, diagnosis: Diagnosis, volume: Volume) -> str:
+def _coming(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
     """Who is about to be bootstrapped or added on this volume; empty when nobody is."""
     seen, latch = world.at(volume.ordinal), world.cluster.status.bootstrap
     if seen is None or seen.status is None or seen.status.state is not State.IDLE:
@@ -209,7 +209,7 @@ def _coming(world: World, diagnosis: Diagnosis, volume: Volume) -> str:
     return seen.status.node_id if first or added else ""
 
 
-def _secrets(world: World) -> Iterator[Step]:
+def _secrets(world: ObservedState) -> Iterator[ChildStep]:
     """Never a new token while pods run that know another one: it is restored from the copy, or a person is asked."""
     cluster = world.cluster
     live = world.children.get(f"Secret/{names.admin_secret(cluster.name)}")
@@ -240,25 +240,23 @@ def _secrets(world: World) -> Iterator[Step]:
         yield Apply(this(admin_secret.copy_of(cluster, live), there), optional=True)
 
 
-def _certificates(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
+def _certificates(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     others = taken(world)
-    if any(
-        f"Secret/{name(world.cluster.name)}" in others for name in (names.certificate_secret, names.authority_secret)
-    ):
+    if any(f"Secret/{name(world.cluster.name)}" in others for name in (names.certificate_secret, names.ca_secret)):
         return
     if (step := next_step(world)) is not None:
         yield step
     else:
-        for name in (names.certificate_secret, names.authority_secret):
+        for name in (names.certificate_secret, names.ca_secret):
             yield from secret_lifecycle.amended(world, diagnosis, name(world.cluster.name), like_volumes=True)
-    if world.certified and f"ConfigMap/{names.authority_map(world.cluster.name)}" not in others:
+    if world.certified and f"ConfigMap/{names.ca_config_map(world.cluster.name)}" not in others:
         manifest = published(world.cluster, world.authorities)
         live = world.children.get(f"ConfigMap/{manifest['metadata']['name']}")
         if live is None or not covers(live, manifest):
             yield Apply(this(manifest, live), optional=True)
 
 
-def _renewed(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
+def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     """Its claim template cannot be changed: make the StatefulSet anew around its pods, once all else is done.
 
     The pods keep their revision, since that is a hash of the template: this restarts nobody. It waits until every claim
@@ -267,7 +265,7 @@ def _renewed(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
     live, cluster = world.statefulset, world.cluster
     if cluster.ending or taken(world):  # without its StatefulSet, nobody would look after an ending cluster any more
         return
-    if live is None or "deletionTimestamp" in live["metadata"] or diagnosis.verdict is not Verdict.HEALTHY:
+    if live is None or "deletionTimestamp" in live["metadata"] or diagnosis.verdict is not ClusterHealth.HEALTHY:
         return
     operation = cluster.status.operation
     under_way = operation is not None and operation.type != "ChangeStorageClass"  # to which another may follow
@@ -283,11 +281,11 @@ def _renewed(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
         yield DeleteChild(live, orphan=True)
 
 
-def _budget(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
+def _budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     live = world.children.get(f"PodDisruptionBudget/{world.cluster.name}")
     if live is not None and f"PodDisruptionBudget/{world.cluster.name}" in taken(world):
         return
-    if diagnosis.verdict is Verdict.HIBERNATED:
+    if diagnosis.verdict is ClusterHealth.HIBERNATED:
         if live is not None:  # it would look as if pods were missing
             yield DeleteChild(live)
         return
@@ -305,13 +303,13 @@ def _budget(world: World, diagnosis: Diagnosis) -> Iterator[Step]:
         yield from _applied(manifest, live)
 
 
-def _applied(manifest: Manifest, live: Manifest | None) -> Iterator[Step]:
+def _applied(manifest: Manifest, live: Manifest | None) -> Iterator[ChildStep]:
     if live is not None and (fields := take_over(live)) is not None:
         yield fields
     yield Apply(this(manifest, live))
 
 
-def _member_on(world: World, diagnosis: Diagnosis, volume: Volume) -> str:
+def _member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
     """The member of the confirmed configuration that answers from this very volume; empty when none does."""
     seen = world.at(volume.ordinal)
     if not diagnosis.confirmed or diagnosis.configuration is None or seen is None or seen.status is None:

@@ -11,7 +11,7 @@ from .. import names
 from ..api.status import OperationStatus, OperationType
 from ..diagnosis.diagnose import Diagnosis, everybody
 from ..diagnosis.storage_class import changing
-from ..state.observed import Pod, World
+from ..state.observed import ObservedState, Pod
 from . import action_descriptions
 from .actions import (
     Bootstrap,
@@ -33,7 +33,7 @@ OF_CLASS = ("ScaleOut", "ScaleIn", "ResetMember", "DeleteVolume")  # what a chan
 DONE = ("Idle", "RolledBack", "TemplateRefused", "CertificateMissing")
 
 
-def latched(world: World, diagnosis: Diagnosis, decision: Decision) -> Decision:
+def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Decision:
     """The decision itself, or the write of the slot that must come before it, or the one that comes at its end."""
     current, version = world.cluster.status.operation, world.cluster.resource_version
     if isinstance(decision, Wait) and decision.reason in DONE:
@@ -50,7 +50,7 @@ def latched(world: World, diagnosis: Diagnosis, decision: Decision) -> Decision:
     return WriteOperation(begun, current, version, step)
 
 
-def _goal(world: World, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
+def _goal(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
     """What operation this is the first or next act of; None for what needs no latch, or is latched by its own rule."""
     goal = _goal_alone(world, diagnosis, decision)
     if goal is not None and goal[0] in OF_CLASS and changing(world):
@@ -58,7 +58,7 @@ def _goal(world: World, diagnosis: Diagnosis, decision: Decision) -> Goal | None
     return goal
 
 
-def _goal_alone(world: World, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
+def _goal_alone(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
     voters = str(diagnosis.target)
     match decision:
         case Wait(reason="WaitingForPods"):
@@ -123,7 +123,7 @@ def _part_of(current: OperationStatus, goal: Goal) -> bool:
             return False
 
 
-def _settled(world: World, diagnosis: Diagnosis) -> bool:
+def _settled(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """The pods are as many as there shall be, and none is ending."""
     ending = any(pod.terminating for pod in world.pods)
     return not ending and world.live_replicas == diagnosis.replicas == len(world.pods)

@@ -31,22 +31,22 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from .. import names
-from ..diagnosis.diagnose import Diagnosis, Verdict
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.hibernation import resumes
-from ..state.observed import World
+from ..state.observed import ObservedState
 from .actions import IDLE, Decision, Wait
 from .rules.admin_token import rotate, tokenless
-from .rules.auth import rights
-from .rules.bootstrap import found
+from .rules.auth import reconcile_auth
+from .rules.bootstrap import bootstrap_cluster
 from .rules.copies import await_request
-from .rules.divergence import hold
+from .rules.divergence import wait_while_diverged
 from .rules.quorum_recovery import recover
 from .rules.replace_member import remove_lost, reset_leftover
-from .rules.rolling_update import mend, refused, roll, rolled_back
-from .rules.scale_down import shrink
-from .rules.scale_up import catching_up, grow
+from .rules.rolling_update import refused, repair_pods, roll_pods, rolled_back
+from .rules.scale_down import remove_members
+from .rules.scale_up import add_members, catching_up
 from .rules.snapshots import snapshot
-from .rules.storage_class import move
+from .rules.storage_class import change_storage_class
 from .rules.tls import readdress, uncertified
 from .rules.volumes import drop_volumes, renew_disks
 
@@ -58,10 +58,10 @@ CALM = (
     "CertificateMissing",
 )  # nothing moves, and snapshots may be taken
 
-Rule: TypeAlias = Callable[[World, Diagnosis], Decision | None]
+Rule: TypeAlias = Callable[[ObservedState, Diagnosis], Decision | None]
 
 
-def plan(world: World, diagnosis: Diagnosis) -> Decision:
+def plan(world: ObservedState, diagnosis: Diagnosis) -> Decision:
     """The first rule that has something to say decides."""
     for rule in RULES:
         decision = rule(world, diagnosis)
@@ -71,17 +71,17 @@ def plan(world: World, diagnosis: Diagnosis) -> Decision:
         decision = IDLE
     if not isinstance(decision, Wait):
         return decision
-    kept = rights(world, diagnosis, decision) or decision
+    kept = reconcile_auth(world, diagnosis, decision) or decision
     if isinstance(kept, Wait) and decision.reason in CALM:
         return snapshot(world, diagnosis, kept) or kept
     return kept
 
 
-def _deleting(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _deleting(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     return Wait("Deleting", "The RaftCluster is being deleted.") if world.cluster.deleting else None
 
 
-def _paused(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _paused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if not world.cluster.paused:
         return None
     return Wait(
@@ -91,8 +91,8 @@ def _paused(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _hibernated(world: World, diagnosis: Diagnosis) -> Decision | None:
-    if diagnosis.verdict is not Verdict.HIBERNATED:
+def _hibernated(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    if diagnosis.verdict is not ClusterHealth.HIBERNATED:
         return None
     if world.pods or world.live_replicas != 0:
         return Wait("Hibernating", "All members are stopping. Their volumes stay.")
@@ -103,13 +103,13 @@ def _hibernated(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _split(world: World, diagnosis: Diagnosis) -> Decision | None:
-    if diagnosis.verdict is not Verdict.SPLIT_IDENTITY:
+def _split(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    if diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY:
         return None
     return Wait("SplitIdentity", "Members report different cluster ids. Decide which cluster is right.", blocked=True)
 
 
-def _leaderless(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _leaderless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.leader is not None:
         return None
     if resumes(world):
@@ -117,7 +117,7 @@ def _leaderless(world: World, diagnosis: Diagnosis) -> Decision | None:
     return Wait("WaitingForLeader", "No leader has a quorum. Without one, the membership cannot change.")
 
 
-def _uncommitted(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _uncommitted(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.confirmed:
         return None
     return Wait("ChangeInProgress", "A change of the membership is not committed yet.")
@@ -130,22 +130,22 @@ RULES: tuple[Rule, ...] = (
     tokenless,
     recover,
     _split,
-    mend,
+    repair_pods,
     await_request,
-    found,
+    bootstrap_cluster,
     _leaderless,
     _uncommitted,
     remove_lost,
     reset_leftover,
-    hold,
+    wait_while_diverged,
     renew_disks,
-    grow,
-    shrink,
+    add_members,
+    remove_members,
     catching_up,
     drop_volumes,
-    move,
+    change_storage_class,
     readdress,
-    roll,
+    roll_pods,
     rotate,
     rolled_back,
     refused,

@@ -15,22 +15,22 @@ from ..diagnosis.hibernation import START_SECONDS, resumes
 from ..diagnosis.tls_migration import follows, stage
 from ..resources import defaults
 from ..resources.statefulset import Template, template
-from ..state.observed import Manifest, Pod, World
+from ..state.observed import Manifest, ObservedState, Pod
 from ..state.tls_stage import of_template
 
 
-def rendered(world: World) -> Template:
+def rendered(world: ObservedState) -> Template:
     """What the spec asks for."""
     return template(world.cluster, world.default_image, stage(world), defaults.of(world))
 
 
-def failed(world: World) -> bool:
+def failed(world: ObservedState) -> bool:
     """Is the template of the spec one that failed, with another to go back to?"""
     rollout = world.cluster.status.rollout
     return rollout is not None and bool(rollout.good_hash) and rollout.failed_hash == rendered(world).hash
 
 
-def wanted(world: World) -> Template:
+def wanted(world: ObservedState) -> Template:
     """What the spec asks for, or the last good one when that failed."""
     if not failed(world):
         return rendered(world)
@@ -39,39 +39,39 @@ def wanted(world: World) -> Template:
     return Template(rollout.good_hash, _good(world))
 
 
-def to_write(world: World) -> Template:
+def to_write(world: ObservedState) -> Template:
     """What the StatefulSet shall hold now: the wanted template only where nothing stands, or once it was latched."""
     want, live = wanted(world), world.statefulset
     if has_foreign_template(world):  # It was copied from another namespace, and no pod can run with it.
         return rendered(world)
-    if live is None or live_hash(world) == want.hash or (latched(world) and not _rests(world)):
+    if live is None or live_hash(world) == want.hash or (is_recorded(world) and not _rests(world)):
         return want
     return Template(live_hash(world), _as_applied(live["spec"]["template"]))
 
 
-def starting(world: World) -> bool:
+def starting(world: ObservedState) -> bool:
     """Does the cluster resume, with pods that are as they were, and have not had the time to start?"""
     young = any(world.now - pod.created <= START_SECONDS for pod in outdated(world))
     return resumes(world) and (young or not world.pods)
 
 
-def _rests(world: World) -> bool:
+def _rests(world: ObservedState) -> bool:
     return world.cluster.spec.hibernated or starting(world)
 
 
-def latched(world: World) -> bool:
+def is_recorded(world: ObservedState) -> bool:
     """Was the rolling update to the wanted template written down, and read back?"""
     operation = world.cluster.status.operation
     return operation is not None and (operation.type, operation.target) == ("RollingUpdate", wanted(world).hash)
 
 
-def live_hash(world: World) -> str:
+def live_hash(world: ObservedState) -> str:
     """Of the template that the StatefulSet holds; empty when it does not say."""
     meta: Manifest = (world.statefulset or {}).get("metadata", {})
     return str(meta.get("annotations", {}).get(names.TEMPLATE_ANNOTATION, ""))
 
 
-def revision(world: World) -> str:
+def revision(world: ObservedState) -> str:
     """Of the live template; empty until the controller has seen it."""
     live = world.statefulset or {}
     status = live.get("status", {})
@@ -80,7 +80,7 @@ def revision(world: World) -> str:
     return str(status.get("updateRevision", ""))
 
 
-def updated(world: World, pod: Pod) -> bool | None:
+def updated(world: ObservedState, pod: Pod) -> bool | None:
     """Was this pod made from the wanted template? None while nobody can tell."""
     if live_hash(world) != wanted(world).hash:
         return False
@@ -88,11 +88,11 @@ def updated(world: World, pod: Pod) -> bool | None:
     return pod.revision == now if now else None
 
 
-def outdated(world: World) -> list[Pod]:
+def outdated(world: ObservedState) -> list[Pod]:
     return [pod for pod in world.pods if updated(world, pod) is False]
 
 
-def refusal(world: World) -> str:
+def refusal(world: ObservedState) -> str:
     """For people; empty while Kubernetes refuses nothing."""
     if not world.refused:
         return ""
@@ -102,13 +102,13 @@ def refusal(world: World) -> str:
     )
 
 
-def given_up(world: World, pod: Pod) -> bool:
+def given_up(world: ObservedState, pod: Pod) -> bool:
     """Was this pod made from the template that failed? Asked of outdated pods: all others run the last good one."""
     latch = world.cluster.status.rollout
     return latch is not None and failed(world) and pod.revision != latch.revision
 
 
-def _good(world: World) -> Manifest:
+def _good(world: ObservedState) -> Manifest:
     """The last good template as it stands, or stood; failing that, made anew for its image and resources."""
     rollout, live = world.cluster.status.rollout, world.statefulset
     assert rollout is not None

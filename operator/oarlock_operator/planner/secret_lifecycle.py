@@ -9,8 +9,8 @@ from .. import names
 from ..diagnosis import copies
 from ..diagnosis.diagnose import Diagnosis
 from ..resources.common import deletes_volumes, owned
-from ..state.observed import Manifest, World
-from .certificates import MakeAuthority, WriteCertificate, next_step
+from ..state.observed import Manifest, ObservedState
+from .certificates import MakeCa, WriteCertificate, next_step
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,7 @@ class ReplaceSecret:
     manifest: Manifest = field(repr=False)
 
 
-def uninherited(world: World, diagnosis: Diagnosis) -> list[ReplaceToken | MakeAuthority | WriteCertificate]:
+def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken | MakeCa | WriteCertificate]:
     """Returns the next steps that replace credentials of another cluster.
 
     A cluster that has a leader is no copy. If somebody gave it another cluster's Secrets, they did so on purpose.
@@ -33,12 +33,12 @@ def uninherited(world: World, diagnosis: Diagnosis) -> list[ReplaceToken | MakeA
     if diagnosis.leader is not None:
         return []
     is_copy = bool(diagnosis.copied_from)
-    steps: list[ReplaceToken | MakeAuthority | WriteCertificate] = []
+    steps: list[ReplaceToken | MakeCa | WriteCertificate] = []
     if copies.inherits_token(world, is_copy=is_copy):
         steps.append(ReplaceToken())
-    if copies.inherits_authority(world, is_copy=is_copy):
-        live = copies.our_secret(world, names.authority_secret(world.cluster.name))
-        steps.append(MakeAuthority(live, world.cluster.annotations.get(names.ROTATE_CA_ANNOTATION, "")))
+    if copies.inherits_ca(world, is_copy=is_copy):
+        live = copies.our_secret(world, names.ca_secret(world.cluster.name))
+        steps.append(MakeCa(live, world.cluster.annotations.get(names.ROTATE_CA_ANNOTATION, "")))
     elif copies.inherits_certificate(world, is_copy=is_copy):
         key = f"Secret/{names.certificate_secret(world.cluster.name)}"
         step = next_step(replace(world, children={k: one for k, one in world.children.items() if k != key}))
@@ -47,7 +47,7 @@ def uninherited(world: World, diagnosis: Diagnosis) -> list[ReplaceToken | MakeA
     return steps
 
 
-def amended(world: World, diagnosis: Diagnosis, name: str, *, like_volumes: bool) -> Iterator[ReplaceSecret]:
+def amended(world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volumes: bool) -> Iterator[ReplaceSecret]:
     """Records the scope on a Secret of a working cluster. `like_volumes`: it is deleted only when the volumes are."""
     live, cluster = copies.our_secret(world, name), world.cluster
     if live is None:

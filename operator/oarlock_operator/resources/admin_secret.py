@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from oarlock.wire.token import decode_token
 
 from .. import names
-from ..state.observed import Cluster, Manifest, World
+from ..state.observed import Cluster, Manifest, ObservedState
 from .common import child, covers
 
 TOKEN, NEXT, PREVIOUS = "token", "next", "previous"
@@ -43,7 +43,7 @@ def is_copy(live: Manifest | None) -> bool:
     return live is not None and names.DESIRED_ANNOTATION in live["metadata"].get("annotations", {})
 
 
-def copied(world: World, live: Manifest) -> bool:
+def copied(world: ObservedState, live: Manifest) -> bool:
     """Is what this admin Secret holds in its copy?"""
     there = world.children.get(f"Secret/{names.admin_copy(world.cluster.name)}")
     return there is not None and covers(there, copy_of(world.cluster, live))

@@ -12,27 +12,27 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 
-from oarlock.ca import Pair
+from oarlock.ca import KeyPair
 
 from .. import names
 from ..state.observed import Cluster, Manifest
 from .common import child, deletes_volumes
 
 
-def certificate(cluster: Cluster, pair: Pair, authorities: bytes, annotations: Mapping[str, str]) -> Manifest:
+def certificate(cluster: Cluster, pair: KeyPair, authorities: bytes, annotations: Mapping[str, str]) -> Manifest:
     return _secret(cluster, names.certificate_secret(cluster.name), pair, annotations, {"ca.crt": authorities})
 
 
-def authority(cluster: Cluster, pair: Pair, annotations: Mapping[str, str]) -> Manifest:
-    return _secret(cluster, names.authority_secret(cluster.name), pair, annotations, {})
+def authority(cluster: Cluster, pair: KeyPair, annotations: Mapping[str, str]) -> Manifest:
+    return _secret(cluster, names.ca_secret(cluster.name), pair, annotations, {})
 
 
 def published(cluster: Cluster, authorities: str) -> Manifest:
-    return child(cluster, "v1", "ConfigMap", names.authority_map(cluster.name), data={"ca.crt": authorities})
+    return child(cluster, "v1", "ConfigMap", names.ca_config_map(cluster.name), data={"ca.crt": authorities})
 
 
 def _secret(
-    cluster: Cluster, name: str, pair: Pair, annotations: Mapping[str, str], more: Mapping[str, bytes]
+    cluster: Cluster, name: str, pair: KeyPair, annotations: Mapping[str, str], more: Mapping[str, bytes]
 ) -> Manifest:
     found = {"tls.crt": pair.certificate, "tls.key": pair.key, **more}
     data = {key: base64.b64encode(value).decode() for key, value in found.items()}

@@ -15,7 +15,7 @@ import re
 from oarlock.wire.token import decode_token
 
 from .. import names
-from ..state.observed import Cluster, Manifest, World
+from ..state.observed import Cluster, Manifest, ObservedState
 from ..state.tls_stage import TlsStage, of_spec
 from ..state.users import Key, User
 from .common import child, covers, marked
@@ -24,7 +24,7 @@ TOKEN, ENDPOINT, AUTHORITY = "token", "endpoint", "ca.crt"
 SHORTEST_SECRET = 32  # characters
 
 
-def login(world: World, token: str) -> dict[str, str]:
+def login(world: ObservedState, token: str) -> dict[str, str]:
     """All that a client needs to know of the cluster, by key. The endpoint is one that every pod answers."""
     cluster, stages = world.cluster, {pod.tls_stage for pod in world.pods}
     comes, goes = of_spec(cluster.spec.tls) is not TlsStage.PLAIN, TlsStage.REQUIRED in stages
@@ -33,7 +33,7 @@ def login(world: World, token: str) -> dict[str, str]:
     return found | ({AUTHORITY: world.authorities} if world.certified else {})
 
 
-def secret(world: World, user: User | None, token: str) -> Manifest:
+def secret(world: ObservedState, user: User | None, token: str) -> Manifest:
     """Of the administrator where there is no user."""
     cluster = world.cluster
     data = {key: base64.b64encode(text.encode()).decode() for key, text in login(world, token).items()}
@@ -101,7 +101,7 @@ def taken(cluster: Cluster, user: User | None, live: Manifest | None) -> bool:
     return not (_owned(cluster, user, live) or (nobodys and token_in(live, user)) or is_copy(live, user))
 
 
-def is_right(world: World, user: User | None, live: Manifest | None) -> bool:
+def is_right(world: ObservedState, user: User | None, live: Manifest | None) -> bool:
     """Is in the Secret what shall be, so that only the members need to know it?"""
     token = token_in(live, user)
     if live is None or not token or not _owned(world.cluster, user, live):

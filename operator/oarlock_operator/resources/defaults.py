@@ -14,7 +14,7 @@ from pydantic import BaseModel, ConfigDict, StringConstraints, ValidationError
 
 from .. import names
 from ..api.spec import QUANTITY
-from ..state.observed import World
+from ..state.observed import ObservedState
 
 Request = tuple[Literal["cpu", "memory"], Annotated[str, StringConstraints(pattern=QUANTITY)]]
 
@@ -40,12 +40,12 @@ class Defaults(BaseModel):
 NONE = Defaults()
 
 
-def is_new(world: World) -> bool:
+def is_new(world: ObservedState) -> bool:
     """Returns True if nothing exists yet from which the cluster's defaults could be read."""
     return world.statefulset is None and all(volume.terminating for volume in world.volumes)
 
 
-def of(world: World) -> Defaults:
+def of(world: ObservedState) -> Defaults:
     """Returns the recorded defaults; for a new cluster, those that `admission.new_defaults` chose."""
     if is_new(world):
         return Defaults.model_validate_json(world.new_defaults or "{}")

@@ -7,15 +7,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from oarlock.ca import Pair, belongs, signs
-from oarlock.tls import shown_by
+from oarlock.ca import KeyPair, key_matches, signs
+from oarlock.tls import certificate_infos
 from oarlock.wire.admin import ConfigurationModel, StatusResponse
 
 from .. import names
 from ..api.spec import Spec
 from ..api.status import Status
 from .tls_stage import TlsStage
-from .users import Access
+from .users import ObservedAuth
 
 Manifest = dict[str, Any]
 
@@ -54,15 +54,15 @@ class Cluster:
         return self.annotations.get(names.PAUSED_ANNOTATION, "").strip().lower() in ("true", "yes", "on", "1")
 
 
-def pair_of(secret: Manifest | None) -> Pair | None:
+def pair_of(secret: Manifest | None) -> KeyPair | None:
     """Certificate and key in a Secret; None where one is missing, or they do not belong together."""
     try:
-        pair = Pair(
+        pair = KeyPair(
             *(base64.b64decode((secret or {}).get("data", {}).get(key) or "") for key in ("tls.crt", "tls.key"))
         )
     except ValueError:
         return None
-    return pair if belongs(pair) else None
+    return pair if key_matches(pair) else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class Endpoint:
     token: str = field(repr=False)
     host: str = ""  # whose certificate it must show; empty: it speaks plain HTTP
     authorities: str = ""  # who may have signed that; PEM
-    signer: Pair | None = field(
+    signer: KeyPair | None = field(
         default=None, repr=False
     )  # the operator's own authority, which signs what the operator shows; None: it shows nothing
 
@@ -163,7 +163,7 @@ class Volume:
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class KubeNode:
     """A Node of Kubernetes. `out_of_service`: a person's word that it is off and stays off."""
 
     name: str
@@ -171,20 +171,21 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True)
-class Around:
+class Surroundings:
     """What was looked up because a member did not answer, or a volume is ending.
 
-    `hosts`: by PersistentVolume that only one Node can use, whatever is left of that Node. Others are not in it.
+    `hosts`: by PersistentVolume that only one Node can use, whatever is left of that Node. Others are not in
+    it.
     """
 
-    hosts: Mapping[str, tuple[Node, ...]] = field(default_factory=dict)
+    hosts: Mapping[str, tuple[KubeNode, ...]] = field(default_factory=dict)
     mounts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # pods by the claim they name
     warnings: Mapping[str, str] = field(default_factory=dict)  # last Warning Event of the StatefulSet and of claims
     hidden: str = ""  # what could not be seen, and what that means, as a sentence
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class MemberObservation:
     """What the member in a pod answered in this pass. `status` is None when it did not, or answered for another."""
 
     pod: Pod
@@ -201,7 +202,7 @@ class Barrier:
 
 
 @dataclass(frozen=True, slots=True)
-class SnapshotTry:
+class SnapshotAttempt:
     """What came of asking a member for a snapshot in this pass. `failure` is empty when it was taken."""
 
     node_id: str
@@ -211,19 +212,19 @@ class SnapshotTry:
 
 
 @dataclass(frozen=True, slots=True)
-class World:
+class ObservedState:
     cluster: Cluster
     statefulset: Manifest | None = None
     children: Mapping[str, Manifest] = field(default_factory=dict, repr=False)  # by "Kind/name"; Secrets among them
     pods: tuple[Pod, ...] = ()
     volumes: tuple[Volume, ...] = ()
-    seen: tuple[Seen, ...] = ()
+    seen: tuple[MemberObservation, ...] = ()
     barrier: Barrier | None = None
     given_certificate: Manifest | None = field(default=None, repr=False)  # the Secret that `spec.tls.secretName` names
     token: str = field(default="", repr=False)
     spare_token: str = field(default="", repr=False)  # in the copy of the admin Secret
-    around: Around | None = None  # None: nothing made it worth a look
-    tried: SnapshotTry | None = None  # what was done in this pass
+    around: Surroundings | None = None  # None: nothing made it worth a look
+    tried: SnapshotAttempt | None = None  # what was done in this pass
     good_template: Manifest | None = None  # the last good one, read when it is to be written again
     default_image: str = ""  # of members whose spec names none
     new_defaults: str = ""  # JSON of the defaults that a new cluster gets; empty for an existing cluster
@@ -231,9 +232,9 @@ class World:
     now: float = 0.0  # Unix seconds
     may_roll: bool = True  # whether one more cluster may begin a rolling update
     refused: str = ""  # why Kubernetes would refuse pods of the wanted template, before anybody is restarted for it
-    access: Access | None = None  # None: `spec.auth` is absent, or there is nobody to ask
+    access: ObservedAuth | None = None  # None: `spec.auth` is absent, or there is nobody to ask
 
-    def with_members(self, seen: tuple[Seen, ...], barrier: Barrier | None) -> World:
+    def with_members(self, seen: tuple[MemberObservation, ...], barrier: Barrier | None) -> ObservedState:
         return replace(self, seen=seen, barrier=barrier)
 
     def endpoint(self, pod: Pod) -> Endpoint:
@@ -249,17 +250,17 @@ class World:
         return names.peer_url(*where), names.client_url(*where)
 
     @property
-    def authority(self) -> Pair | None:
+    def authority(self) -> KeyPair | None:
         """The operator's own, of this cluster."""
-        pair = pair_of(self.children.get(f"Secret/{names.authority_secret(self.cluster.name)}"))
+        pair = pair_of(self.children.get(f"Secret/{names.ca_secret(self.cluster.name)}"))
         return pair if pair is not None and signs(pair) else None
 
     @property
-    def signer(self) -> Pair | None:
+    def signer(self) -> KeyPair | None:
         """That authority, if it has signed what members show. Before, and after, they refuse its certificates."""
         own, secret = self.authority, self.certificate or {"metadata": {}}
         signed_by = secret["metadata"].get("annotations", {}).get(names.SIGNED_BY_ANNOTATION)
-        return own if own is not None and shown_by(own.certificate)[0].id == signed_by else None
+        return own if own is not None and certificate_infos(own.certificate)[0].id == signed_by else None
 
     @property
     def certificate(self) -> Manifest | None:
@@ -277,7 +278,7 @@ class World:
         """Is there a certificate that pods can mount?"""
         return bool(((self.certificate or {}).get("data") or {}).get("ca.crt"))
 
-    def at(self, ordinal: int) -> Seen | None:
+    def at(self, ordinal: int) -> MemberObservation | None:
         return next((seen for seen in self.seen if seen.pod.ordinal == ordinal), None)
 
     def volume(self, ordinal: int) -> Volume | None:

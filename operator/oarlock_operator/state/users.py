@@ -46,7 +46,7 @@ class User:
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class ObservedAuth:
     """As read in one pass. `users` are those that name this cluster, accepted or not; None: they cannot be listed."""
 
     tokens: Mapping[str, TokenModel] = field(default_factory=dict)  # by name
@@ -88,7 +88,7 @@ class Revoke:
     name: str
 
 
-Step: TypeAlias = WriteSecret | Switch | Issue | Revoke
+AuthStep: TypeAlias = WriteSecret | Switch | Issue | Revoke
 
 
 def user(raw: Manifest) -> User:

@@ -15,21 +15,21 @@ from oarlock.wire.admin import ConfigurationModel
 from .. import names
 from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
 from ..diagnosis import snapshots
-from ..diagnosis.diagnose import Diagnosis, Verdict
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..planner import certificates, rollout
 from ..planner.actions import Decision
 from ..resources.admin_secret import request_of
-from ..state.observed import Cluster, Seen, World
+from ..state.observed import Cluster, MemberObservation, ObservedState
 from ..state.tls_stage import TlsStage
 from . import conditions, stall_detection
-from .conditions import Judgement
+from .conditions import ConditionValue
 
 LATCHES = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
 BEHIND_ENTRIES = 10_000  # as in the member's own state Lagging
 
 
 def status(
-    world: World,
+    world: ObservedState,
     diagnosis: Diagnosis,
     decision: Decision,
     error: str,
@@ -86,7 +86,7 @@ def served(wanted: Status, cluster: Cluster) -> bool | None:
     return {"True": True, "False": False}.get(available.status)
 
 
-def _tls(world: World) -> TlsStatus | None:
+def _tls(world: ObservedState) -> TlsStatus | None:
     shown = certificates.current(world)
     if shown is None:
         return None
@@ -96,11 +96,11 @@ def _tls(world: World) -> TlsStatus | None:
         mode={TlsStage.PLAIN: "Off", TlsStage.BOTH: "Changing"}.get(mode, mode.value),
         expires_time=shown.until.strftime("%Y-%m-%dT%H:%M:%SZ"),
         authority=certificates.signed_by(world),
-        next_authority=certificates.next_authority(world),
+        next_authority=certificates.next_ca(world),
     )
 
 
-def manifest(world: World, wanted: Status) -> dict[str, object]:
+def manifest(world: ObservedState, wanted: Status) -> dict[str, object]:
     """What to apply to the status subresource."""
     body = wanted.model_dump(mode="json", by_alias=True, exclude=set(LATCHES), exclude_none=True)
     meta = {"name": world.cluster.name, "namespace": world.cluster.namespace, "uid": world.cluster.uid}
@@ -112,12 +112,12 @@ def seen_part(whole: Status) -> Status:
     return whole.model_copy(update=dict.fromkeys(LATCHES))
 
 
-def with_latches(wanted: Status, live: Status) -> Status:
+def with_recorded_intents(wanted: Status, live: Status) -> Status:
     """What stands in the object after `wanted` was written."""
     return wanted.model_copy(update={latch: getattr(live, latch) for latch in LATCHES})
 
 
-def _members(world: World, diagnosis: Diagnosis) -> Iterator[MemberStatus]:
+def _members(world: ObservedState, diagnosis: Diagnosis) -> Iterator[MemberStatus]:
     configuration = diagnosis.configuration
     assert configuration is not None
     last_snapshots = snapshots.records(world)
@@ -145,11 +145,11 @@ def _members(world: World, diagnosis: Diagnosis) -> Iterator[MemberStatus]:
 
 
 def _silent(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
-    state = "Hibernated" if diagnosis.verdict is Verdict.HIBERNATED else "Unreachable"
+    state = "Hibernated" if diagnosis.verdict is ClusterHealth.HIBERNATED else "Unreachable"
     return before.model_copy(update={"role": "", "state": state, "catch_up": CatchUp.UNKNOWN})
 
 
-def _updated(world: World, seen: Seen | None, before: bool) -> bool:
+def _updated(world: ObservedState, seen: MemberObservation | None, before: bool) -> bool:
     """As before while the StatefulSet controller has not caught up: nobody can tell then."""
     known = rollout.updated(world, seen.pod) if seen is not None else False
     return before if known is None else known
@@ -163,8 +163,8 @@ def _suffrages(configuration: ConfigurationModel) -> list[tuple[str, str]]:
     return sorted(suffrages.items())
 
 
-def _state(node_id: str, seen: Seen | None, diagnosis: Diagnosis) -> str:
-    if diagnosis.verdict is Verdict.HIBERNATED:
+def _state(node_id: str, seen: MemberObservation | None, diagnosis: Diagnosis) -> str:
+    if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return "Hibernated"
     answers = seen is not None and seen.status is not None and seen.status.node_id == node_id
     kept = answers and (bool(diagnosis.copied_from) or node_id in diagnosis.restored)  # A recovery can use its data.
@@ -190,7 +190,7 @@ def _catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
     return CatchUp.BEHIND if leading.commit_index - peer.match_index > BEHIND_ENTRIES else CatchUp.CAUGHT_UP
 
 
-def condition(judgement: Judgement, before: Condition | None, generation: int, now: datetime) -> Condition:
+def condition(judgement: ConditionValue, before: Condition | None, generation: int, now: datetime) -> Condition:
     """The transition time moves only when the status does."""
     value = {True: "True", False: "False", None: "Unknown"}[judgement.status]
     kept = before.last_transition_time if before is not None and before.status == value else None
@@ -221,7 +221,7 @@ def _stuck(status: Status) -> Condition | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Happening:
+class StatusChange:
     """Something that changed between two statuses. `kind` is for the counter, None when it is no membership change."""
 
     reason: str
@@ -230,7 +230,7 @@ class Happening:
     type: str = "Normal"
 
 
-def happenings(before: Status, after: Status) -> list[Happening]:
+def status_changes(before: Status, after: Status) -> list[StatusChange]:
     """Each membership change and each change of leader, whoever caused it."""
     old = {member.node_id: member for member in before.members}
     new = {member.node_id: member for member in after.members}
@@ -238,34 +238,36 @@ def happenings(before: Status, after: Status) -> list[Happening]:
     if new:  # nobody seen is no news about the membership
         for node_id in sorted(new.keys() - old.keys()):
             suffrage = new[node_id].suffrage.lower()
-            found.append(Happening("MemberAdded", f"{node_id} was added as a {suffrage}.", "added"))
+            found.append(StatusChange("MemberAdded", f"{node_id} was added as a {suffrage}.", "added"))
         for node_id in sorted(old.keys() & new.keys()):
             if (old[node_id].suffrage, new[node_id].suffrage) == ("Learner", "Voter"):
-                found.append(Happening("MemberPromoted", f"{node_id} became a voter.", "promoted"))
+                found.append(StatusChange("MemberPromoted", f"{node_id} became a voter.", "promoted"))
             if (old[node_id].suffrage, new[node_id].suffrage) == ("Voter", "Learner"):
-                found.append(Happening("MemberDemoted", f"{node_id} became a learner.", "demoted"))
+                found.append(StatusChange("MemberDemoted", f"{node_id} became a learner.", "demoted"))
         for node_id in sorted(old.keys() - new.keys()):
-            found.append(Happening("MemberRemoved", f"{node_id} was removed.", "removed"))
+            found.append(StatusChange("MemberRemoved", f"{node_id} was removed.", "removed"))
     for node_id in sorted(new):
         if new[node_id].restarts > (old[node_id].restarts if node_id in old else 0):
             message = f"{new[node_id].pod} was restarted after {new[node_id].last_restart}."
-            found.append(Happening("MemberRestarted", message, type="Warning"))
+            found.append(StatusChange("MemberRestarted", message, type="Warning"))
         then = old[node_id].last_snapshot if node_id in old else None
         if (last := new[node_id].last_snapshot) is not None and last.failure and (then is None or not then.failure):
             found.append(
-                Happening("SnapshotFailed", f"{node_id} could not take a snapshot: {last.failure}.", type="Warning")
+                StatusChange("SnapshotFailed", f"{node_id} could not take a snapshot: {last.failure}.", type="Warning")
             )
     if after.snapshot_now != before.snapshot_now:
         message = f"Every participating member has taken the snapshot that was asked for ({after.snapshot_now})."
-        found.append(Happening("SnapshotsTaken", message))
+        found.append(StatusChange("SnapshotsTaken", message))
     if after.rotate_token and after.rotate_token != before.rotate_token:
-        found.append(Happening("TokenReplaced", f"The admin token was replaced, as asked for ({after.rotate_token})."))
+        found.append(
+            StatusChange("TokenReplaced", f"The admin token was replaced, as asked for ({after.rotate_token}).")
+        )
     if (blocked := _stuck(after)) is not None and _stuck(before) is None:
-        found.append(Happening(blocked.reason, blocked.message, type="Warning"))
+        found.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
     if _hibernates(after) and not _hibernates(before):
-        found.append(Happening("Hibernated", "All members stop, and their volumes are kept."))
+        found.append(StatusChange("Hibernated", "All members stop, and their volumes are kept."))
     if after.leader and after.leader != before.leader:
-        found.append(Happening("LeaderChanged", f"{after.leader} leads in term {after.term}."))
+        found.append(StatusChange("LeaderChanged", f"{after.leader} leads in term {after.term}."))
     if after.cluster_id and before.cluster_id and after.cluster_id != before.cluster_id:
-        found.append(Happening("ClusterChanged", f"The cluster id is now {after.cluster_id}.", type="Warning"))
+        found.append(StatusChange("ClusterChanged", f"The cluster id is now {after.cluster_id}.", type="Warning"))
     return found

@@ -10,8 +10,8 @@ from oarlock.wire.admin import State
 
 from .. import names
 from ..diagnosis import snapshots
-from ..diagnosis.diagnose import Diagnosis, Verdict, answers, blocked_claims, differing, holds_data
-from ..diagnosis.pod_diagnostics import away
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis, answers, blocked_claims, differing, holds_data
+from ..diagnosis.pod_diagnostics import why_unreachable
 from ..diagnosis.storage_class import differs, progress
 from ..planner import action_descriptions, certificates, rollout
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait
@@ -19,7 +19,7 @@ from ..planner.children import taken
 from ..planner.rules import copies, divergence
 from ..planner.rules.volumes import obstacle
 from ..resources.pvc import growing, shrinks, too_small
-from ..state.observed import Pod, Volume, World, quorum, voters_of
+from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
 
 RECENT_SECONDS = 600.0
 DUPLICATES = (
@@ -30,7 +30,7 @@ HIBERNATED = "The cluster hibernates, as spec.hibernated says: no member runs, a
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
+class ConditionValue:
     """A condition before it has a time: `status` is True, False or None for Unknown."""
 
     type: str
@@ -39,16 +39,16 @@ class Judgement:
     message: str
 
 
-def available(world: World, diagnosis: Diagnosis, decision: Decision) -> Judgement:
+def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> ConditionValue:
     """True: a leader answered a barrier in this pass, accepts writes, and a ready pod stands behind the Service."""
-    say = partial(Judgement, "Available")
+    say = partial(ConditionValue, "Available")
     if others := taken(world):
         return say(
             False,
             "NameTaken",
             f"{', '.join(others)} exists already and belongs to something else; remove it or rename the cluster.",
         )
-    if diagnosis.verdict is Verdict.HIBERNATED:
+    if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
     if diagnosis.copied_from:
         return say(False, copies.COPIED, copies.copied_message(world, diagnosis))
@@ -74,24 +74,24 @@ def available(world: World, diagnosis: Diagnosis, decision: Decision) -> Judgeme
     if isinstance(decision, Wait) and decision.reason == "AdminTokenMissing":
         return say(None, decision.reason, f"Clients may be served; the operator cannot ask. {decision.message}")
     match diagnosis.verdict:
-        case Verdict.UNINITIALISED:
+        case ClusterHealth.UNINITIALISED:
             return say(False, "AwaitingBootstrap", "The cluster is being bootstrapped.")
-        case Verdict.DATA_LOST:
+        case ClusterHealth.DATA_LOST:
             return say(
                 False,
                 "DataLost",
                 "Every disk is empty, but the cluster had data. To begin again with a backup: kubectl raft restore "
                 f"{world.cluster.name} -n {world.cluster.namespace} --from BACKUP",
             )
-        case Verdict.QUORUM_LOST:
+        case ClusterHealth.QUORUM_LOST:
             return say(False, "QuorumLost", f"{_fates(world, diagnosis)} {_remedy(world)}")
         case _:
             return say(False, "QuorumUncertain", f"No leader has a quorum. {_silent(world)}".strip())
 
 
-def progressing(world: World, diagnosis: Diagnosis, decision: Decision, error: str) -> Judgement:
+def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> ConditionValue:
     """True: the operator is changing something, or waits for a change to take effect."""
-    say = partial(Judgement, "Progressing")
+    say = partial(ConditionValue, "Progressing")
     if error:
         return say(False, "ReconcileError", error)
     if world.cluster.ending:
@@ -117,15 +117,15 @@ def progressing(world: World, diagnosis: Diagnosis, decision: Decision, error: s
     if live != diagnosis.replicas or len(world.pods) != diagnosis.replicas:
         there = {pod.ordinal for pod in world.pods}
         missing = [ordinal for ordinal in range(diagnosis.replicas) if ordinal not in there]
-        why = f" {names.pod(world.cluster.name, missing[0])}: {away(world, missing[0])}." if missing else ""
+        why = f" {names.pod(world.cluster.name, missing[0])}: {why_unreachable(world, missing[0])}." if missing else ""
         return say(True, "ScalingPods", f"There are {len(world.pods)} of {diagnosis.replicas} pods.{why}")
     return say(False, "Idle", decision.message)
 
 
-def degraded(world: World, diagnosis: Diagnosis) -> Judgement:
+def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
     """True: less fault tolerance, or less of the spec, than was asked for."""
-    say = partial(Judgement, "Degraded")
-    if diagnosis.verdict is Verdict.HIBERNATED:
+    say = partial(ConditionValue, "Degraded")
+    if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
     if blocked := blocked_claims(world, diagnosis):
         return say(
@@ -193,7 +193,7 @@ def degraded(world: World, diagnosis: Diagnosis) -> Judgement:
     return say(False, "AllHealthy", f"All {len(voters)} voters participate.")
 
 
-def _fates(world: World, diagnosis: Diagnosis) -> str:
+def _fates(world: ObservedState, diagnosis: Diagnosis) -> str:
     """Of each voter, why there is no quorum."""
     said = {status.node_id: status for _, status in answers(world)}
     voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
@@ -206,24 +206,26 @@ def _fates(world: World, diagnosis: Diagnosis) -> str:
             frozen = said[id_].state is State.FROZEN
             fates.append(f"{id_} has its data{', and is frozen' if frozen else ''}.")
         else:
-            fates.append(f"{id_} does not answer: {away(world, ordinal) if ordinal is not None else 'it has no pod'}.")
+            fates.append(
+                f"{id_} does not answer: {why_unreachable(world, ordinal) if ordinal is not None else 'it has no pod'}."
+            )
     return " ".join((*fates, "Those that are left are not a quorum."))
 
 
-def _remedy(world: World) -> str:
+def _remedy(world: ObservedState) -> str:
     name, latch = world.cluster.name, world.cluster.status.recovery
     if latch is not None and not latch.outcome:
         return "The cluster is being recovered."
     return f"To go on with what they hold: kubectl raft recover {name} -n {world.cluster.namespace}"
 
 
-def _used(world: World, diagnosis: Diagnosis) -> list[Volume]:
+def _used(world: ObservedState, diagnosis: Diagnosis) -> list[Volume]:
     """Returns the volumes without those that are retained after a scale-in, which no pod mounts."""
     mounted = {pod.ordinal for pod in world.pods}
     return [one for one in world.volumes if one.ordinal < diagnosis.target or one.ordinal in mounted]
 
 
-def _growing(world: World, diagnosis: Diagnosis) -> str:
+def _growing(world: ObservedState, diagnosis: Diagnosis) -> str:
     return " ".join(filter(None, map(growing, _used(world, diagnosis))))
 
 
@@ -234,7 +236,7 @@ def _even(voters: int) -> str:
     return f"{voters} tolerate {more}, as {voters - 1} would; {voters + 1} would tolerate one more."
 
 
-def _ending(world: World, diagnosis: Diagnosis, name: str) -> str:
+def _ending(world: ObservedState, diagnosis: Diagnosis, name: str) -> str:
     """What a claim that is being deleted waits for."""
     volume = next(one for one in world.volumes if one.name == name)
     member = names.pod(world.cluster.name, volume.ordinal)
@@ -242,7 +244,7 @@ def _ending(world: World, diagnosis: Diagnosis, name: str) -> str:
     return f"{name} is being deleted. {why or f'{member} gets a new volume once it is gone.'}"
 
 
-def _shared_node(world: World, voters: frozenset[str]) -> str:
+def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
     """A Node on which several voters run, so many that without it there is no quorum."""
     at: dict[str, list[str]] = {}
     places = {world.ordinal(id_) for id_ in voters}
@@ -258,7 +260,7 @@ def _shared_node(world: World, voters: frozenset[str]) -> str:
     return ""
 
 
-def _restarted(world: World) -> str:
+def _restarted(world: ObservedState) -> str:
     """Members that ended by themselves a short while ago."""
     recent = [pod for pod in world.pods if pod.crash is not None and world.now - pod.crash.at < RECENT_SECONDS]
     return " ".join(f"{pod.name} was restarted after {restart(pod)}." for pod in recent)
@@ -272,12 +274,14 @@ def restart(pod: Pod) -> str:
     return f"{pod.crash.why}, at {at}"
 
 
-def _silent(world: World) -> str:
+def _silent(world: ObservedState) -> str:
     silent = [seen.pod.ordinal for seen in world.seen if seen.status is None]
-    return " ".join(f"{names.pod(world.cluster.name, one)} does not answer: {away(world, one)}." for one in silent)
+    return " ".join(
+        f"{names.pod(world.cluster.name, one)} does not answer: {why_unreachable(world, one)}." for one in silent
+    )
 
 
-def _class_ignored(world: World) -> str:
+def _class_ignored(world: ObservedState) -> str:
     """A class that was changed after the volumes were made, and before there was a cluster to be moved."""
     wanted = world.cluster.spec.storage.storage_class_name
     templates = (world.statefulset or {}).get("spec", {}).get("volumeClaimTemplates", [])

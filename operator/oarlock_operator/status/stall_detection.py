@@ -18,8 +18,8 @@ from ..backoff import LONGEST_SECONDS
 from ..diagnosis.diagnose import Diagnosis, answers
 from ..planner import action_descriptions
 from ..planner.actions import Decision, Wait
-from ..state.observed import World
-from .conditions import Judgement, progressing
+from ..state.observed import ObservedState
+from .conditions import ConditionValue, progressing
 
 STUCK, PODS_REFUSED = "Stuck", "PodsRefused"
 PATIENCE_SECONDS = 300.0
@@ -39,7 +39,7 @@ class Stall:
     repeated: str = ""
 
 
-class Progress:
+class ProgressTracker:
     """Tracks one cluster. Times are monotonic seconds."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class Progress:
         self._repeats = 0
         self._last_write, self._written_at = "", 0.0
 
-    def observe(self, world: World, diagnosis: Diagnosis, decision: Decision, now: float) -> None:
+    def observe(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision, now: float) -> None:
         """Records the state that a reconcile has found."""
         found = progressing(world, diagnosis, decision, "")
         if world.cluster.generation != self._generation:
@@ -90,7 +90,7 @@ class Progress:
         return new
 
 
-def judged(found: Judgement, world: World, diagnosis: Diagnosis, stall: Stall) -> Judgement:
+def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, stall: Stall) -> ConditionValue:
     """Returns the condition Progressing, replaced by False if the cluster is stuck."""
     if found.reason == "ReconcileError":
         return found
@@ -113,17 +113,17 @@ def judged(found: Judgement, world: World, diagnosis: Diagnosis, stall: Stall) -
     return replace(found, status=False, reason=STUCK, message=" ".join((since, *cause, *ending)))
 
 
-def is_idle(world: World, diagnosis: Diagnosis, decision: Decision) -> bool:
+def is_idle(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> bool:
     """Returns True if the operator has nothing to do for the cluster, and waits for nothing."""
     return isinstance(decision, Wait) and not _busy(world, progressing(world, diagnosis, decision, ""))
 
 
-def _busy(world: World, found: Judgement) -> bool:
+def _busy(world: ObservedState, found: ConditionValue) -> bool:
     unfinished = found.reason == "Idle" and world.cluster.status.operation is not None
     return (bool(found.status) or unfinished) and found.reason not in SELF_EXPLANATORY
 
 
-def _state(world: World, diagnosis: Diagnosis, reason: str) -> Hashable:
+def _state(world: ObservedState, diagnosis: Diagnosis, reason: str) -> Hashable:
     configuration, leader = diagnosis.configuration, diagnosis.leader
     peers = leader.status.peers if leader is not None and leader.status is not None else {}
     learners = [one.id for one in configuration.learners] if configuration is not None else []
@@ -132,7 +132,7 @@ def _state(world: World, diagnosis: Diagnosis, reason: str) -> Hashable:
     return reason, configuration.id if configuration else "", diagnosis.participating, answering, copied
 
 
-def _patience_seconds(world: World, diagnosis: Diagnosis, found: Judgement) -> float:
+def _patience_seconds(world: ObservedState, diagnosis: Diagnosis, found: ConditionValue) -> float:
     leader = diagnosis.leader
     peers = leader.status.peers if leader is not None and leader.status is not None else {}
     copying = any(
@@ -144,7 +144,7 @@ def _patience_seconds(world: World, diagnosis: Diagnosis, found: Judgement) -> f
     return PATIENCE_SECONDS + (world.cluster.spec.min_ready_seconds if found.reason == "RollingUpdate" else 0)
 
 
-def _inherited_seconds(world: World, diagnosis: Diagnosis, found: Judgement) -> float:
+def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, found: ConditionValue) -> float:
     """A cluster that the previous operator reported as stuck stays so, if it still waits for the same thing."""
     for told in world.cluster.status.conditions:
         if told.type != "Progressing" or told.observed_generation != world.cluster.generation:
@@ -156,14 +156,14 @@ def _inherited_seconds(world: World, diagnosis: Diagnosis, found: Judgement) -> 
     return 0.0
 
 
-def _subject(world: World) -> str:
+def _subject(world: ObservedState) -> str:
     status = world.cluster.status
     if status.recovery is not None and not status.recovery.outcome:
         return "Recovering the quorum"
     return action_descriptions.operation(status.operation) if status.operation is not None else "The cluster"
 
 
-def _refused(world: World) -> str:
+def _refused(world: ObservedState) -> str:
     """Returns why Kubernetes does not create a missing pod, according to the StatefulSet's last warning."""
     name, there = world.cluster.name, {pod.ordinal for pod in world.pods}
     warning = world.around.warnings.get(name, "") if world.around is not None else ""

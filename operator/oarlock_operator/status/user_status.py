@@ -9,19 +9,19 @@ from .. import names
 from ..api.user import UserCondition, UserStatus
 from ..planner.rules.auth import accepted, registered
 from ..resources.client_secrets import is_right, taken
-from ..state.observed import World
-from ..state.users import Access, Manifest, User
+from ..state.observed import ObservedState
+from ..state.users import Manifest, ObservedAuth, User
 from .cluster_status import condition
-from .conditions import Judgement
+from .conditions import ConditionValue
 
 
-def status(world: World, access: Access, user: User, now: datetime) -> UserStatus:
+def status(world: ObservedState, access: ObservedAuth, user: User, now: datetime) -> UserStatus:
     """As it stands, where nothing new is known."""
     found = ready(world, access, user)
     return user.status if found is None else of(user, found, now)
 
 
-def of(user: User, found: Judgement, now: datetime) -> UserStatus:
+def of(user: User, found: ConditionValue, now: datetime) -> UserStatus:
     """Returns the status with this condition."""
     before = next((one for one in user.status.conditions if one.type == found.type), None)
     made = UserCondition.model_validate(condition(found, before, user.generation, now).model_dump())
@@ -35,10 +35,10 @@ def manifest(user: User, wanted: UserStatus) -> Manifest:
     return {"apiVersion": names.API_VERSION, "kind": names.USER_KIND, "metadata": meta, "status": body}
 
 
-def ready(world: World, access: Access, user: User) -> Judgement | None:
+def ready(world: ObservedState, access: ObservedAuth, user: User) -> ConditionValue | None:
     """True: its Secret is right, and the members know the token in it. None: nobody has looked."""
     cluster = world.cluster
-    say, where = partial(Judgement, "Ready"), f"{cluster.namespace}/{cluster.name}"
+    say, where = partial(ConditionValue, "Ready"), f"{cluster.namespace}/{cluster.name}"
     if not accepted(cluster, user):
         return say(
             False,
@@ -60,8 +60,8 @@ def ready(world: World, access: Access, user: User) -> Judgement | None:
     return say(False, "TokenPending", "The token, or its change, is on its way to the members.")
 
 
-def failed(why: str) -> Judgement:
-    say = partial(Judgement, "Ready")
+def failed(why: str) -> ConditionValue:
+    say = partial(ConditionValue, "Ready")
     return say(False, "TokenNotIssued", f"{why} It is tried again every minute.")
 
 

@@ -18,7 +18,7 @@ from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 from tools.kube import cert_manager
 
-from oarlock.tls import id_of, shown_by
+from oarlock.tls import certificate_infos, id_of
 
 FILES_SECONDS = 300.0  # A kubelet updates a mounted Secret twice: first the CAs, then the certificate.
 
@@ -38,7 +38,7 @@ def documented(cluster: str) -> dict[str, Object]:
 
 def issued(kube: Kubernetes, secret: str) -> str:
     """Returns the id of the certificate in a Secret."""
-    return shown_by(base64.b64decode(kube.get("secret", secret)["data"]["tls.crt"]))[0].id
+    return certificate_infos(base64.b64decode(kube.get("secret", secret)["data"]["tls.crt"]))[0].id
 
 
 def served(cluster: RaftCluster) -> set[str]:
@@ -110,7 +110,7 @@ async def test_ca_issuer(found: Found, logs: LogKeeper, kube: Kubernetes) -> Non
             await asyncio.to_thread(renew, kube, "signed-root")
             usages, key = manifests["Certificate/signed-tls"]["spec"]["usages"], {"algorithm": "Ed25519"}
             await asyncio.to_thread(change, kube, "signed-tls", usages=usages, privateKey=key)
-        assert len(shown_by(kube.get("configmap", "signed-ca")["data"]["ca.crt"].encode())) == 2
+        assert len(certificate_infos(kube.get("configmap", "signed-ca")["data"]["ca.crt"].encode())) == 2
         assert restarts(cluster) == pods
         await replace_leader(tried)
 

@@ -36,10 +36,10 @@ REFUSED = ATTACKERS - IN_FLIGHT_BYTES // MIB  # at least, while no write can be 
 PATIENCE_SECONDS = 30.0
 READING_BYTES = 64 * MIB  # of requests that are not whole yet
 ELECTION_MS = 8000  # so that a leader without its followers leads on for longer than that
-MOST_CONNECTIONS = 200
+MAX_CONNECTIONS = 200
 FLOOD_SECONDS = 3.0
-MOST_READS = 40  # that may wait, and ...
-MOST_KEYS = 30  # ... idempotency keys that are remembered, where the real bounds are out of a test's reach
+MAX_READS = 40  # that may wait, and ...
+MAX_KEYS = 30  # ... idempotency keys that are remembered, where the real bounds are out of a test's reach
 
 
 async def flood(url: str, answers: dict[str, httpx.Response], refused: asyncio.Event) -> None:
@@ -122,9 +122,9 @@ async def flooded(made: Cluster, at: str, writers: list[Writer]) -> Counter[int]
 @pytest.mark.alone
 async def test_a_flood_of_small_writes_costs_no_election(tmp_path: pathlib.Path) -> None:
     """At the default time-outs. Small writes meet the bound on connections long before that on bytes in flight."""
-    async with cluster(tmp_path, "a", "b", "c", options=["--max-connections", str(MOST_CONNECTIONS)]) as made:
+    async with cluster(tmp_path, "a", "b", "c", options=["--max-connections", str(MAX_CONNECTIONS)]) as made:
         leader = await made.leader()
-        codes = await flooded(made, leader, [Writer(f"small/{n}", 64) for n in range(2 * MOST_CONNECTIONS)])
+        codes = await flooded(made, leader, [Writer(f"small/{n}", 64) for n in range(2 * MAX_CONNECTIONS)])
         assert set(codes) <= {0, 200, 201, 503}, codes
         assert codes[200] + codes[201] > 1000, codes
         metrics = (await made.http.get(f"{made.members[leader].ops_url}/metrics")).text
@@ -141,7 +141,7 @@ async def test_a_flood_of_large_writes_costs_no_election(tmp_path: pathlib.Path,
         leader = await made.leader()
         at = leader if through == "leader" else next(name for name in made.members if name != leader)
         small = {name: member.most_resident_bytes() for name, member in made.members.items()}
-        codes = await flooded(made, at, [Writer(f"large/{n}", MIB) for n in range(MOST_CONNECTIONS)])
+        codes = await flooded(made, at, [Writer(f"large/{n}", MIB) for n in range(MAX_CONNECTIONS)])
         for name, member in made.members.items():  # also what was refused must leave nothing behind
             held = member.most_resident_bytes() - small[name]
             assert held < 10 * IN_FLIGHT_BYTES, f"{name}: {held >> 20} MiB, {codes}"
@@ -231,9 +231,9 @@ async def test_reads_that_wait_are_bounded_and_answered(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At a leader whose other voter does not answer: nobody confirms a read. Stale ones and probes go on."""
-    monkeypatch.setattr(driver, "Limits", partial(driver.Limits, waiting_reads=MOST_READS))
+    monkeypatch.setattr(driver, "ReplicaLimits", partial(driver.ReplicaLimits, waiting_reads=MAX_READS))
     made = Cluster(tmp_path, ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100"])
-    limits = httpx.Limits(max_connections=4 * MOST_READS)
+    limits = httpx.Limits(max_connections=4 * MAX_READS)
     client = httpx.AsyncClient(limits=limits, timeout=PATIENCE_SECONDS, trust_env=False)
     try:
         async with client, in_this_process(made, "a") as node:
@@ -243,17 +243,17 @@ async def test_reads_that_wait_are_bounded_and_answered(
             assert (await client.put(url, content=b"1")).status_code == 201
             pause(made.members["b"])
             try:
-                reads = [asyncio.create_task(client.get(url)) for _ in range(3 * MOST_READS)]
+                reads = [asyncio.create_task(client.get(url)) for _ in range(3 * MAX_READS)]
                 async with asyncio.timeout(ELECTION_MS / 2000):
-                    first = itertools.islice(asyncio.as_completed(reads), 2 * MOST_READS)
+                    first = itertools.islice(asyncio.as_completed(reads), 2 * MAX_READS)
                     assert all([refused(await answer, "overloaded") for answer in first])
-                assert await gauge(made, "a", "oarlock_reads_waiting") == MOST_READS
-                assert sum(read.done() for read in reads) == 2 * MOST_READS
+                assert await gauge(made, "a", "oarlock_reads_waiting") == MAX_READS
+                assert sum(read.done() for read in reads) == 2 * MAX_READS
                 assert (await client.get(f"{url}?consistency=stale")).content == b"1"
             finally:
                 resume(made.members["b"])
             answers = Counter(answer.status_code for answer in await asyncio.gather(*reads))
-            assert answers == {200: MOST_READS, 429: 2 * MOST_READS}
+            assert answers == {200: MAX_READS, 429: 2 * MAX_READS}
             assert (await client.get(url)).content == b"1"
             assert await gauge(made, "a", "oarlock_reads_waiting") == 0
             assert (node.leader, node.term) == (node.node_id, term)
@@ -264,7 +264,7 @@ async def test_reads_that_wait_are_bounded_and_answered(
 
 async def test_idempotency_keys_are_bounded(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that are known keep their results, and a write without one is taken."""
-    monkeypatch.setattr(idempotency, "MAX_RECORDS", MOST_KEYS)
+    monkeypatch.setattr(idempotency, "MAX_RECORDS", MAX_KEYS)
     made = Cluster(tmp_path)
     try:
         async with in_this_process(made, "a"):
@@ -273,17 +273,17 @@ async def test_idempotency_keys_are_bounded(tmp_path: pathlib.Path, monkeypatch:
             async def put(number: int) -> httpx.Response:
                 return await made.http.put(f"{url}/{number}", content=b"1", headers={"idempotency-key": f"k{number}"})
 
-            answers = await asyncio.gather(*map(put, range(3 * MOST_KEYS)))
+            answers = await asyncio.gather(*map(put, range(3 * MAX_KEYS)))
             taken = [number for number, answer in enumerate(answers) if answer.status_code == 201]
-            assert len(taken) == MOST_KEYS, Counter(answer.status_code for answer in answers)
+            assert len(taken) == MAX_KEYS, Counter(answer.status_code for answer in answers)
             for number, answer in enumerate(answers):
                 assert number in taken or refused(answer, "idempotency_full")
                 found = await made.http.get(f"{url}/{number}")
                 assert found.status_code == (200 if number in taken else 404), number
-            assert await gauge(made, "a", "oarlock_idempotency_records") == MOST_KEYS
+            assert await gauge(made, "a", "oarlock_idempotency_records") == MAX_KEYS
             again = await put(taken[0])
             assert (again.status_code, again.json()) == (201, answers[taken[0]].json())
-            assert refused(await put(3 * MOST_KEYS), "idempotency_full")
+            assert refused(await put(3 * MAX_KEYS), "idempotency_full")
             assert (await made.http.put(f"{url}/plain", content=b"1")).status_code == 201
     finally:
         await made.close()

@@ -9,14 +9,14 @@ import socket
 import pytest
 from tests.support.process_cluster import Cluster
 
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client import AsyncClient
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this kernel has no IPv6")]
 
 
 async def test_members_replicate_over_tls_at_ipv6_addresses(tmp_path: pathlib.Path) -> None:
-    files = Authority(tmp_path, datetime.datetime.now(datetime.UTC)).issue("members", ["::1"])
+    files = DevCa(tmp_path, datetime.datetime.now(datetime.UTC)).issue("members", ["::1"])
     options = [f"--tls-cert={files.certificate}", f"--tls-key={files.key}", f"--tls-ca={files.authority}"]
     running = Cluster(tmp_path, [*options, "--advertise-ip=[0:0::1]"], ca_file=files.authority)
     running.host = "[::1]"

@@ -14,9 +14,9 @@ import httpx
 import pytest
 from tests.support.process_cluster import Cluster, MemberProcess, cluster
 
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client import AsyncClient
-from oarlock.peers.handshake import HEADER_NAME, HelloKind, LocalIdentity, encode_hello, make_hello
+from oarlock.peers.handshake import HEADER_NAME, HandshakeKind, LocalIdentity, encode_handshake, make_handshake
 from oarlock.tls import TlsFiles
 
 NAMES = ("a", "b", "c")
@@ -87,7 +87,7 @@ async def speak_as_member(running: Cluster, name: str, shown: TlsFiles) -> httpx
     context.load_cert_chain(shown.certificate, shown.key)
     target = await running.status(name)
     me = LocalIdentity("x-0000000000000001", target["cluster_id"], "https://127.0.0.1:1", "", 2)
-    hello = encode_hello(make_hello(me, target["node_id"], HelloKind.HELLO)).decode()
+    hello = encode_handshake(make_handshake(me, target["node_id"], HandshakeKind.HELLO)).decode()
     async with httpx.AsyncClient(verify=context, trust_env=False, headers=running.http.headers) as client:
         return await client.get(f"{running.members[name].peer_url}/raft/hello", headers={HEADER_NAME: hello})
 
@@ -98,7 +98,7 @@ async def test_from_plain_http_to_tls_and_to_a_new_authority(tmp_path: pathlib.P
     old, new = (tmp_path / "old", tmp_path / "new")
     for directory in (old, new):
         directory.mkdir()
-    authority, next_authority = Authority(old, now), Authority(new, now)
+    authority, next_authority = DevCa(old, now), DevCa(new, now)
     files = {name: authority.issue(name, HOSTS) for name in NAMES}
     async with cluster(tmp_path, *NAMES) as running:
         async with writing(running, "w", authority.file):

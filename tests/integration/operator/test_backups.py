@@ -14,13 +14,13 @@ from tests.integration.support.operator_harness import PORTS, free_network
 from tests.s3 import server
 from tests.support.process_cluster import Cluster, MemberProcess, free_ports
 
-from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.api.backup import Destination
-from oarlock_operator.backups.job_protocol import MANIFEST, Beginning, Order, Taken
-from oarlock_operator.backups.worker.run_backup import Failed, take
+from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BootstrapParameters, JobOrder
+from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
 from oarlock_operator.backups.worker.run_restore import restore
 from oarlock_operator.backups.worker.stored_backups import delete
-from oarlock_operator.backups.worker.stores import Store, StoreError, store
+from oarlock_operator.backups.worker.stores import BackupStore, StoreError, store
 from oarlock_operator.state.observed import Endpoint
 
 DIRECTORY = "demo/20260101T000000Z-01234567"
@@ -41,7 +41,7 @@ class Street(Cluster):
 
 
 @contextlib.contextmanager
-def place(kind: str, root: pathlib.Path) -> Iterator[tuple[Store, pathlib.Path]]:
+def place(kind: str, root: pathlib.Path) -> Iterator[tuple[BackupStore, pathlib.Path]]:
     """The store of one backup, and where its files lie."""
     if kind == "claim":
         yield store(CLAIM, DIRECTORY, {}, str(root / "claim")), root / "claim/raft" / DIRECTORY
@@ -54,8 +54,10 @@ def place(kind: str, root: pathlib.Path) -> Iterator[tuple[Store, pathlib.Path]]
         yield kept, running.objects / "backups/raft" / DIRECTORY
 
 
-def order(uid: str = "uid") -> Order:
-    return Order(action="take", backup="default/one", uid=uid, cluster="demo", destination=CLAIM, directory=DIRECTORY)
+def order(uid: str = "uid") -> JobOrder:
+    return JobOrder(
+        action="take", backup="default/one", uid=uid, cluster="demo", destination=CLAIM, directory=DIRECTORY
+    )
 
 
 @pytest.mark.timeout(600)
@@ -64,7 +66,7 @@ async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: py
     monkeypatch.setenv("NO_PROXY", "*")
     street = Street(tmp_path)
     street.network = free_network()
-    members = Members(httpx.AsyncClient(trust_env=False))
+    members = MemberClient(httpx.AsyncClient(trust_env=False))
     now, sent = datetime(2026, 1, 1, tzinfo=UTC), list[tuple[int, int]]()
     try:
         await street.begin("a", "b", "c")
@@ -75,14 +77,14 @@ async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: py
         committed, revision = (await street.status(leader))["commit_index"], (await street.status(leader))["revision"]
         endpoints = [Endpoint(one.host, street.token) for one in street.members.values()]
 
-        async def taken(kept: Store, uid: str = "uid") -> Taken:
+        async def taken(kept: BackupStore, uid: str = "uid") -> BackupManifest:
             return await take(order(uid), endpoints, members, kept, lambda: now, lambda *args: sent.append(args))
 
         with place(kind, tmp_path) as (kept, files):
             first = await taken(kept)
             data = (files / first.file).read_bytes()
             assert (len(data), hashlib.sha256(data).hexdigest()) == (first.size_bytes, first.sha256)
-            assert Taken.model_validate_json((files / MANIFEST).read_bytes()) == first
+            assert BackupManifest.model_validate_json((files / MANIFEST).read_bytes()) == first
             assert first.index >= committed
             assert first.revision == revision
             assert first.source != (await street.status(await street.leader()))["node_id"]
@@ -101,7 +103,7 @@ async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: py
             del street.members[seed.name]
 
             assert await taken(kept) == first, "one whose last words were lost is taken for what it is"
-            with pytest.raises(Failed, match="holds another backup"):
+            with pytest.raises(AttemptFailed, match="holds another backup"):
                 await taken(kept, "another")
             (files / first.file).write_bytes(data[:-1])
             second = await taken(kept)
@@ -122,12 +124,12 @@ async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: py
         await street.close()
 
 
-async def begins(street: Street, seed: MemberProcess) -> Beginning:
+async def begins(street: Street, seed: MemberProcess) -> BootstrapParameters:
     node_id = (await street.answering(seed.name))["node_id"]
-    return Beginning(node_id=node_id, request_id="r", cluster_id="new", min_voters=1)
+    return BootstrapParameters(node_id=node_id, request_id="r", cluster_id="new", min_voters=1)
 
 
-def broken_off(members: Members) -> object:
+def broken_off(members: MemberClient) -> object:
     """The answer of a member that dies in the middle of it."""
     whole = members.snapshot_file
 

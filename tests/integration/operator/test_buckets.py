@@ -18,18 +18,26 @@ from tests.s3 import server
 from tests.s3.proxy import Rule, proxying
 from tests.support.process_cluster import free_ports
 
-from oarlock_operator.api.destination import Destination, S3Place
-from oarlock_operator.backups.job_protocol import MANIFEST, Order, Owner, Taken
+from oarlock_operator.api.destination import Destination, S3Destination
+from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BackupOwner, JobOrder
 from oarlock_operator.backups.worker import listing, stored_backups
 from oarlock_operator.backups.worker.run_backup import take
-from oarlock_operator.backups.worker.stores import PAGE_KEYS, PART_BYTES, Exists, Store, StoreError, client, store
+from oarlock_operator.backups.worker.stores import (
+    PAGE_KEYS,
+    PART_BYTES,
+    BackupStore,
+    ObjectExists,
+    StoreError,
+    client,
+    store,
+)
 from oarlock_operator.state.observed import Endpoint
 
 pytestmark = pytest.mark.slow
 
 DIRECTORY = "demo/20260101T000000Z-01234567"
-OWNER = Owner(namespace="prod", cluster="demo", backup="one")
-ORDER = Order(action="take", uid="uid", cluster="demo", destination=Destination(), directory=DIRECTORY, owner=OWNER)
+OWNER = BackupOwner(namespace="prod", cluster="demo", backup="one")
+ORDER = JobOrder(action="take", uid="uid", cluster="demo", destination=Destination(), directory=DIRECTORY, owner=OWNER)
 READ = ("s3:ListBucket", "s3:GetObject")
 NUMBERS = itertools.count()
 
@@ -50,12 +58,12 @@ def bucket(s3: server.Server, monkeypatch: pytest.MonkeyPatch) -> str:
     return name
 
 
-def opened(s3: server.Server, bucket: str, keys: Any = None, directory: str = DIRECTORY, **place: Any) -> Store:
+def opened(s3: server.Server, bucket: str, keys: Any = None, directory: str = DIRECTORY, **place: Any) -> BackupStore:
     where = {"bucket": bucket, "prefix": "raft", "endpoint": s3.url, **place}
     return store(Destination.model_validate({"s3": where}), directory, keys or s3.environment)
 
 
-async def taken(kept: Store) -> Taken:
+async def taken(kept: BackupStore) -> BackupManifest:
     endpoints = [Endpoint(ip, "token") for ip in "abc"]
     return await take(ORDER, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]
 
@@ -97,7 +105,7 @@ async def test_a_store_without_conditional_writes_takes_a_backup(s3: server.Serv
     async with proxying(s3.url, lambda one: unsupported if "If-None-Match" in one.headers else None) as url:
         kept = opened(s3, bucket, endpoint=url)
         one = await taken(kept)
-        with pytest.raises(Exists):
+        with pytest.raises(ObjectExists):
             await kept.create(MANIFEST, b"other")
         assert await stored_backups.manifest(kept) == one
 
@@ -184,7 +192,7 @@ async def test_a_listing_has_more_than_one_page(s3: server.Server, bucket: str) 
 def test_half_an_identity_is_rejected(name: str) -> None:
     """No client is created, so none can fall back to the Node's identity."""
     with pytest.raises(StoreError, match=r"no credentials.*Amazon EKS"):
-        client(S3Place(bucket="backups", endpoint="http://127.0.0.1:1"), {name: "set"})
+        client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), {name: "set"})
 
 
 @pytest.mark.parametrize(
@@ -199,14 +207,16 @@ def test_half_an_identity_is_rejected(name: str) -> None:
 )
 def test_a_complete_identity_configures_the_client(identity: dict[str, str]) -> None:
     """The client sends no request."""
-    made = client(S3Place(bucket="backups", endpoint="http://127.0.0.1:1"), identity)
+    made = client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), identity)
     assert set(identity.values()) <= set(made.config.values())
 
 
 @pytest.mark.parametrize(("hosted", "url"), [(False, "s3.invalid/backups/a?"), (True, "backups.s3.invalid/a?")])
 def test_the_bucket_is_in_the_path_or_the_host_name(s3: server.Server, hosted: bool, url: str) -> None:
     """Signing a URL sends no request."""
-    made = client(S3Place(bucket="backups", endpoint="https://s3.invalid", virtual_hosted_style=hosted), s3.environment)
+    made = client(
+        S3Destination(bucket="backups", endpoint="https://s3.invalid", virtual_hosted_style=hosted), s3.environment
+    )
     assert obstore.sign(made, "GET", "a", timedelta(minutes=1)).startswith(f"https://{url}")
 
 
@@ -244,7 +254,7 @@ async def test_an_archived_backup_is_deleted_by_its_owner_only(s3: server.Server
     copied = ORDER.model_copy(update={"owner": OWNER.model_copy(update={"namespace": "copy"})})
     async with proxying(s3.url, archived(DIRECTORY)) as url:
         kept = opened(s3, bucket, endpoint=url)
-        with pytest.raises(stored_backups.Failed, match="a different RaftBackup's snapshot"):
+        with pytest.raises(stored_backups.AttemptFailed, match="a different RaftBackup's snapshot"):
             await stored_backups.delete(copied, kept)
         assert len(await kept.names()) == 2
         await stored_backups.delete(ORDER, kept)
@@ -262,7 +272,10 @@ async def test_an_archived_backup_of_a_release_blocks_no_lookup(s3: server.Serve
 
 
 async def test_a_listing_that_an_old_store_cuts_short_is_an_error(s3: server.Server, bucket: str) -> None:
-    writer, kept = client(S3Place(bucket=bucket, endpoint=s3.url), s3.environment), opened(s3, bucket, directory="")
+    writer, kept = (
+        client(S3Destination(bucket=bucket, endpoint=s3.url), s3.environment),
+        opened(s3, bucket, directory=""),
+    )
     for number in range(PAGE_KEYS):
         await obstore.put_async(writer, f"raft/{number:04}/{MANIFEST}", b"{}")
     assert len(await kept.names()) == len(await kept.directories()) == PAGE_KEYS

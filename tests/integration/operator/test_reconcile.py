@@ -24,11 +24,11 @@ from oarlock.wire.admin import (
     TransferRequest,
 )
 from oarlock_operator import names
-from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.state.observed import Endpoint
 
 
-async def refusals(sim: Sim, members: Members) -> dict[str, tuple[str, int]]:
+async def refusals(sim: Sim, members: MemberClient) -> dict[str, tuple[str, int]]:
     """Code and status of what members refuse, when the second of three has lost its data."""
     token, refused = token_of(sim), {}
     endpoints = [Endpoint(sim.address(names.pod(NAME, ordinal)), token) for ordinal in range(3)]

@@ -8,15 +8,15 @@ import pytest
 from msgspec.structs import replace
 from tests.support.transport_harness import FAST, TestMember, ask, meet, open_raw, running, until
 
-from oarlock.peers.client import OpeningRefused
-from oarlock.peers.handshake import HelloKind
+from oarlock.peers.client import HandshakeRejected
+from oarlock.peers.handshake import HandshakeKind
 from oarlock.raft.types import Member
 
 ROUTES = {
-    HelloKind.CONTROL: "/raft/stream?kind=control",
-    HelloKind.DATA: "/raft/stream?kind=data",  # It also carries forwarded requests.
-    HelloKind.HELLO: "/raft/hello",
-    HelloKind.SNAPSHOT: f"/raft/snapshot/{'0' * 64}",
+    HandshakeKind.CONTROL: "/raft/stream?kind=control",
+    HandshakeKind.DATA: "/raft/stream?kind=data",  # It also carries forwarded requests.
+    HandshakeKind.HELLO: "/raft/hello",
+    HandshakeKind.SNAPSHOT: f"/raft/snapshot/{'0' * 64}",
 }
 
 
@@ -40,14 +40,14 @@ async def test_another_scope_is_rejected_on_every_route_without_side_effects(for
         for kind, path in ROUTES.items():
             response = await ask(a, path, replace(b.hello_to(a, kind), **foreign))
             assert (response.status_code, response.json()["code"]) == (409, "wrong_scope")
-        assert (a.transport.statuses(), a.hellos, a.events) == ([], {}, [("double", b.id)])
+        assert (a.transport.statuses(), a.handshakes, a.events) == ([], {}, [("double", b.id)])
         assert a.transport.duplicates.recent == (b.id,)
 
 
 async def test_an_idle_member_does_not_join_a_cluster_of_another_scope() -> None:
     a, idle = TestMember("a", scope="prod"), TestMember("b", scope="staging", cluster_id="")
     async with running(a, idle):
-        response = await ask(idle, ROUTES[HelloKind.DATA], a.hello_to(idle, HelloKind.DATA))
+        response = await ask(idle, ROUTES[HandshakeKind.DATA], a.hello_to(idle, HandshakeKind.DATA))
         assert (response.status_code, idle.cluster_id, idle.transport.duplicates.recent) == (409, "", ())
 
 
@@ -55,8 +55,8 @@ async def test_a_copy_is_not_told_that_its_id_was_removed() -> None:
     a, copy = TestMember("a", scope="prod"), TestMember("b", scope="staging")
     a.tombstones.add(copy.id)
     async with running(a, copy):
-        hello = replace(copy.hello_to(a, HelloKind.DATA), target_node_id="c-00")
-        assert (await ask(a, ROUTES[HelloKind.DATA], hello)).json()["code"] == "wrong_scope"
+        handshake = replace(copy.hello_to(a, HandshakeKind.DATA), target_node_id="c-00")
+        assert (await ask(a, ROUTES[HandshakeKind.DATA], handshake)).json()["code"] == "wrong_scope"
 
 
 async def test_the_response_of_a_copy_that_checks_no_scope_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -66,9 +66,9 @@ async def test_the_response_of_a_copy_that_checks_no_scope_is_rejected(monkeypat
     )  # on the accepting side only
     a, copy = TestMember("a", scope="prod/c"), TestMember("b", scope="staging/c")
     async with running(a, copy):
-        with pytest.raises(OpeningRefused, match="different scope"):
+        with pytest.raises(HandshakeRejected, match="different scope"):
             await a.transport.dial(copy.member)
-        assert a.hellos == {}
+        assert a.handshakes == {}
 
 
 @pytest.mark.parametrize("same_url", [False, True], ids=["older release at another URL", "same URL"])
@@ -83,7 +83,7 @@ async def test_a_second_process_is_rejected_while_the_first_is_connected(same_ur
             response = await ask(a, path, replace(b.hello_to(a, kind), **second))
             assert (response.status_code, response.json()["code"]) == (409, "duplicate")
         assert a.transport.counters.streams_accepted == accepted
-        assert a.hellos[b.id].process_id == "first"
+        assert a.handshakes[b.id].process_id == "first"
         assert a.events == [("connected", b.id)]
 
 
@@ -96,9 +96,9 @@ async def test_a_second_process_is_reported_once_and_stays_rejected_while_the_fi
             async with running(second):
                 second.transport.set_peers([a.member])
                 await until(lambda: a.transport.duplicates.recent == (b.id,), "the duplicate is reported")
-                hello = second.hello_to(a, HelloKind.DATA)
+                handshake = second.hello_to(a, HandshakeKind.DATA)
         await until(lambda: not a.transport.statuses()[0].hears, "the first process has gone")
-        assert (await ask(a, ROUTES[HelloKind.DATA], hello)).json()["code"] == "duplicate"
+        assert (await ask(a, ROUTES[HandshakeKind.DATA], handshake)).json()["code"] == "duplicate"
         restarted = TestMember("b", port=b.port, process_id="third")
         async with running(restarted):
             await connect(a, restarted)
@@ -110,10 +110,10 @@ async def test_a_half_open_stream_does_not_delay_a_restarted_member() -> None:
     a, b = TestMember("a"), TestMember("b", process_id="before")
     async with running(a):
         async with running(b):
-            before = b.hello_to(a, HelloKind.DATA)
+            before = b.hello_to(a, HandshakeKind.DATA)
         a.transport.set_peers([b.member])
-        _, old = await open_raw(a, ROUTES[HelloKind.DATA], before)
-        _, new = await open_raw(a, ROUTES[HelloKind.CONTROL], replace(before, kind="control", process_id="after"))
+        _, old = await open_raw(a, ROUTES[HandshakeKind.DATA], before)
+        _, new = await open_raw(a, ROUTES[HandshakeKind.CONTROL], replace(before, kind="control", process_id="after"))
         await until(lambda: a.transport.statuses()[0].heard == ("control",), "the old process has no stream left")
         assert a.transport.duplicates.recent == ()
         old.close()
@@ -128,7 +128,7 @@ async def test_a_member_finds_the_process_that_has_its_id() -> None:
         assert second.transport.duplicates.recent == ()
         assert await second.transport.runs_at(first.url)
         assert first.transport.duplicates.recent == (first.id,)
-        with pytest.raises(OpeningRefused, match="wrong_sender"):
+        with pytest.raises(HandshakeRejected, match="wrong_sender"):
             await second.transport.dial(Member(first.id, first.url, ""))
     assert not await _runs_at_after_stop(first.url)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.support.transport_harness import FAST, TestMember, ask, meet, open_raw, running, until
 
-from oarlock.peers.handshake import HelloKind, Verdict
+from oarlock.peers.handshake import HandshakeKind, HandshakeResult
 from oarlock.peers.messages import encode_message
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.snapshot_fetch import SnapshotFetchFailed
@@ -148,7 +148,7 @@ async def test_a_snapshot_that_is_no_longer_there_is_not_waited_for(tmp_path: Pa
             with pytest.raises(SnapshotFetchFailed) as error:
                 await b.transport.fetch_snapshot(a.member, meta, tmp_path / "fetched")
             assert error.value.code == "gone"
-        a.verdict = Verdict.REMOVED
+        a.verdict = HandshakeResult.REMOVED
         with pytest.raises(SnapshotFetchFailed) as error:
             await b.transport.fetch_snapshot(a.member, meta, tmp_path / "fetched")
         assert error.value.code == "refused"
@@ -182,19 +182,19 @@ async def test_ranges_name_the_digest(tmp_path: Path) -> None:
     path, etag = f"/raft/snapshot/{meta.digest}", f'"{meta.digest}"'
     content = a.files[meta.digest].read_bytes()
     async with running(a):
-        hello = b.hello_to(a, HelloKind.SNAPSHOT)
-        part = await ask(a, path, hello, **{"range": "bytes=10-19", "if-match": etag})
+        handshake = b.hello_to(a, HandshakeKind.SNAPSHOT)
+        part = await ask(a, path, handshake, **{"range": "bytes=10-19", "if-match": etag})
         assert (part.status_code, part.content) == (206, content[10:20])
         assert (part.headers["content-range"], part.headers["etag"]) == ("bytes 10-19/1000", etag)
-        whole = await ask(a, path, hello)
+        whole = await ask(a, path, handshake)
         assert (whole.status_code, whole.content) == (200, content)
-        other = await ask(a, path, hello, **{"range": "bytes=10-19", "if-match": '"another"'})
+        other = await ask(a, path, handshake, **{"range": "bytes=10-19", "if-match": '"another"'})
         assert (other.status_code, other.content) == (412, b"")
-        beyond = await ask(a, path, hello, **{"range": "bytes=1000-", "if-match": etag})
+        beyond = await ask(a, path, handshake, **{"range": "bytes=1000-", "if-match": etag})
         assert (beyond.status_code, beyond.headers["content-range"]) == (416, "bytes */1000")
-        missing = await ask(a, f"/raft/snapshot/{'0' * 64}", hello)
+        missing = await ask(a, f"/raft/snapshot/{'0' * 64}", handshake)
         assert (missing.status_code, missing.json()["code"]) == (404, "not_found")
-        assert (await ask(a, path, hello, token=None)).status_code == 401
+        assert (await ask(a, path, handshake, token=None)).status_code == 401
         assert (await ask(a, path, None)).status_code == 400
 
 
@@ -203,9 +203,9 @@ async def test_fetchers_are_bounded(tmp_path: Path) -> None:
     a, b = TestMember("a", options=replace(FAST, max_snapshot_streams=1)), TestMember("b")
     meta = offer(a, tmp_path, 32 * 1024 * 1024)
     async with running(a, b):
-        path, hello = f"/raft/snapshot/{meta.digest}", b.hello_to(a, HelloKind.SNAPSHOT)
-        _, writer = await open_raw(a, path, hello)  # and never reads on
-        busy = await ask(a, path, hello)
+        path, handshake = f"/raft/snapshot/{meta.digest}", b.hello_to(a, HandshakeKind.SNAPSHOT)
+        _, writer = await open_raw(a, path, handshake)  # and never reads on
+        busy = await ask(a, path, handshake)
         assert (busy.status_code, busy.json()["retryable"]) == (503, True)
         sent = a.transport.counters.snapshot_bytes_sent
         assert sent < meta.size_bytes
@@ -265,8 +265,8 @@ async def test_heartbeats_pass_a_data_stream_that_is_stuck() -> None:
     """F1, rule 11: with the data window full, a control message arrives at once."""
     a, b = TestMember("a", options=PeerOptions()), TestMember("b")
     async with running(a):
-        _, data = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HelloKind.DATA))  # and never reads on
-        stream, control = await open_raw(a, "/raft/stream?kind=control", b.hello_to(a, HelloKind.CONTROL))
+        _, data = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))  # and never reads on
+        stream, control = await open_raw(a, "/raft/stream?kind=control", b.hello_to(a, HandshakeKind.CONTROL))
         await until(lambda: a.transport.connected(b.id), "both are open")
         bulk = Append(a.id, b.id, 1, 1, 1, 1, (Entry(2, 1, 0, 5, bytes(1024 * 1024)),))
         await until(lambda: not a.transport.send(bulk), "the data window is full")

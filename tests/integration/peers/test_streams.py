@@ -12,12 +12,12 @@ import pytest
 from tests.support.process_cluster import free_ports
 from tests.support.transport_harness import FAST, TestMember, ask, meet, open_raw, running, until
 
-from oarlock.peers.client import OpeningRefused, PeerUnreachable
+from oarlock.peers.client import HandshakeRejected, PeerUnreachable
 from oarlock.peers.frames import HEADER, MAX_FRAME_BYTES, encode_frame
-from oarlock.peers.handshake import HEADER_NAME, HelloKind, Verdict, decode_hello, encode_hello
+from oarlock.peers.handshake import HEADER_NAME, HandshakeKind, HandshakeResult, decode_handshake, encode_handshake
 from oarlock.peers.messages import Forward, ForwardedCommand, StreamKind, encode_message
 from oarlock.peers.options import PeerOptions
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.messages import Append, Heartbeat
 from oarlock.raft.types import Entry, Member
 
@@ -46,7 +46,7 @@ async def test_three_members_hear_each_other_both_ways() -> None:
             assert [set(status.hears) for status in statuses] == [set(StreamKind)] * 2
             assert [set(status.heard) for status in statuses] == [set(StreamKind)] * 2
         assert a.events == [("connected", peer) for _, peer in a.events]
-        assert b.hellos[a.id].peer_url == a.url
+        assert b.handshakes[a.id].peer_url == a.url
 
 
 async def test_messages_of_a_stream_keep_their_order() -> None:
@@ -65,19 +65,19 @@ async def test_nothing_without_the_token() -> None:
     async with running(b):
         for path in ("/raft/stream?kind=control", "/raft/hello", f"/raft/snapshot/{'0' * 64}", "/raft/nothing"):
             for token in (None, "x", "wrong", "correct hors"):
-                response = await ask(b, path, a.hello_to(b, HelloKind.CONTROL), token)
+                response = await ask(b, path, a.hello_to(b, HandshakeKind.CONTROL), token)
                 assert response.status_code == 401
                 assert HEADER_NAME not in response.headers  # not even who we are
                 assert response.json()["outcome"] == "not_applied"
         assert b.transport.statuses() == []
-        assert b.hellos == {}
+        assert b.handshakes == {}
         assert b.transport.counters.rejected == {"unauthorized": 16}
     wrong = TestMember("w", token="another")
     async with running(wrong, b):
         wrong.transport.set_peers([b.member])
         await until(lambda: wrong.transport.counters.refused["unauthorized"] > 1, "it is refused and tries again")
         assert b.transport.statuses() == []
-        with pytest.raises(OpeningRefused) as error:
+        with pytest.raises(HandshakeRejected) as error:
             await wrong.transport.dial(b.member)
         assert (error.value.status, error.value.code) == (401, "unauthorized")
 
@@ -92,12 +92,12 @@ async def test_a_token_is_replaced_while_members_talk() -> None:
         assert (await b.transport.dial(a.member)).node_id == a.id
         b.tokens.change("new")
         assert (await a.transport.dial(b.member)).node_id == b.id
-        assert (await ask(b, "/raft/hello", a.hello_to(b, HelloKind.HELLO), a.token)).status_code == 401
+        assert (await ask(b, "/raft/hello", a.hello_to(b, HandshakeKind.HELLO), a.token)).status_code == 401
 
 
 def test_a_peer_port_without_a_token_is_never_made() -> None:
     with pytest.raises(ValueError, match="token"):
-        Tokens("")
+        ClusterTokens("")
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_a_peer_port_without_a_token_is_never_made() -> None:
         ({"target_node_id": "b-old"}, 409, "wrong_target"),
         ({"node_id": TestMember("b").id}, 409, "wrong_sender"),
         ({"format_version": 2}, 426, "unknown_format"),
-        ({"kind": HelloKind.DATA}, 400, "bad_hello"),
+        ({"kind": HandshakeKind.DATA}, 400, "bad_hello"),
         ({"node_id": ""}, 400, "bad_hello"),
     ],
 )
@@ -116,30 +116,30 @@ async def test_a_wrong_hello_is_answered_and_changes_nothing(fields: dict[str, o
     """Rules 15, 16, 31 and 34."""
     a, b = TestMember("a"), TestMember("b")
     async with running(b):
-        hello = msgspec.structs.replace(a.hello_to(b, HelloKind.CONTROL), **fields)
-        response = await ask(b, "/raft/stream?kind=control", hello)
+        handshake = msgspec.structs.replace(a.hello_to(b, HandshakeKind.CONTROL), **fields)
+        response = await ask(b, "/raft/stream?kind=control", handshake)
         assert (response.status_code, response.json()["code"]) == (status, code)
         if status == 409:  # the opener learns whom it has reached
-            assert decode_hello(response.headers[HEADER_NAME].encode()).node_id == b.id
+            assert decode_handshake(response.headers[HEADER_NAME].encode()).node_id == b.id
         assert b.transport.counters.rejected == {code: 1}
         assert b.transport.statuses() == []
-        assert b.hellos == {}
+        assert b.handshakes == {}
 
 
 @pytest.mark.parametrize(
     ("path", "hello", "status"),
     [
-        ("/raft/stream", HelloKind.CONTROL, 400),
-        ("/raft/stream?kind=gossip", HelloKind.CONTROL, 400),
+        ("/raft/stream", HandshakeKind.CONTROL, 400),
+        ("/raft/stream?kind=gossip", HandshakeKind.CONTROL, 400),
         ("/raft/stream?kind=control", None, 400),
-        ("/raft/snapshot/..%2f..%2fetc%2fpasswd", HelloKind.SNAPSHOT, 404),
-        ("/raft/", HelloKind.CONTROL, 404),
+        ("/raft/snapshot/..%2f..%2fetc%2fpasswd", HandshakeKind.SNAPSHOT, 404),
+        ("/raft/", HandshakeKind.CONTROL, 404),
     ],
 )
-async def test_bad_requests_get_a_sentence(path: str, hello: HelloKind | None, status: int) -> None:
+async def test_bad_requests_get_a_sentence(path: str, handshake: HandshakeKind | None, status: int) -> None:
     a, b = TestMember("a"), TestMember("b")
     async with running(b):
-        response = await ask(b, path, a.hello_to(b, hello) if hello else None)
+        response = await ask(b, path, a.hello_to(b, handshake) if handshake else None)
         assert response.status_code == status
         assert response.json()["detail"]
         assert b.transport.statuses() == []
@@ -150,11 +150,11 @@ async def test_a_removed_member_is_told_so() -> None:
     a, b = TestMember("a"), TestMember("b")
     async with running(a, b):
         await meet(a, b)
-        b.verdict = Verdict.REMOVED
+        b.verdict = HandshakeResult.REMOVED
         b.transport.set_peers([])
         await until(lambda: ("removed", b.id) in a.events, "a is told")
         assert a.transport.counters.refused["removed"] >= 1
-        b.verdict = Verdict.OK
+        b.verdict = HandshakeResult.OK
         await until(lambda: b.transport.connected(a.id), "a, no longer refused, is a guest")
 
 
@@ -204,7 +204,7 @@ async def test_guests_are_bounded() -> None:
     async with running(host, *guests):
         for guest in guests:
             guest.transport.set_peers([host.member])
-        await until(lambda: host.transport.counters.rejected[Verdict.TOO_MANY] > 0, "one is refused")
+        await until(lambda: host.transport.counters.rejected[HandshakeResult.TOO_MANY] > 0, "one is refused")
         assert len(host.transport.statuses()) == 2
         host.transport.set_peers([guest.member for guest in guests])
         for guest in guests:
@@ -236,7 +236,7 @@ async def test_a_process_that_has_ended_is_told_from_a_stream_that_broke() -> No
         await a.start()
         await b.start()
         await meet(a, b, c)
-        response = await ask(c, "/raft/stream?kind=data", a.hello_to(c, HelloKind.DATA))  # it takes a's stream
+        response = await ask(c, "/raft/stream?kind=data", a.hello_to(c, HandshakeKind.DATA))  # it takes a's stream
         assert response.status_code == 200
         await until(lambda: a.unheard, "a stream breaks")
         await b.stop()
@@ -268,13 +268,13 @@ async def test_a_forward_leaves_only_where_its_answer_can_come_back() -> None:
     a, b = TestMember("a"), TestMember("b")
     forward = Forward(a.id, b.id, 1, (ForwardedCommand(b"put"),))
     async with running(a, b):
-        b.verdict = Verdict.NOT_READY  # of whoever wants to hear b; b itself hears a
+        b.verdict = HandshakeResult.NOT_READY  # of whoever wants to hear b; b itself hears a
         a.transport.set_peers([b.member])
         b.transport.set_peers([a.member])
         await until(lambda: a.transport.connected(b.id), "b hears a")
         assert a.transport.send(append(a, b)), "what needs no answer on that stream leaves"
         assert not a.transport.send(forward)
-        b.verdict = Verdict.OK
+        b.verdict = HandshakeResult.OK
         await until(lambda: b.transport.connected(a.id), "a hears b")
         await until(lambda: a.transport.send(forward), "the way back is open")
         await until(lambda: forward in b.got, "it arrives")
@@ -286,7 +286,7 @@ async def test_the_end_of_the_way_back_is_told() -> None:
     async with running(a, b):
         await meet(a, b)
         a.events.clear()
-        response = await ask(b, "/raft/stream?kind=data", a.hello_to(b, HelloKind.DATA))
+        response = await ask(b, "/raft/stream?kind=data", a.hello_to(b, HandshakeKind.DATA))
         assert response.status_code == 200
         await until(lambda: a.unheard == [b.id], "another has taken a's stream")
         assert ("disconnected", b.id) not in a.events, "b hears a as before"
@@ -298,7 +298,7 @@ async def test_an_opening_to_the_ip_that_a_peer_has_left_is_given_up() -> None:
     async with running(a, b):
         b.peer_url = f"http://b.invalid:{b.port}"
         with socket.create_server(("127.0.0.3", b.port)) as silent:  # takes connections, and never says a word
-            await ask(a, "/raft/stream?kind=control", b.hello_to(a, HelloKind.CONTROL))
+            await ask(a, "/raft/stream?kind=control", b.hello_to(a, HandshakeKind.CONTROL))
             a.transport.set_peers([b.member])
             silent.settimeout(10)
             held = [(await asyncio.to_thread(silent.accept))[0] for _ in StreamKind]
@@ -380,9 +380,9 @@ async def test_what_a_third_says_is_not_believed_of_a_member_that_is_heard() -> 
         b.transport.set_peers([a.member, c.member])
         c.transport.set_peers([a.member, b.member])
         await until(lambda: all(x.transport.connected(y.id) for x in (a, b, c) for y in (a, b, c) if x is not y), "all")
-        told = msgspec.structs.replace(c.hello_to(a, HelloKind.DATA), known={b.id: "127.0.0.9"})
+        told = msgspec.structs.replace(c.hello_to(a, HandshakeKind.DATA), known={b.id: "127.0.0.9"})
         assert (await ask(a, "/raft/stream?kind=data", told)).status_code == 200
-        assert a.hellos[c.id].known == told.known
+        assert a.handshakes[c.id].known == told.known
         assert a.transport.addresses_of(b.id)[0].connect_to == b.ip
 
 
@@ -395,18 +395,18 @@ async def test_another_member_on_a_known_ip_is_passed_over() -> None:
         b.transport.set_peers([a.member])
         # 127.0.0.2 refuses connections (b listens on 127.0.0.1 alone): the name must be tried next.
         await until(lambda: a.transport.connected(b.id) and b.transport.connected(a.id), "the name works")
-        with pytest.raises(OpeningRefused) as error:
+        with pytest.raises(HandshakeRejected) as error:
             await a.transport.dial(Member(squatter.id, squatter.url, ""))
         assert error.value.code == "wrong_target"
-        assert error.value.hello is not None
-        assert error.value.hello.node_id == b.id
+        assert error.value.handshake is not None
+        assert error.value.handshake.node_id == b.id
 
 
 async def test_the_newest_stream_replaces_the_one_before() -> None:
     a, b = TestMember("a"), TestMember("b")
     async with running(a, b):
         await meet(a, b)
-        response = await ask(a, "/raft/stream?kind=data", b.hello_to(a, HelloKind.DATA))
+        response = await ask(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))
         assert response.status_code == 200
         await until(lambda: a.transport.counters.streams_accepted >= 4, "b, whose stream ended, comes back")
         await until(lambda: a.transport.connected(b.id), "and is connected")
@@ -477,8 +477,8 @@ class Impostor:
         writer.close()
 
     def head(self, status: str = "200 OK", more: bytes = b"") -> bytes:
-        hello = encode_hello(self.me.hello_to(TestMember("a"), HelloKind.HELLO))
-        return b"HTTP/1.1 %s\r\n%s: %s\r\n%s\r\n" % (status.encode(), HEADER_NAME.encode(), hello, more)
+        handshake = encode_handshake(self.me.hello_to(TestMember("a"), HandshakeKind.HELLO))
+        return b"HTTP/1.1 %s\r\n%s: %s\r\n%s\r\n" % (status.encode(), HEADER_NAME.encode(), handshake, more)
 
 
 @pytest.fixture
@@ -515,7 +515,7 @@ async def test_blackholed_response_recovers(a: TestMember) -> None:
 async def test_a_peer_that_takes_nothing_loses_its_stream(a: TestMember) -> None:
     """F4, rule 33: the window fills, sends are dropped, the hanging write ends within the silence allowed."""
     b = TestMember("b")
-    _, writer = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HelloKind.DATA))
+    _, writer = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))
     await until(lambda: a.transport.statuses(), "the stream is open")
     while a.transport.send(append(a, b, bytes(256 * 1024))):
         assert a.transport.statuses()[0].queued_bytes <= FAST.data_window_bytes
@@ -563,7 +563,7 @@ async def test_peer_body_limits_of_an_answer(a: TestMember) -> None:
     async with Impostor(endless_refusal) as impostor:
         a.transport.set_peers([impostor.me.member])
         await until(lambda: a.transport.counters.refused["http_409"] >= 1, "the refusal is cut off")
-        with pytest.raises(OpeningRefused):
+        with pytest.raises(HandshakeRejected):
             await a.transport.dial(impostor.me.member)
 
 
@@ -598,8 +598,8 @@ async def test_an_answer_of_somebody_else_is_no_stream(a: TestMember) -> None:
     """A web server, a wrong member that says 200, a redirect: none of them is believed."""
 
     def other_member(impostor: Impostor, writer: asyncio.StreamWriter) -> None:
-        hello = encode_hello(TestMember("y").hello_to(a, HelloKind.HELLO))
-        writer.write(b"HTTP/1.1 200 OK\r\n%s: %s\r\n\r\n" % (HEADER_NAME.encode(), hello))
+        handshake = encode_handshake(TestMember("y").hello_to(a, HandshakeKind.HELLO))
+        writer.write(b"HTTP/1.1 200 OK\r\n%s: %s\r\n\r\n" % (HEADER_NAME.encode(), handshake))
 
     def web_server(_: Impostor, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello")
@@ -611,9 +611,9 @@ async def test_an_answer_of_somebody_else_is_no_stream(a: TestMember) -> None:
         writer.write(b"220 mail.example ESMTP\r\n")
 
     for play, error in (
-        (other_member, OpeningRefused),
+        (other_member, HandshakeRejected),
         (web_server, PeerUnreachable),
-        (redirect, OpeningRefused),
+        (redirect, HandshakeRejected),
         (smtp, PeerUnreachable),
     ):
         async with Impostor(play) as impostor:

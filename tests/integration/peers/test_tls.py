@@ -11,7 +11,7 @@ from cryptography.x509.oid import NameOID
 from tests.support.transport_harness import TestMember, open_raw, running, until
 
 from oarlock.peers.client import PeerUnreachable
-from oarlock.peers.handshake import HelloKind
+from oarlock.peers.handshake import HandshakeKind
 from oarlock.raft.messages import Heartbeat
 from oarlock.raft.types import Member
 
@@ -48,7 +48,7 @@ async def test_the_name_is_verified_and_the_ip_is_dialled(certificate: Path) -> 
         a.transport.set_peers([b.member])
         with pytest.raises(PeerUnreachable):
             await a.transport.dial(b.member)
-        _, writer = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HelloKind.DATA))
+        _, writer = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))
         await until(lambda: a.transport.connected(b.id) and b.transport.connected(a.id), "both are open")
         assert (await a.transport.dial(b.member)).node_id == b.id
         assert a.transport.send(Heartbeat(a.id, b.id, 1, 0, 1))

@@ -17,7 +17,7 @@ from tests.integration.runtime.test_node import PATIENCE, founded, never, settin
 from oarlock.kv import KvMachine, compaction, encode_put
 from oarlock.kv.metadata import REVISIONS
 from oarlock.kv.retention import RETAIN_MS
-from oarlock.machine.errors import OutOfSpace
+from oarlock.machine.errors import StateOutOfSpace
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import housekeep
@@ -151,7 +151,7 @@ async def test_a_sweep_without_space_gets_the_ballast(tmp_path: Path, monkeypatc
 
         def needs_room(*args: object) -> None:
             if ballast.held_bytes():
-                raise OutOfSpace("no room")
+                raise StateOutOfSpace("no room")
             sweep_all(*args)  # type: ignore[arg-type]
 
         monkeypatch.setattr(compaction, "sweep", needs_room)
@@ -182,7 +182,7 @@ async def test_a_sweep_for_which_the_ballast_is_too_small_gets_the_older_snapsho
 
         def needs_room(*args: object) -> None:
             if len(list(snapshots.iterdir())) > 1:
-                raise OutOfSpace("no room")
+                raise StateOutOfSpace("no room")
             sweep_all(*args)  # type: ignore[arg-type]
 
         monkeypatch.setattr(compaction, "sweep", needs_room)

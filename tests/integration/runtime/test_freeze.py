@@ -9,18 +9,18 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from tests.integration.runtime.test_node import add, count, founded, hello, never, running, settings, until
+from tests.integration.runtime.test_node import add, count, founded, handshake, never, running, settings, until
 
 from oarlock.kv import query
 from oarlock.kv.commands import encode_put
 from oarlock.kv.machine import KvMachine
 from oarlock.machine import Batch, Command, encode_batch
 from oarlock.machine.restore import LEAP
-from oarlock.peers.handshake import Verdict
+from oarlock.peers.handshake import HandshakeResult
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime import peer_admission
 from oarlock.runtime.admin import freeze as freezing
-from oarlock.runtime.admin.freeze import Frozen
+from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.storage.directory import DataDirectory
@@ -30,7 +30,7 @@ from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal
 
 
-async def freeze(node: Node, request_id: str, survivor: str | None = None) -> Frozen:
+async def freeze(node: Node, request_id: str, survivor: str | None = None) -> FreezeResult:
     return await node.freeze(request_id, node.cluster_id or "", survivor)
 
 
@@ -58,7 +58,9 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
         assert "--cancel" in status.reason
         with pytest.raises(RequestError, match="frozen"):
             await add(node, b"x")
-        assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
+        assert (
+            await peer_admission.admit_peer(node, handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
+        )
     assert written_format(tmp_path) == 2, "an older version, which does not know the latch, must not start here"
 
     async with running(tmp_path) as node:
@@ -143,7 +145,7 @@ async def test_a_frozen_member_says_whether_a_newer_version_can_read_its_log(
 
     async with running(tmp_path) as node:
         await founded(node)
-        monkeypatch.setattr(freezing, "read_held", unreadable)
+        monkeypatch.setattr(freezing, "read_log_summary", unreadable)
         held = (await freeze(node, "f1")).held
         assert held.failure is not None
         assert held.outdated is outdated

@@ -17,7 +17,7 @@ import pytest
 from tests.support.counter_machine import CounterMachine
 
 from oarlock.api.http.errors import to_problem
-from oarlock.peers.handshake import Hello, HelloKind, Verdict
+from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime import peer_admission
@@ -107,9 +107,11 @@ async def drop(node: Node) -> None:
     node.directory.close()
 
 
-def hello(node: Node, cluster_id: str) -> Hello:
+def handshake(node: Node, cluster_id: str) -> Handshake:
     """A leader's, that has this member in its configuration."""
-    return Hello(1, cluster_id, "a-0000000000000061", "http://127.0.0.1:9", "", node.node_id, 1, HelloKind.CONTROL)
+    return Handshake(
+        1, cluster_id, "a-0000000000000061", "http://127.0.0.1:9", "", node.node_id, 1, HandshakeKind.CONTROL
+    )
 
 
 def failing(error: Exception) -> Callable[..., None]:
@@ -119,7 +121,7 @@ def failing(error: Exception) -> Callable[..., None]:
     return fail
 
 
-async def refusal(work: object) -> RequestError:
+async def rejection(work: object) -> RequestError:
     with pytest.raises(RequestError) as caught:
         await work  # type: ignore[misc]
     return caught.value
@@ -141,7 +143,7 @@ async def test_what_was_acknowledged_is_there_after_a_restart(tmp_path: Path, cl
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
     assert not node.ready
-    assert (await refusal(node.propose(b"x"))).code == "idle"
+    assert (await rejection(node.propose(b"x"))).code == "idle"
     cluster_id = await node.bootstrap("r1", "main", 1)
     assert cluster_id.startswith("main+")
     await until(node, "Participating")
@@ -160,7 +162,7 @@ async def test_bootstrap_is_idempotent_and_done_once(tmp_path: Path) -> None:
         await until(node, "Idle")
         answers = await asyncio.gather(*(node.bootstrap("r1", "main", 1) for _ in range(5)))
         assert len(set(answers)) == 1
-        other = await refusal(node.bootstrap("r2", "main", 1))
+        other = await rejection(node.bootstrap("r2", "main", 1))
         assert (other.code, to_problem(other).status) == ("already_bootstrapped", 409)
         await until(node, "Participating")
         assert await add(node, b"x") == 1
@@ -188,9 +190,11 @@ async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) 
     async with running(tmp_path) as node:
         await until(node, "Idle")
         verdict, answer = await asyncio.gather(
-            peer_admission.judge(node, hello(node, "theirs+1")), node.bootstrap("r1", "main", 1), return_exceptions=True
+            peer_admission.admit_peer(node, handshake(node, "theirs+1")),
+            node.bootstrap("r1", "main", 1),
+            return_exceptions=True,
         )
-        assert verdict is Verdict.OK
+        assert verdict is HandshakeResult.OK
         assert isinstance(answer, RequestError)
         assert node.cluster_id == "theirs+1"
         assert node.driver is not None
@@ -208,8 +212,8 @@ async def test_a_newcomer_is_never_open(tmp_path: Path) -> None:
             sleep(0.1)  # in a thread of its own
 
         node.directory.save = slowly  # type: ignore[method-assign]
-        theirs = msgspec.structs.replace(hello(node, "theirs+1"), access_at=7)
-        joined = asyncio.create_task(peer_admission.judge(node, theirs))
+        theirs = msgspec.structs.replace(handshake(node, "theirs+1"), access_at=7)
+        joined = asyncio.create_task(peer_admission.admit_peer(node, theirs))
         while not joined.done():
             if node.cluster_id is not None:
                 try:
@@ -247,8 +251,8 @@ async def test_reset_is_refused_to_members_and_repeats_its_answer(tmp_path: Path
         await founded(node)
         await add(node, b"x")
         old = node.node_id
-        assert (await refusal(node.reset("q", "m-0000000000000000"))).code == "wrong_node"
-        assert (await refusal(node.reset("q", old))).code == "still_a_member"
+        assert (await rejection(node.reset("q", "m-0000000000000000"))).code == "wrong_node"
+        assert (await rejection(node.reset("q", old))).code == "still_a_member"
         node._told_removed("somebody")
         answers = await asyncio.gather(node.reset("q1", old), node.reset("q1", old), node.record_notes("pod", "volume"))
         assert answers[0] == answers[1] == (node.node_id, "quarantine-1")
@@ -279,7 +283,7 @@ async def test_a_reset_that_finds_no_room_changes_nothing_and_can_be_repeated(
     async with running(tmp_path) as node:
         await until(node, "Idle")
         old = node.node_id
-        refused = await refusal(node.reset("q1", old))
+        refused = await rejection(node.reset("q1", old))
         assert (refused.code, to_problem(refused).status, refused.outcome) == ("out_of_space", 507, "unknown")
         await until(node, "Idle")
         assert node.node_id == old
@@ -299,7 +303,7 @@ async def test_a_reset_on_a_failing_disk_ends_the_process(tmp_path: Path, monkey
     try:
         await until(node, "Idle")
         monkeypatch.setattr(DataDirectory, "quarantine", broken)
-        assert (await refusal(node.reset("q1", node.node_id))).code == "disk_failed"
+        assert (await rejection(node.reset("q1", node.node_id))).code == "disk_failed"
         assert len(ended) == 1
     finally:
         await node.stop()
@@ -334,7 +338,7 @@ async def test_reset_while_the_log_is_read_is_refused(tmp_path: Path) -> None:
         await founded(node)
     async with running(tmp_path) as node:
         assert node.driver is None
-        assert (await refusal(node.reset("q", node.node_id))).code == "replaying"
+        assert (await rejection(node.reset("q", node.node_id))).code == "replaying"
 
 
 async def test_a_stop_while_the_log_is_read_leaves_nothing_behind(tmp_path: Path) -> None:
@@ -362,9 +366,9 @@ async def test_a_corrupt_log_stays_and_says_so(tmp_path: Path) -> None:
         await until(node, "Corrupt")
         assert not node.ready
         assert node.status().storage.failure
-        assert (await refusal(node.propose(b"x"))).code == "corrupt"
-        assert (await refusal(node.read())).code == "corrupt"
-        assert (await refusal(node.transfer("m-1", 0.1))).code == "not_ready"
+        assert (await rejection(node.propose(b"x"))).code == "corrupt"
+        assert (await rejection(node.read())).code == "corrupt"
+        assert (await rejection(node.transfer("m-1", 0.1))).code == "not_ready"
         await node.reset("q1", node.node_id)
         await until(node, "Idle")
 
@@ -387,7 +391,7 @@ async def test_what_cannot_be_noted_of_a_state_gone_astray_is_not_forgotten(
             applied = node.environment.applied.index  # a newer entry may be on its way there
             node.driver.receive(Diverged(node.node_id, node.node_id, node.term, applied, "f" * 32))
             assert node.status().state == "Corrupt"
-            assert (await refusal(node.reset("q1", node.node_id))).code == "out_of_space"
+            assert (await rejection(node.reset("q1", node.node_id))).code == "out_of_space"
             await asyncio.sleep(2.5 * HOUSEKEEPING_SECONDS)
             assert node.status().state == "Corrupt"
             assert node.directory.identity.diverged is None
@@ -420,8 +424,11 @@ async def test_a_state_gone_astray_is_remembered_until_a_reset(tmp_path: Path) -
             assert f"index {index}" in why
             assert mine in why
             assert why.endswith("replace this member")
-            assert (await refusal(node.read())).code == "corrupt"
-            assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
+            assert (await rejection(node.read())).code == "corrupt"
+            assert (
+                await peer_admission.admit_peer(node, handshake(node, node.cluster_id or ""))
+                is HandshakeResult.NOT_READY
+            )
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
         await node.reset("q1", node.node_id)
@@ -441,8 +448,11 @@ async def test_a_member_whose_log_is_gone_stays_out(tmp_path: Path) -> None:
             await until(node, "Corrupt")
             assert "its log is gone: replace this member" in node.status().reason
             assert node.driver is None
-            assert await peer_admission.judge(node, hello(node, node.cluster_id or "")) is Verdict.NOT_READY
-            assert (await refusal(node.bootstrap("r1", "main", 1))).code == "corrupt"
+            assert (
+                await peer_admission.admit_peer(node, handshake(node, node.cluster_id or ""))
+                is HandshakeResult.NOT_READY
+            )
+            assert (await rejection(node.bootstrap("r1", "main", 1))).code == "corrupt"
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
         await node.reset("q1", node.node_id)
@@ -594,8 +604,8 @@ async def test_an_entry_of_a_newer_version_asks_for_that_version(tmp_path: Path)
         assert node.status().reason.endswith("run a newer version")
         assert "replace" not in node.status().reason
         assert not node.ready
-        assert (await refusal(node.read())).code == "outdated"
-        assert (await refusal(node.reset("q", node.node_id))).code == "still_a_member"
+        assert (await rejection(node.read())).code == "outdated"
+        assert (await rejection(node.reset("q", node.node_id))).code == "still_a_member"
     assert [p.name for p in (tmp_path / "m").iterdir() if p.name == "clean-stop"] == []
     async with running(tmp_path) as node:  # and again, from the log
         await until(node, "Outdated")
@@ -616,7 +626,7 @@ async def test_a_segment_of_a_newer_version_asks_for_that_version(
     async with running(tmp_path) as node:
         await until(node, "Outdated")
         assert "format version 2" in node.status().reason
-        assert (await refusal(node.reset("q", node.node_id))).code == "outdated"
+        assert (await rejection(node.reset("q", node.node_id))).code == "outdated"
         node.participation.removed = True  # its peers told it: then nothing of it is needed
         await node.reset("q", node.node_id)
         await until(node, "Idle")
@@ -627,9 +637,9 @@ async def test_a_member_that_only_joined_keeps_its_place(tmp_path: Path, wiped: 
     """D15: its log has no entry yet, and is no lost one."""
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
-    verdicts = await asyncio.gather(*(peer_admission.judge(node, hello(node, "theirs+1")) for _ in range(3)))
-    assert verdicts == [Verdict.OK] * 3
-    assert await peer_admission.judge(node, hello(node, "others+1")) is Verdict.WRONG_CLUSTER
+    verdicts = await asyncio.gather(*(peer_admission.admit_peer(node, handshake(node, "theirs+1")) for _ in range(3)))
+    assert verdicts == [HandshakeResult.OK] * 3
+    assert await peer_admission.admit_peer(node, handshake(node, "others+1")) is HandshakeResult.WRONG_CLUSTER
     await drop(node)
     for _ in range(2):
         if wiped:
@@ -650,14 +660,14 @@ async def test_who_joins_has_a_log_first(tmp_path: Path, monkeypatch: pytest.Mon
             patch.setattr(Wal, "begin", failing(OutOfSpace("no space")))
         else:
             patch.setattr(node.directory, "save", failing(OSError(errno.ENOSPC, "no space")))
-        assert await peer_admission.judge(node, hello(node, "theirs+1")) is Verdict.NOT_READY
-        assert (await refusal(node.bootstrap("r1", "main", 1))).code == "out_of_space"
+        assert await peer_admission.admit_peer(node, handshake(node, "theirs+1")) is HandshakeResult.NOT_READY
+        assert (await rejection(node.bootstrap("r1", "main", 1))).code == "out_of_space"
     assert node.cluster_id is None
     await drop(node)
     async with running(tmp_path) as node:
         await until(node, "Idle")
         assert node.cluster_id is None
-        assert await peer_admission.judge(node, hello(node, "theirs+2")) is Verdict.OK
+        assert await peer_admission.admit_peer(node, handshake(node, "theirs+2")) is HandshakeResult.OK
         assert node.cluster_id == "theirs+2"
 
 
@@ -666,7 +676,7 @@ async def test_a_full_disk_delays_the_start(tmp_path: Path, monkeypatch: pytest.
     monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
     tries = 0
 
-    def full(*args: object) -> crash_recovery.Recovered:
+    def full(*args: object) -> crash_recovery.StartupState:
         nonlocal tries
         tries += 1
         if tries < 4:

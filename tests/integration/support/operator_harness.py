@@ -26,7 +26,7 @@ from tests.support.process_cluster import MemberProcess
 
 from oarlock.wire.admin import StatusResponse
 from oarlock_operator import names
-from oarlock_operator.admin_client import Members
+from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY
@@ -53,7 +53,7 @@ class Town(Sim):
 
     def __init__(self, root: pathlib.Path, http: httpx.AsyncClient, replicas: int) -> None:
         self.root, self.http, self.network = root, http, free_network()
-        self.members = Members(http)
+        self.members = MemberClient(http)
         self.processes: dict[str, MemberProcess] = {}  # by uid of the pod
         self.ready: set[str] = set()  # uids of pods
         self.began = time.monotonic()

@@ -15,7 +15,7 @@ from tests.operator.fake.backups import Crash, Land
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention, ScheduleSpec
-from oarlock_operator.backups.schedules import FAILED_KEPT, Made, expired, following, missed, mistake
+from oarlock_operator.backups.schedules import FAILED_KEPT, ScheduledBackup, expired, following, missed, schedule_error
 
 PLACE = {"persistentVolumeClaim": {"claimName": "backups"}}
 BACKUP: dict[str, Any] = {"cluster": {"name": "demo"}, "destination": PLACE}
@@ -64,8 +64,8 @@ def test_what_was_missed_too_long_ago_is_left_out() -> None:
     [("0 2 * JAN", "Etc/UTC"), ("0 0 2 * * *", "Etc/UTC"), ("0 2 30 2 *", "Etc/UTC"), ("0 2 * * *", "Moon")],
 )
 def test_a_schedule_that_names_no_times_says_so(cron: str, zone: str) -> None:
-    assert mistake(schedule(cron, timeZone=zone)).endswith(".")
-    assert not mistake(schedule())
+    assert schedule_error(schedule(cron, timeZone=zone)).endswith(".")
+    assert not schedule_error(schedule())
 
 
 @given(
@@ -80,7 +80,7 @@ def test_a_schedule_that_names_no_times_says_so(cron: str, zone: str) -> None:
 def test_retention_keeps_what_it_is_told_to(ages: list[tuple[int, str]], keep: int | None, hours: int | None) -> None:
     now = datetime(2026, 1, 10, tzinfo=UTC)
     made = [
-        Made(str(age), now - timedelta(hours=age), verified=what == "verified", failed=what == "failed")
+        ScheduledBackup(str(age), now - timedelta(hours=age), verified=what == "verified", failed=what == "failed")
         for age, what in ages
     ]
     retention = BackupRetention(keep_last=keep, max_age_seconds=hours and hours * 3600)
@@ -101,7 +101,7 @@ def test_retention_keeps_the_last_backup_of_a_cluster_that_was_lost() -> None:
     """One that began empty under its name is backed up by the same schedule."""
     now = datetime(2026, 1, 10, tzinfo=UTC)
     made = [
-        Made(f"{of}-{age}", now - timedelta(hours=age), verified=True, cluster_id=of)
+        ScheduledBackup(f"{of}-{age}", now - timedelta(hours=age), verified=True, cluster_id=of)
         for of, ages in (("new", range(9)), ("lost", range(9, 12)))
         for age in ages
     ]

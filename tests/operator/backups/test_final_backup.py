@@ -12,9 +12,9 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
 from tests.operator.planner.test_volumes import healthy, ids, told
 
 from oarlock_operator import names
-from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.k8s.client import Manifest
-from oarlock_operator.manager.backup_watch import BackupNews
+from oarlock_operator.manager.backup_watch import BackupEvents
 from oarlock_operator.metrics import Metrics
 
 CLUSTER, CLAIM = (names.KIND, "demo"), ("PersistentVolumeClaim", "data-demo-0")
@@ -170,7 +170,7 @@ def test_whoever_asks_for_it_is_heard_once() -> None:
         def cluster_seen(self, namespace: str, *_: Any) -> None:
             woken.append(namespace)
 
-    news = BackupNews(Heard())  # type: ignore[arg-type]  # all that it calls
+    news = BackupEvents(Heard())  # type: ignore[arg-type]  # all that it calls
     meta = {"namespace": "a", "uid": "u", "generation": 1}
     asked: dict[str, Any] = {"metadata": meta, "spec": ASKED}
     news.cluster({"metadata": meta, "spec": {"finalBackup": "None"}})
@@ -293,7 +293,7 @@ async def test_both_loops_see_a_cluster_off() -> None:
     async def ask(ip: str) -> None:
         return None
 
-    backups = BackupPasses(NAMESPACE, kube=Both(sim), image="a:1", metrics=Metrics(), wall=sim.wall, ask=ask)
+    backups = BackupReconciler(NAMESPACE, kube=Both(sim), image="a:1", metrics=Metrics(), wall=sim.wall, ask=ask)
 
     async def both(passes: int) -> None:
         for _ in range(passes):

@@ -22,13 +22,13 @@ from oarlock_operator.api.destination import Destination
 from oarlock_operator.backups import __main__ as program
 from oarlock_operator.backups import final_backup, plan
 from oarlock_operator.backups import status as statuses
-from oarlock_operator.backups.job_protocol import NAMESPACE_VARIABLE, Order, Outcome, Owner
+from oarlock_operator.backups.job_protocol import NAMESPACE_VARIABLE, BackupOwner, JobOrder, JobOutcome
 from oarlock_operator.backups.schedules import FAILED_KEPT
 from oarlock_operator.backups.worker.run_backup import take
-from oarlock_operator.backups.worker.stored_backups import Failed, find
+from oarlock_operator.backups.worker.stored_backups import AttemptFailed, find
 from oarlock_operator.backups.worker.stores import store
 from oarlock_operator.k8s.client import KubeError, Manifest
-from oarlock_operator.manager.backup_watch import BackupNews
+from oarlock_operator.manager.backup_watch import BackupEvents
 from oarlock_operator.state.observed import Endpoint
 
 QUOTA = "failed quota: small: must specify limits.cpu for: backup"
@@ -185,7 +185,7 @@ async def test_a_job_drops_its_user_id_where_that_is_rejected() -> None:
         assert (context.get("runAsUser"), context["runAsNonRoot"]) == (user, True)
 
 
-def beside_sidecar(outcome: Outcome) -> Manifest:
+def beside_sidecar(outcome: JobOutcome) -> Manifest:
     ended = {"exitCode": int(bool(outcome.reason)), "message": outcome.model_dump_json()}
     states = [{"name": "proxy", "state": {"running": {}}}, {"name": "backup", "state": {"terminated": ended}}]
     return {"phase": "Running", "containerStatuses": states}
@@ -195,7 +195,7 @@ async def test_a_sidecar_does_not_keep_a_backup_from_succeeding() -> None:
     (taken,) = (await with_backup()).manifests.values()
     land = kubernetes()
     await taking(land)
-    pod_of(land, "one-take", beside_sidecar(Outcome(location="here", taken=taken)), containers=2)
+    pod_of(land, "one-take", beside_sidecar(JobOutcome(location="here", taken=taken)), containers=2)
     await passes(land)
     assert land.condition("one")["reason"] == "Verified"
     assert "deletionTimestamp" in land.objects["Job", "one-take"]["metadata"], "the sidecar runs on"
@@ -206,7 +206,7 @@ async def test_a_sidecar_does_not_keep_a_failed_attempt_from_ending(failed_befor
     land = kubernetes()
     await taking(land)
     land.objects["Job", "one-take"]["status"] = {"failed": failed_before}
-    pod_of(land, "one-take", beside_sidecar(Outcome(reason="StorageFailed", message="full")), containers=2)
+    pod_of(land, "one-take", beside_sidecar(JobOutcome(reason="StorageFailed", message="full")), containers=2)
     await passes(land)
     assert land.condition("one")["status"] == result
     assert (("Pod", "one-take-x") in land.objects) == (result == "False")
@@ -324,7 +324,7 @@ def test_a_restore_without_a_result_starts_the_loop_after_a_restart() -> None:
     loops: Any = SimpleNamespace(cluster_seen=lambda namespace, *_: woken.append(namespace))
     for reason in ("Restored", "RestoreFailed"):
         status = {"bootstrap": {"clusterID": "c"}, "restore": {"reason": reason}}
-        BackupNews(loops).cluster({"metadata": {"namespace": reason, "uid": "u"}, "status": status})
+        BackupEvents(loops).cluster({"metadata": {"namespace": reason, "uid": "u"}, "status": status})
     assert woken == ["RestoreFailed"]
 
 
@@ -339,8 +339,8 @@ async def test_an_unexpected_exception_shows_in_the_status_and_stops_no_other_ob
     land.put(names.BACKUP_KIND, "one", BACKUP)
     schedule = land.put(names.SCHEDULE_KIND, "bad", HOURLY)
     with monkeypatch.context() as patch:
-        patch.setattr(plan, "of_backup", failing(plan.of_backup))
-        patch.setattr(statuses, "of_schedule", failing(statuses.of_schedule))
+        patch.setattr(plan, "plan_backup", failing(plan.plan_backup))
+        patch.setattr(statuses, "schedule_status", failing(statuses.schedule_status))
         await finish(land)
     assert land.condition("one")["status"] == "True"
     assert "ZeroDivisionError" in land.condition("bad", "Stalled")["message"]
@@ -383,16 +383,16 @@ async def test_a_key_prefix_is_not_expanded_by_the_kubelet() -> None:
     assert "deletionTimestamp" not in land.objects["Job", "demo-restore"]["metadata"]
 
 
-def order(action: Any, namespace: str = "prod", **more: Any) -> Order:
-    owner = Owner(namespace=namespace, cluster="demo", backup="one")
+def order(action: Any, namespace: str = "prod", **more: Any) -> JobOrder:
+    owner = BackupOwner(namespace=namespace, cluster="demo", backup="one")
     place = Destination.model_validate(PLACE)
-    return Order(action=action, cluster="demo", destination=place, owner=owner, namespace=namespace, **more)
+    return JobOrder(action=action, cluster="demo", destination=place, owner=owner, namespace=namespace, **more)
 
 
 @pytest.mark.parametrize("action", ["take", "delete", "restore"])
 async def test_a_job_that_was_copied_to_another_namespace_does_nothing(action: str) -> None:
     members: Any = None
-    outcome = await program.carry_out(order(action), {NAMESPACE_VARIABLE: "staging"}, members, program.Speaker())
+    outcome = await program.carry_out(order(action), {NAMESPACE_VARIABLE: "staging"}, members, program.ProgressServer())
     assert outcome.reason == "Copied"
 
 
@@ -400,7 +400,7 @@ async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_th
     members: Any = Members()
     place, endpoints = Destination.model_validate(PLACE), [Endpoint("a", "token")]
     kept, land = store(place, "demo/20260101T000000Z-a", {}, str(tmp_path)), Land()
-    with pytest.raises(Failed) as failed:
+    with pytest.raises(AttemptFailed) as failed:
         await take(order("take", cluster_id="lost"), endpoints, members, kept, lambda: land.now, lambda *_: None)
     assert (failed.value.reason, await kept.names()) == ("ClusterChanged", [])
     wanted = order("take", cluster_id="c", kubernetes="k")

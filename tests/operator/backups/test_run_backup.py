@@ -18,10 +18,18 @@ from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups import __main__ as program
-from oarlock_operator.backups.job_protocol import MANIFEST, ORDER_VARIABLE, Address, Beginning, Order, Outcome, Taken
-from oarlock_operator.backups.worker.run_backup import Failed, take
+from oarlock_operator.backups.job_protocol import (
+    MANIFEST,
+    ORDER_VARIABLE,
+    BackupManifest,
+    BootstrapParameters,
+    JobOrder,
+    JobOutcome,
+    MemberAddress,
+)
+from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
 from oarlock_operator.backups.worker.run_restore import restore
-from oarlock_operator.backups.worker.stores import Folder, Store, store
+from oarlock_operator.backups.worker.stores import BackupStore, Folder, store
 from oarlock_operator.state.observed import Endpoint
 
 DATA = b"state" * 1000
@@ -62,8 +70,8 @@ class Members:
         yield SimpleNamespace(headers=headers, aiter_raw=parts)
 
 
-async def taken(members: Members, kept: Store) -> Taken:
-    order = Order(action="take", backup="default/one", uid="uid", cluster="demo", destination=PLACE, directory="d")
+async def taken(members: Members, kept: BackupStore) -> BackupManifest:
+    order = JobOrder(action="take", backup="default/one", uid="uid", cluster="demo", destination=PLACE, directory="d")
     endpoints = [Endpoint(ip, "token") for ip in "abc"]
     now = datetime(2026, 1, 1, tzinfo=UTC)
     return await take(order, endpoints, members, kept, lambda: now, lambda sent, size: None)  # type: ignore[arg-type]
@@ -85,7 +93,7 @@ async def test_what_would_be_no_backup_is_not_begun(tmp_path: pathlib.Path, wron
     members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
     for name, value in wrong.items():
         setattr(members, name, value)
-    with pytest.raises(Failed) as failed:
+    with pytest.raises(AttemptFailed) as failed:
         await taken(members, kept)
     assert failed.value.reason == reason
     assert await kept.names() == []
@@ -99,7 +107,7 @@ async def test_what_the_storage_spoils_gets_no_manifest(tmp_path: pathlib.Path) 
                 file = tmp_path / name
                 file.write_bytes(b"X" + file.read_bytes()[1:])
 
-    with pytest.raises(Failed, match="something else than was written"):
+    with pytest.raises(AttemptFailed, match="something else than was written"):
         await taken(Members(), Spoils(tmp_path, "here"))
     assert not (tmp_path / MANIFEST).exists()
 
@@ -109,12 +117,12 @@ async def test_the_program_ends_with_its_reason(tmp_path: pathlib.Path, monkeypa
     monkeypatch.setattr(program, "LAST_WORDS", str(tmp_path / "last-words"))
     monkeypatch.setattr(program, "SECRETS", str(tmp_path))
     monkeypatch.setattr(names, "PROGRESS_PORT", 0)
-    wanted = Order(action="take", backup="default/one", uid="u", cluster="demo", destination=PLACE, directory="d")
-    wanted = wanted.model_copy(update={"members": (Address(host="127.0.0.1"),)})
+    wanted = JobOrder(action="take", backup="default/one", uid="u", cluster="demo", destination=PLACE, directory="d")
+    wanted = wanted.model_copy(update={"members": (MemberAddress(host="127.0.0.1"),)})
     monkeypatch.setenv(ORDER_VARIABLE, wanted.model_dump_json(exclude_defaults=True))
-    monkeypatch.setattr(program, "Members", lambda http: Silent())
+    monkeypatch.setattr(program, "MemberClient", lambda http: Silent())
     assert await program.main() == 1
-    said = Outcome.model_validate_json((tmp_path / "last-words").read_text())
+    said = JobOutcome.model_validate_json((tmp_path / "last-words").read_text())
     assert (said.location, said.reason) == ("pvc://backups/d", "NoMember")
     assert "127.0.0.1: nobody is there" in said.message
 
@@ -132,9 +140,9 @@ async def test_a_file_that_is_no_backup_is_refused_in_words(tmp_path: pathlib.Pa
     kept = store(PLACE, "d", {}, str(tmp_path))
     await taken(Members(), kept)
     (tmp_path / "token").write_text("token")
-    beginning = Beginning(node_id="a", request_id="r", cluster_id="c", min_voters=1)
-    wanted = Order(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
-    with pytest.raises(Failed, match=r"^[^{]*the file is no snapshot of a cluster"):
+    beginning = BootstrapParameters(node_id="a", request_id="r", cluster_id="c", min_voters=1)
+    wanted = JobOrder(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
+    with pytest.raises(AttemptFailed, match=r"^[^{]*the file is no snapshot of a cluster"):
         await restore(wanted, Endpoint("a", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]
-    with pytest.raises(Failed, match="another disk"):
+    with pytest.raises(AttemptFailed, match="another disk"):
         await restore(wanted, Endpoint("b", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]

@@ -10,7 +10,7 @@ from tests.operator.fake.backups import Land
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention
-from oarlock_operator.backups.schedules import Made, expired, following, missed, mistake
+from oarlock_operator.backups.schedules import ScheduledBackup, expired, following, missed, schedule_error
 
 THURSDAY = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
@@ -29,7 +29,7 @@ THURSDAY = datetime(2026, 1, 1, 12, tzinfo=UTC)
 )
 def test_days_are_those_of_a_cronjob(cron: str, days: list[int]) -> None:
     spec, at, found = schedule(cron), THURSDAY, []
-    assert not mistake(spec)
+    assert not schedule_error(spec)
     for _ in days:
         at = following(spec, at)
         found.append(at.day)
@@ -37,7 +37,7 @@ def test_days_are_those_of_a_cronjob(cron: str, days: list[int]) -> None:
 
 
 def test_an_unsupported_macro_names_the_supported_ones() -> None:
-    assert "@hourly" in mistake(schedule("@every 1h"))
+    assert "@hourly" in schedule_error(schedule("@every 1h"))
 
 
 @pytest.mark.parametrize("minute", [0, 10, 29, 30, 45])
@@ -52,7 +52,7 @@ def test_the_repeated_autumn_hour_has_no_second_backup(minute: int) -> None:
 def test_the_largest_durations_do_not_overflow() -> None:
     most = 2**63 - 1
     assert missed(schedule(startingDeadlineSeconds=most), THURSDAY - timedelta(days=1), THURSDAY) == THURSDAY
-    made = [Made(str(age), THURSDAY - timedelta(days=age), verified=True) for age in range(2)]
+    made = [ScheduledBackup(str(age), THURSDAY - timedelta(days=age), verified=True) for age in range(2)]
     assert expired(made, BackupRetention(max_age_seconds=most), THURSDAY) == []
 
 

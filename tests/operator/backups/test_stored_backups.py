@@ -13,24 +13,24 @@ import pytest
 from tests.operator.backups.test_run_backup import PLACE, Members
 from tests.support import releases
 
-from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, Order, Outcome, Owner, Taken
+from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
 from oarlock_operator.backups.worker import stored_backups
-from oarlock_operator.backups.worker.run_backup import Failed, take
+from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
 from oarlock_operator.backups.worker.stores import store
 from oarlock_operator.state.observed import Endpoint
 
-PROD = Owner(namespace="prod", cluster="demo", backup="nightly")
-STAGING = Owner(namespace="staging", cluster="demo", backup="nightly")
+PROD = BackupOwner(namespace="prod", cluster="demo", backup="nightly")
+STAGING = BackupOwner(namespace="staging", cluster="demo", backup="nightly")
 
 
-def order(action: Any, owner: Owner, directory: str = "demo/1", uid: str = "uid") -> Order:
+def order(action: Any, owner: BackupOwner, directory: str = "demo/1", uid: str = "uid") -> JobOrder:
     name = f"{owner.namespace}/{owner.backup}"
-    return Order(
+    return JobOrder(
         action=action, backup=name, uid=uid, cluster="demo", destination=PLACE, directory=directory, owner=owner
     )
 
 
-async def run(root: Path, wanted: Order) -> Any:
+async def run(root: Path, wanted: JobOrder) -> Any:
     kept = store(PLACE, wanted.directory, {}, str(root))
     if wanted.action == "take":
         endpoints = [Endpoint(ip, "token") for ip in "abc"]
@@ -59,7 +59,7 @@ async def test_only_the_owner_changes_a_directory(tmp_path: Path, action: str, s
     elif state == "no manifest yet":
         (tmp_path / "demo/1" / MANIFEST).unlink()
     before = files(tmp_path)
-    with pytest.raises(Failed) as failed:
+    with pytest.raises(AttemptFailed) as failed:
         await run(tmp_path, order(action, STAGING))
     assert failed.value.reason == NOT_OWNER
     assert files(tmp_path) == before
@@ -68,22 +68,22 @@ async def test_only_the_owner_changes_a_directory(tmp_path: Path, action: str, s
 
 
 async def test_a_re_created_owner_gets_its_backup_and_never_replaces_it(tmp_path: Path) -> None:
-    first: Taken = await run(tmp_path, order("take", PROD))
+    first: BackupManifest = await run(tmp_path, order("take", PROD))
     assert await run(tmp_path, order("take", PROD, uid="re-created")) == first
     (tmp_path / "demo/1" / first.file).write_bytes(b"damaged")
     before = files(tmp_path)
-    with pytest.raises(Failed):
+    with pytest.raises(AttemptFailed):
         await run(tmp_path, order("take", PROD, uid="re-created"))
     assert files(tmp_path) == before
 
 
 async def test_find_by_directory_reads_any_owners_backup(tmp_path: Path) -> None:
-    assert await run(tmp_path, order("find", PROD)) == Outcome(location="pvc://backups/demo/1", not_found=True)
+    assert await run(tmp_path, order("find", PROD)) == JobOutcome(location="pvc://backups/demo/1", not_found=True)
     taken = await run(tmp_path, order("take", PROD))
     found = await run(tmp_path, order("find", STAGING))
-    assert found == Outcome(location="pvc://backups/demo/1", directory="demo/1", taken=taken)
+    assert found == JobOutcome(location="pvc://backups/demo/1", directory="demo/1", taken=taken)
     (tmp_path / "demo/1" / taken.file).unlink()
-    with pytest.raises(Failed, match="missing or truncated"):
+    with pytest.raises(AttemptFailed, match="missing or truncated"):
         await run(tmp_path, order("find", PROD))
 
 
@@ -96,8 +96,8 @@ async def test_find_returns_the_newest_backup_of_an_owner(tmp_path: Path, monkey
     (tmp_path / "demo/4" / MANIFEST).unlink()
     found = await run(tmp_path, order("find", PROD, ""))
     assert (found.directory, found.location, found.taken.owned_by) == ("demo/1", "pvc://backups/demo/1", PROD)
-    assert (await run(tmp_path, order("find", Owner(namespace="prod", cluster="demo"), ""))).directory == "demo/2"
-    assert (await run(tmp_path, order("find", Owner(namespace="test", cluster="demo"), ""))).not_found
+    assert (await run(tmp_path, order("find", BackupOwner(namespace="prod", cluster="demo"), ""))).directory == "demo/2"
+    assert (await run(tmp_path, order("find", BackupOwner(namespace="test", cluster="demo"), ""))).not_found
 
 
 @pytest.mark.slow

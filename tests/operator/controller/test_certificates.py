@@ -17,8 +17,8 @@ from tests.operator.fake import tls as simtls
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, Oracle, Sim
 from tests.operator.fuzzer import quiet_logs
 
-from oarlock.ca import Pair, issue, new_authority
-from oarlock.tls import shown_by
+from oarlock.ca import KeyPair, issue, new_ca
+from oarlock.tls import certificate_infos
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
 from oarlock_operator.controller import observe
@@ -67,22 +67,24 @@ def shown(sim: Sim) -> set[str]:
 
 def believed(sim: Sim) -> list[str]:
     """Ids in what applications read."""
-    data = sim.objects[("ConfigMap", names.authority_map(NAME))]["data"]["ca.crt"]
-    return [one.id for one in shown_by(data.encode())]
+    data = sim.objects[("ConfigMap", names.ca_config_map(NAME))]["data"]["ca.crt"]
+    return [one.id for one in certificate_infos(data.encode())]
 
 
-def give(sim: Sim, authority: Pair, hosts: list[str], *, name: str = "mine", days: float = 90, **others: bytes) -> str:
+def give(
+    sim: Sim, authority: KeyPair, hosts: list[str], *, name: str = "mine", days: float = 90, **others: bytes
+) -> str:
     """A Secret as cert-manager writes it, or with `others` in it; the certificate's id."""
     made = issue(authority, NAME, hosts, sim.wall(), days)
     files = {"tls.crt": made.certificate, "tls.key": made.key, "ca.crt": authority.certificate}
     files |= {key.replace("_", "."): value for key, value in others.items()}
     data = {key: base64.b64encode(value).decode() for key, value in files.items()}
     sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": "default"}, "data": data})
-    return shown_by(made.certificate)[0].id
+    return certificate_infos(made.certificate)[0].id
 
 
-def authority(sim: Sim) -> Pair:
-    return new_authority("cert-manager", sim.wall(), 3650)
+def authority(sim: Sim) -> KeyPair:
+    return new_ca("cert-manager", sim.wall(), 3650)
 
 
 async def test_a_new_cluster_speaks_tls_from_the_start() -> None:
@@ -135,7 +137,7 @@ async def test_a_certificate_is_renewed_without_a_restart() -> None:
     assert len(shown(sim) - before) == 1
     files = simtls.files_of(sim, NAME)
     assert files is not None
-    assert {"db.example.com", "fd00::1", "localhost"} <= set(shown_by(files.certificate)[0].names)
+    assert {"db.example.com", "fd00::1", "localhost"} <= set(certificate_infos(files.certificate)[0].names)
 
 
 @pytest.mark.parametrize("told", [True, False], ids=["by word", "after a day"])
@@ -230,9 +232,9 @@ async def test_what_somebody_deletes_is_made_again() -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     for kind, name in (
-        ("ConfigMap", names.authority_map(NAME)),
+        ("ConfigMap", names.ca_config_map(NAME)),
         ("Secret", names.certificate_secret(NAME)),
-        ("Secret", names.authority_secret(NAME)),
+        ("Secret", names.ca_secret(NAME)),
     ):
         del sim.objects[(kind, name)]
         sim.managed.pop((kind, name, names.MANAGER), None)
@@ -241,7 +243,7 @@ async def test_what_somebody_deletes_is_made_again() -> None:
         assert said(sim, "Available").startswith("True")
 
 
-@pytest.mark.parametrize("naming", [names.certificate_secret, names.authority_secret])
+@pytest.mark.parametrize("naming", [names.certificate_secret, names.ca_secret])
 @pytest.mark.parametrize("spoilt", ["tls.crt", "tls.key", "ca.crt", "annotations"])
 async def test_what_somebody_spoils_is_made_again(naming: Callable[[str], str], spoilt: str) -> None:
     sim = Sim(3, spec={"tls": {}})
@@ -255,7 +257,7 @@ async def test_what_somebody_spoils_is_made_again(naming: Callable[[str], str], 
     assert "All 3 voters participate" in said(sim, "Degraded")
     assert pods(sim) == there
     assert simtls.files_of(sim, NAME) is not None
-    for secret in (names.certificate_secret, names.authority_secret):
+    for secret in (names.certificate_secret, names.ca_secret):
         assert pair_of(sim.objects[("Secret", secret(NAME))]) is not None
 
 
@@ -263,8 +265,8 @@ async def test_what_somebody_spoils_is_made_again(naming: Callable[[str], str], 
     ("kind", "naming"),
     [
         ("Secret", names.certificate_secret),
-        ("Secret", names.authority_secret),
-        ("ConfigMap", names.authority_map),
+        ("Secret", names.ca_secret),
+        ("ConfigMap", names.ca_config_map),
     ],
 )
 async def test_what_belongs_to_others_is_left_alone(kind: str, naming: Callable[[str], str]) -> None:
@@ -288,7 +290,7 @@ async def test_keys_that_were_orphaned_get_an_owner_again() -> None:
     sim.delete_cluster(orphan=True)
     sim.make_cluster(3, spec)
     await sim.run(40)
-    for naming in (names.certificate_secret, names.authority_secret):
+    for naming in (names.certificate_secret, names.ca_secret):
         (owner,) = sim.objects[("Secret", naming(NAME))]["metadata"]["ownerReferences"]
         assert owner["uid"] == sim.objects[(names.KIND, NAME)]["metadata"]["uid"]
 
@@ -333,7 +335,7 @@ async def test_a_given_bundle_may_hold_an_authority_that_has_expired() -> None:
     sim = Sim(3, spec={"tls": {"secretName": "mine"}})
     give(sim, authority(sim), HOSTS)
     reconciler = await sim.run(40)
-    expired, new = new_authority("old", sim.wall() - timedelta(days=9), 8), authority(sim)
+    expired, new = new_ca("old", sim.wall() - timedelta(days=9), 8), authority(sim)
     second = give(sim, new, HOSTS, ca_crt=expired.certificate + new.certificate)
     await sim.run(10, reconciler)
     assert (shown(sim), tls(sim).next_authority) == ({second}, "")

@@ -12,8 +12,8 @@ from tests.operator.planner.test_volumes import healthy, ids, told
 
 from oarlock_operator import names
 from oarlock_operator.controller import observe
-from oarlock_operator.diagnosis.diagnose import Verdict, diagnose
-from oarlock_operator.planner.operation import latched
+from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
+from oarlock_operator.planner.operation import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.status.cluster_status import served
 
@@ -219,16 +219,16 @@ def test_nobody_is_judged_while_it_hibernates() -> None:
     found = world(live=0, answers={1: None, 2: None}, volumes=[volume(0)])
     found = replace(found, cluster=found.cluster.with_spec(hibernated=True))
     diagnosis = diagnose(found)
-    assert (diagnosis.verdict, diagnosis.lost, diagnosis.replicas) == (Verdict.HIBERNATED, frozenset(), 0)
+    assert (diagnosis.verdict, diagnosis.lost, diagnosis.replicas) == (ClusterHealth.HIBERNATED, frozenset(), 0)
     decision = plan(found, diagnosis)
-    assert latched(found, diagnosis, decision) is decision
+    assert with_operation_record(found, diagnosis, decision) is decision
     assert decision.reason == "Hibernating"  # type: ignore[union-attr]  # it is a Wait
 
 
 def test_paused_comes_first() -> None:
     found = world()
     cluster = replace(found.cluster.with_spec(hibernated=True), annotations={names.PAUSED_ANNOTATION: "true"})
-    assert diagnose(replace(found, cluster=cluster)).verdict is Verdict.HEALTHY
+    assert diagnose(replace(found, cluster=cluster)).verdict is ClusterHealth.HEALTHY
 
 
 def test_only_the_disk_of_a_member_is_waited_for() -> None:

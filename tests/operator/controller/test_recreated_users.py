@@ -14,7 +14,7 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube
 from oarlock_operator import names
 from oarlock_operator.controller import auth
 from oarlock_operator.controller.reconcile import Reconciler
-from oarlock_operator.controller.unserved_users import WaitingUsers
+from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.resources.client_secrets import detached
 from oarlock_operator.status import user_status
@@ -32,7 +32,7 @@ async def with_user() -> tuple[Land, Reconciler]:
 
 async def waiting_pass(sim: Land, namespace: str = "") -> None:
     """One pass of a newly started operator."""
-    await WaitingUsers(FakeKube(sim), namespace, sim.wall, 0.0).one_pass(woken=True)
+    await UnservedUsersReconciler(FakeKube(sim), namespace, sim.wall, 0.0).one_pass(woken=True)
 
 
 def exported(live: Manifest) -> Manifest:

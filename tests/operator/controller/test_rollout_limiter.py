@@ -10,7 +10,7 @@ from tests.operator.fake.cluster import NAME, Sim
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
-from oarlock_operator.controller.rollout_limiter import Turns
+from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.manager.loops import Loops
 from oarlock_operator.manager.main import take_up
 
@@ -56,7 +56,7 @@ class Idle:
 
 async def operator(sims: list[Neighbour], identity: str = "operator-1") -> list[Reconciler]:
     """One that has just started."""
-    turns = Turns(MOST)
+    turns = RolloutLimiter(MOST)
     loops = Loops(lambda namespace, name, uid: Idle(), monotonic=lambda: 0.0, rng=random.Random())
     take_up([sim.objects[(names.KIND, NAME)] for sim in sims], turns, loops)
     await loops.stop()

@@ -19,7 +19,7 @@ from oarlock_operator.diagnosis import snapshots
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import IDLE, TakeSnapshot, Wait
 from oarlock_operator.planner.plan import plan
-from oarlock_operator.state.observed import SnapshotTry, World
+from oarlock_operator.state.observed import ObservedState, SnapshotAttempt
 from oarlock_operator.status import cluster_status as status
 
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC).timestamp()
@@ -35,7 +35,7 @@ def asked(
     done: str = "",
     now: float = NOW,
     **parts: Any,
-) -> World:
+) -> ObservedState:
     """A healthy three, led by 0, whose members applied 100 entries and have snapshots at `taken` (by ordinal)."""
     config = configuration(range(3))
     answers = {
@@ -67,13 +67,13 @@ def member(ordinal: int, seconds_ago: float, index: int = 50, request: str = "",
     return MemberStatus(node_id=node_id(ordinal), pod=pod, suffrage="Voter", role="", state="", last_snapshot=last)
 
 
-def victim(found: World) -> int | None:
+def victim(found: ObservedState) -> int | None:
     decision = plan(found, diagnose(found))
     assert isinstance(decision, TakeSnapshot | Wait), decision
     return int(decision.pod.name[-1]) if isinstance(decision, TakeSnapshot) else None
 
 
-def told(found: World) -> Status:
+def told(found: ObservedState) -> Status:
     diagnosis = diagnose(found)
     return status.status(found, diagnosis, plan(found, diagnosis), "", datetime.fromtimestamp(found.now, UTC))
 
@@ -172,7 +172,7 @@ def test_a_failure_waits_a_minute_and_lets_the_others_pass() -> None:
 
 def test_a_failure_is_a_sentence_and_one_event() -> None:
     before = asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=tuple(member(o, 9) for o in range(3)))
-    after = replace(before, tried=SnapshotTry(node_id(1), "a", failure="No space left on device."))
+    after = replace(before, tried=SnapshotAttempt(node_id(1), "a", failure="No space left on device."))
     wanted = told(after)
     (record,) = [m.last_snapshot for m in wanted.members if m.pod == "demo-1"]
     assert record is not None
@@ -180,9 +180,9 @@ def test_a_failure_is_a_sentence_and_one_event() -> None:
     (degraded,) = [c for c in wanted.conditions if c.type == "Degraded"]
     assert (degraded.status, degraded.reason) == ("True", "SnapshotFailed")
     assert f"{node_id(1)} could not take a snapshot: No space left on device." in degraded.message
-    found = status.happenings(told(before), wanted)
+    found = status.status_changes(told(before), wanted)
     assert [(h.reason, h.type) for h in found] == [("SnapshotFailed", "Warning")]
-    assert not status.happenings(wanted, wanted)
+    assert not status.status_changes(wanted, wanted)
 
 
 def test_status_moves_only_when_a_snapshot_was_taken() -> None:
@@ -197,7 +197,7 @@ def test_status_moves_only_when_a_snapshot_was_taken() -> None:
 
 def test_success_clears_a_failure_even_if_nothing_is_new() -> None:
     known = (member(1, 100, 50, "a", failure="disk full"),)
-    found = replace(asked(request="a", taken={1: 50}, known=known), tried=SnapshotTry(node_id(1), "a", index=50))
+    found = replace(asked(request="a", taken={1: 50}, known=known), tried=SnapshotAttempt(node_id(1), "a", index=50))
     record = snapshots.records(found)[node_id(1)]
     assert (record.failure, record.index) == ("", 50)
 

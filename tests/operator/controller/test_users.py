@@ -18,7 +18,7 @@ from oarlock_operator.controller.auth import LOOKS, RETRY_SECONDS
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import KubeError, Manifest
 from oarlock_operator.manager.main import users_served
-from oarlock_operator.manager.user_watch import UserNews
+from oarlock_operator.manager.user_watch import UserEvents
 
 ADMIN = ("Secret", names.client_admin(NAME))
 
@@ -418,7 +418,7 @@ async def test_many_users_are_looked_at_in_turns() -> None:
 
 def test_a_change_of_a_user_wakes_the_clusters_that_it_concerns() -> None:
     woken: list[tuple[str, str]] = []
-    news = UserNews(lambda *cluster: woken.append(cluster))
+    news = UserEvents(lambda *cluster: woken.append(cluster))
 
     def heard(generation: int, gone: bool = False, **cluster: str) -> list[tuple[str, str]]:
         woken.clear()
@@ -478,7 +478,7 @@ async def test_a_secret_tells_of_tls_once_every_pod_speaks_it() -> None:
     await sim.run(200, reconciler)
     after = login()
     assert (after["endpoint"], after["token"]) == ("https://demo.default.svc:2379", before["token"])
-    assert after["ca.crt"] == sim.objects[("ConfigMap", names.authority_map(NAME))]["data"]["ca.crt"]
+    assert after["ca.crt"] == sim.objects[("ConfigMap", names.ca_config_map(NAME))]["data"]["ca.crt"]
     sim.edit(tls=None)
     await sim.run(200, reconciler)
     assert login()["endpoint"] == before["endpoint"]

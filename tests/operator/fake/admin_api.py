@@ -13,7 +13,7 @@ from tests.operator.fake.raft import Disk, Group
 
 from oarlock.wire import admin
 from oarlock.wire.admin import MemberModel, Role, State
-from oarlock.wire.recovery_steps import Call
+from oarlock.wire.recovery_steps import AdminCall
 from oarlock.wire.token import token_id
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
@@ -148,7 +148,7 @@ class FakeMembers(AccessCalls):
         self._done(f"reset {pod['metadata']['name']}")
         return admin.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
 
-    async def step(self, endpoint: Endpoint, call: Call) -> BaseModel | None:
+    async def step(self, endpoint: Endpoint, call: AdminCall) -> BaseModel | None:
         """For the recovery of a lost quorum."""
         match call.body:
             case None if call.answer is admin.StatusResponse:

@@ -11,8 +11,16 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from oarlock_operator import names
-from oarlock_operator.backups.job_protocol import NOT_OWNER, ORDER_VARIABLE, Order, Outcome, Progress, Restored, Taken
-from oarlock_operator.backups.reconcile import BackupPasses
+from oarlock_operator.backups.job_protocol import (
+    NOT_OWNER,
+    ORDER_VARIABLE,
+    BackupManifest,
+    JobOrder,
+    JobOutcome,
+    JobProgress,
+    RestoreResult,
+)
+from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.k8s.client import KubeError, Manifest
 from oarlock_operator.metrics import Metrics
 
@@ -40,7 +48,7 @@ class Land:
         self.now = datetime(2026, 3, 28, 12, tzinfo=UTC)
         self.objects: dict[Key, Manifest] = {}
         self.stored: dict[str, set[str]] = {}  # names of files, by directory
-        self.manifests: dict[str, Taken] = {}  # by directory
+        self.manifests: dict[str, BackupManifest] = {}  # by directory
         self.namespace, self.cluster_id = namespace, "c"
         self.unavailable = ""  # the reason of the clusters' condition Available, if that is False
         self.storage_error = ""  # every Job fails with it
@@ -53,13 +61,13 @@ class Land:
         self.crash_in: int | None = None
         self.counter = 0
 
-    def passes(self) -> BackupPasses:
+    def passes(self) -> BackupReconciler:
         """Of an operator that has just started."""
 
-        async def ask(ip: str) -> Progress | None:
-            return Progress(transferred_bytes=5, size_bytes=10) if ip else None
+        async def ask(ip: str) -> JobProgress | None:
+            return JobProgress(transferred_bytes=5, size_bytes=10) if ip else None
 
-        return BackupPasses(
+        return BackupReconciler(
             self.namespace, kube=self, image="operator:1", metrics=self.metrics, wall=lambda: self.now, ask=ask
         )
 
@@ -126,20 +134,20 @@ class Land:
 
     def _run(self, job: Manifest) -> None:
         container = job["spec"]["template"]["spec"]["containers"][0]
-        order = Order.model_validate_json(next(e["value"] for e in container["env"] if e["name"] == ORDER_VARIABLE))
+        order = JobOrder.model_validate_json(next(e["value"] for e in container["env"] if e["name"] == ORDER_VARIABLE))
         if order.beginning is not None:
             self.began.append(order.beginning.request_id)
-            restored = Restored(revision=2**40, keys=3, content_hash="a")
-            return self._end(job, Outcome(location="here", restored=restored), failed=False)
+            restored = RestoreResult(revision=2**40, keys=3, content_hash="a")
+            return self._end(job, JobOutcome(location="here", restored=restored), failed=False)
         if self.storage_error:
-            return self._end(job, Outcome(reason="StorageFailed", message=self.storage_error), failed=True)
+            return self._end(job, JobOutcome(reason="StorageFailed", message=self.storage_error), failed=True)
         if order.action == "find":
             return self._end(job, self._find(order), failed=False)
         if order.action == "take" and self.unavailable:
-            return self._end(job, Outcome(reason="NoMember", message="no member answers"), failed=True)
+            return self._end(job, JobOutcome(reason="NoMember", message="no member answers"), failed=True)
         files = self.stored.setdefault(order.directory, set())
         if "manifest" in files and self.manifests[order.directory].owned_by != order.owned_by:
-            return self._end(job, Outcome(reason=NOT_OWNER, message="it was left unchanged"), failed=True)
+            return self._end(job, JobOutcome(reason=NOT_OWNER, message="it was left unchanged"), failed=True)
         owner = order.uid
         both = {
             one["metadata"]["name"]
@@ -154,17 +162,17 @@ class Land:
                 return self._end(job, None, failed=True)
             files.clear()
             self.removed.add(owner)
-            return self._end(job, Outcome(location=order.directory), failed=False)
+            return self._end(job, JobOutcome(location=order.directory), failed=False)
         if owner in self.removed:
             raise Wrong("takes a backup again that was deleted")
         if "manifest" not in files:
             files.clear()
             files.add("data")
             if self.rng.random() < self.trouble:
-                said = Outcome(reason="StorageFailed", message="it is full") if self.rng.random() < 0.5 else None
+                said = JobOutcome(reason="StorageFailed", message="it is full") if self.rng.random() < 0.5 else None
                 return self._end(job, said, failed=True)
             files.add("manifest")
-        taken = Taken(
+        taken = BackupManifest(
             backup=order.backup,
             uid=order.uid,
             cluster=order.cluster,
@@ -182,9 +190,9 @@ class Land:
         )
         taken = self.manifests.setdefault(order.directory, taken)
         lost = self.rng.random() < self.trouble
-        return self._end(job, None if lost else Outcome(location=order.directory, taken=taken), failed=False)
+        return self._end(job, None if lost else JobOutcome(location=order.directory, taken=taken), failed=False)
 
-    def _find(self, order: Order) -> Outcome:
+    def _find(self, order: JobOrder) -> JobOutcome:
         whole = {name: self.manifests[name] for name, files in sorted(self.stored.items()) if "manifest" in files}
         found = [name for name in whole if name == order.directory]
         if not order.directory:
@@ -192,10 +200,10 @@ class Land:
         if not found and not order.directory and order.any_namespace:
             found = [name for name, taken in whole.items() if taken.backup.endswith(f"/{order.backup.split('/')[1]}")]
         if not found:
-            return Outcome(location=order.directory or "the store", not_found=True)
-        return Outcome(location=found[-1], directory=found[-1], taken=whole[found[-1]])
+            return JobOutcome(location=order.directory or "the store", not_found=True)
+        return JobOutcome(location=found[-1], directory=found[-1], taken=whole[found[-1]])
 
-    def _end(self, job: Manifest, said: Outcome | None, *, failed: bool) -> None:
+    def _end(self, job: Manifest, said: JobOutcome | None, *, failed: bool) -> None:
         meta = job["metadata"]
         job["status"] = {"conditions": [{"type": "Failed" if failed else "Complete", "status": "True"}]}
         self.ended[meta["uid"]] = self.now

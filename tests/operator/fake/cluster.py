@@ -25,12 +25,12 @@ from tests.operator.fake.tls import Files
 from oarlock.wire import admin
 from oarlock.wire.admin import State
 from oarlock_operator import names
-from oarlock_operator.admin_client import Members
+from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.controller.reconcile import Reconciler
-from oarlock_operator.controller.rollout_limiter import Turns
+from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.copies import scope_of_pod
 from oarlock_operator.k8s.client import KubeError, Manifest
-from oarlock_operator.k8s.leader_election import Lease
+from oarlock_operator.k8s.leader_election import ClusterLease
 from oarlock_operator.label_selectors import selects
 from oarlock_operator.metrics import Metrics
 
@@ -433,13 +433,13 @@ class Sim:
         self,
         identity: str = "operator-1",
         image: str = "oarlock/node:test",
-        turns: Turns | None = None,
-        members: Members | None = None,
+        turns: RolloutLimiter | None = None,
+        members: MemberClient | None = None,
     ) -> Reconciler:
         eyes = oracles.Eyes(identity=identity)
         kube = FakeKube(self, eyes)
         uid = self.objects[(names.KIND, NAME)]["metadata"]["uid"]
-        lease = Lease(kube, NAMESPACE, NAME, uid, identity, lambda: self.now)
+        lease = ClusterLease(kube, NAMESPACE, NAME, uid, identity, lambda: self.now)
         return Reconciler(
             NAMESPACE,
             NAME,

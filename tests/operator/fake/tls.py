@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cryptography import x509
 
-from oarlock.ca import Pair, belongs
-from oarlock.tls import shown_by
+from oarlock.ca import KeyPair, key_matches
+from oarlock.tls import certificate_infos
 from oarlock.wire.admin import CertificateModel
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
@@ -32,7 +32,7 @@ def files_of(sim: Sim, cluster: str) -> Files | None:
     """What is in the Secret now; None where a member would keep what it had."""
     data = sim.objects.get(("Secret", names.certificate_secret(cluster)), {}).get("data") or {}
     certificate, key, authorities = (base64.b64decode(data.get(one, "")) for one in ("tls.crt", "tls.key", "ca.crt"))
-    if not belongs(Pair(certificate, key)) or b"BEGIN CERTIFICATE" not in authorities:
+    if not key_matches(KeyPair(certificate, key)) or b"BEGIN CERTIFICATE" not in authorities:
         return None
     return Files(certificate, authorities)
 
@@ -40,7 +40,7 @@ def files_of(sim: Sim, cluster: str) -> Files | None:
 def said(files: Files | None) -> CertificateModel | None:
     if files is None:
         return None
-    own, believed = shown_by(files.certificate)[0], [one.id for one in shown_by(files.authorities)]
+    own, believed = certificate_infos(files.certificate)[0], [one.id for one in certificate_infos(files.authorities)]
     return CertificateModel(id=own.id, expires_at=own.until.isoformat(), authorities=believed)
 
 

@@ -15,7 +15,7 @@ from tests.operator.fake.http_api_server import Clusters, api_server
 from tests.operator.k8s.test_kubeconfig import listed, operator, surroundings, until  # noqa: F401  # an autouse fixture
 
 from oarlock_operator import names
-from oarlock_operator.backups.__main__ import Speaker
+from oarlock_operator.backups.__main__ import ProgressServer
 from oarlock_operator.backups.observe import ask_over_http
 
 pytestmark = pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this kernel has no IPv6")
@@ -42,7 +42,7 @@ async def test_the_service_host_of_a_pod_may_be_an_ipv6_address(
 
 
 async def test_the_progress_of_a_job_is_read_at_an_ipv6_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    speaker = Speaker()
+    speaker = ProgressServer()
     speaker.note(3, 7)
     async with (
         await asyncio.start_server(speaker.answer, "::1", 0) as server,

@@ -60,7 +60,7 @@ async def operator() -> AsyncIterator[tuple[KubeClient, set[str]]]:
 
     loops = Loops(make, monotonic=lambda: 0.0, rng=random.Random())
     kube = await KubeClient.connect()
-    watching = asyncio.create_task(watches.run(loops, loops.stop, ""))
+    watching = asyncio.create_task(watches.run_watches(loops, loops.stop, ""))
     try:
         yield kube, seen
         assert not watching.done()

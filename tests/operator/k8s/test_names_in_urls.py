@@ -10,7 +10,7 @@ from aiohttp import web
 from tests.operator.fake.http_api_server import api_server, kubeconfig
 
 from oarlock_operator import names
-from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.k8s.client import KubeClient
 from oarlock_operator.state.observed import Endpoint
 
@@ -43,7 +43,7 @@ async def test_token_counts_as_revoked_only_if_the_member_says_so(monkeypatch: p
 
     async with api_server(answer) as url:
         monkeypatch.setattr(names, "PEER_PORT", int(url.rpartition(":")[2]))
-        members, endpoint = Members(httpx.AsyncClient(trust_env=False)), Endpoint("127.0.0.1", "secret")
+        members, endpoint = MemberClient(httpx.AsyncClient(trust_env=False)), Endpoint("127.0.0.1", "secret")
         try:
             await members.revoke(endpoint, "web#2")
             with pytest.raises(MemberError, match="404"):

@@ -15,7 +15,7 @@ from oarlock_kubectl import create_backup
 from oarlock_kubectl.app import app
 from oarlock_kubectl.complete import propose
 from oarlock_kubectl.global_flags import GIVEN, request_seconds, split
-from oarlock_kubectl.kubectl import Found, Kubectl
+from oarlock_kubectl.kubectl import FoundObjects, Kubectl
 
 
 @pytest.fixture
@@ -70,5 +70,5 @@ def test_an_expired_login_is_renewed_on_the_terminal(monkeypatch: pytest.MonkeyP
 def test_a_manual_backup_has_the_identity_of_its_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = {"cluster": {"name": "three"}, "destination": {"s3": {}}, "serviceAccountName": "a", "job": {"labels": {}}}
     schedule = {"metadata": {"name": "nightly"}, "spec": {**spec, "schedule": "@daily"}}
-    monkeypatch.setattr(Kubectl, "get", lambda *_: Found((schedule,)))
+    monkeypatch.setattr(Kubectl, "get", lambda *_: FoundObjects((schedule,)))
     assert create_backup._like_schedule(Kubectl(), "three", "")["spec"] == spec

@@ -21,9 +21,9 @@ from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.wire.admin import CertificateModel, PeerModel, State, StatusResponse, StorageModel
 from oarlock_kubectl.create_backup import destination, wait
 from oarlock_kubectl.doctor.report import examine
-from oarlock_kubectl.kubectl import Done, Found, denials, refusal, told
+from oarlock_kubectl.kubectl import FoundObjects, KubectlResult, denials, kubectl_error, told
 from oarlock_kubectl.observe import chosen, own_url, understood
-from oarlock_kubectl.observed import EXEC, Around, Seen
+from oarlock_kubectl.observed import EXEC, ObservedCluster, OutsideNamespace
 from oarlock_kubectl.render import summary, tree
 from oarlock_operator import names
 
@@ -79,15 +79,15 @@ def deployment(ready: int = 1, version: str = "0.2.0", only: str = "", replicas:
 
 
 GOOD = [condition("Available", "True", "QuorumHealthy"), condition("Progressing", "False", "Idle")]
-HEALTHY = Seen(
+HEALTHY = ObservedCluster(
     cluster=thing("RaftCluster", NAME, {"replicas": 3, "storage": {"size": "10Gi"}}, {"conditions": GOOD}),
     now=NOW,
     pods=tuple(pod(n) for n in range(3)),
     claims=tuple(claim(n) for n in range(3)),
     budgets=(budget(),),
     lease=beat(names.lease(NAME), 4),
-    answers={f"{NAME}-{n}": answer(n, THREE, 0) for n in range(3)},
-    around=Around(
+    statuses={f"{NAME}-{n}": answer(n, THREE, 0) for n in range(3)},
+    around=OutsideNamespace(
         operators=(deployment(),),
         definition=thing("CustomResourceDefinition", "raftclusters.oarlock.dev", {}, {}),
         nodes=tuple(node(n) for n in range(3)),
@@ -105,9 +105,9 @@ def away(*numbers: int, leader: int | None = 0, **changes: Any) -> dict[str, Sta
     return {f"{NAME}-{n}": answer(n, THREE, leader, **changes) for n in range(3) if n not in numbers}
 
 
-def without_pod(number: int, status: dict[str, Any], **more: Any) -> Seen:
+def without_pod(number: int, status: dict[str, Any], **more: Any) -> ObservedCluster:
     """The pod is there, with this status, and its member does not answer."""
-    return replace(HEALTHY, pods=swapped(HEALTHY.pods, number, pod(number, status)), answers=away(number), **more)
+    return replace(HEALTHY, pods=swapped(HEALTHY.pods, number, pod(number, status)), statuses=away(number), **more)
 
 
 def waiting(reason: str) -> dict[str, Any]:
@@ -115,18 +115,18 @@ def waiting(reason: str) -> dict[str, Any]:
     return {"phase": "Pending", "containerStatuses": [{"state": state}]}
 
 
-def changed(**parts: Any) -> Seen:
+def changed(**parts: Any) -> ObservedCluster:
     """Its RaftCluster, with other metadata, spec or status."""
     return replace(
         HEALTHY, cluster={**HEALTHY.cluster, **{key: {**HEALTHY.cluster[key], **parts[key]} for key in parts}}
     )
 
 
-def around(**parts: Any) -> Seen:
+def around(**parts: Any) -> ObservedCluster:
     return replace(HEALTHY, around=replace(HEALTHY.around, **parts))
 
 
-def paused(seconds: float) -> Seen:
+def paused(seconds: float) -> ObservedCluster:
     written = {"f:metadata": {"f:annotations": {f"f:{names.PAUSED_ANNOTATION}": {}}}}
     fields = [{"manager": "kubectl-annotate", "time": stamp(seconds), "fieldsV1": written}]
     return changed(metadata={"annotations": {names.PAUSED_ANNOTATION: "true"}, "managedFields": fields})
@@ -151,20 +151,20 @@ def dependent(kind: str, *conditions: tuple[str, str, str], cluster: str = NAME,
     return thing(kind, "x", {"cluster": {"name": cluster}}, status, creationTimestamp=stamp(age), **meta)
 
 
-def having(*dependents: Any) -> Seen:
+def having(*dependents: Any) -> ObservedCluster:
     return replace(HEALTHY, dependents=dependents)
 
 
-CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, and words of the remedy
+CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the evidence, and words of the remedy
     "two members away": (replace(HEALTHY, **NO_LEADER), "QuorumUncertain", f"describe pod {NAME}-1"),
     "a copy": (changed(status={"conditions": [condition("Degraded", "True", "Copied")]}), "Copied", "raft detach"),
     "restored volumes": (
         changed(status={"conditions": [condition("Degraded", "True", "VolumesRestored")]}),
         *("VolumesRestored", "raft recover"),
     ),
-    "a duplicate": (replace(HEALTHY, answers=away(duplicates=[node_id(1)])), "DuplicateMember", f"logs {NAME}-0"),
+    "a duplicate": (replace(HEALTHY, statuses=away(duplicates=[node_id(1)])), "DuplicateMember", f"logs {NAME}-0"),
     "members that cannot be asked": (
-        replace(HEALTHY, answers={}, silent={f"{NAME}-0": "the kubelet does not answer"}),
+        replace(HEALTHY, statuses={}, silent={f"{NAME}-0": "the kubelet does not answer"}),
         *("NotAsked", f"exec {NAME}-0 -- oarlock member status"),
     ),
     "two disks gone": (
@@ -174,20 +174,20 @@ CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, 
     "every disk empty": (
         replace(
             changed(status={"members": EMPTIED}),
-            answers={f"{NAME}-{n}": answer(n, None, None, node_id=node_id(n, 2)) for n in range(3)},
+            statuses={f"{NAME}-{n}": answer(n, None, None, node_id=node_id(n, 2)) for n in range(3)},
         ),
         *("DataLost", "get raftbackups"),
     ),
     "a state that differs": (
-        replace(HEALTHY, answers={**HEALTHY.answers, f"{NAME}-0": answer(0, THREE, 0, peers=DIVERGED)}),
+        replace(HEALTHY, statuses={**HEALTHY.statuses, f"{NAME}-0": answer(0, THREE, 0, peers=DIVERGED)}),
         *("StatesDiffer", "raft pause"),
     ),
     "a member that the leader does not hear": (
-        replace(HEALTHY, answers={**HEALTHY.answers, f"{NAME}-0": answer(0, THREE, 0, peers=SILENT)}),
+        replace(HEALTHY, statuses={**HEALTHY.statuses, f"{NAME}-0": answer(0, THREE, 0, peers=SILENT)}),
         *("MemberAway", f"logs {NAME}-2"),
     ),
-    "a full disk": (replace(HEALTHY, answers=away(storage=FULL)), "DiskFull", '"size":"20Gi"'),
-    "a disk that fails": (replace(HEALTHY, answers=away(storage=BROKEN)), "DiskFails", "logs"),
+    "a full disk": (replace(HEALTHY, statuses=away(storage=FULL)), "DiskFull", '"size":"20Gi"'),
+    "a disk that fails": (replace(HEALTHY, statuses=away(storage=BROKEN)), "DiskFails", "logs"),
     "no operator": (replace(around(operators=()), **STALE), "NoOperator", "helm install"),
     "an operator scaled to nothing": (
         replace(around(operators=(deployment(0, replicas=0),)), **STALE),
@@ -218,7 +218,7 @@ CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, 
         *("PodEvicted", f"delete pod {NAME}-1"),
     ),
     "a pod that nobody makes": (
-        replace(HEALTHY, pods=HEALTHY.pods[:2], answers=away(2)),
+        replace(HEALTHY, pods=HEALTHY.pods[:2], statuses=away(2)),
         *("PodNotRunning", f"describe statefulset {NAME}"),
     ),
     "a claim that is being deleted": (
@@ -238,7 +238,7 @@ CASES: dict[str, tuple[Seen, str, str]] = {  # the code, words of the evidence, 
         *("EvictionBlocked", f"describe pod {NAME}-1"),
     ),
     "a certificate that ends": (
-        replace(HEALTHY, answers=away(certificate=ENDS)),
+        replace(HEALTHY, statuses=away(certificate=ENDS)),
         "CertificateExpires",
         "describe secret",
     ),
@@ -279,18 +279,18 @@ def test_doctor_finds_nothing_on_a_healthy_cluster() -> None:
     assert examine(HEALTHY) == []
     assert examine(paused(60)) == [], "a pause is no fault"
     told = [condition(kind, "False", "Hibernated") for kind in ("Available", "Progressing", "Degraded")]
-    assert examine(replace(changed(status={"conditions": told}), pods=(), answers={})) == []
+    assert examine(replace(changed(status={"conditions": told}), pods=(), statuses={})) == []
     assert examine(replace(HEALTHY, budgets=(budget("mine"),))) == [], "one budget permits evictions, whoever made it"
 
 
 def test_doctor_concludes_nothing_from_what_it_may_not_read() -> None:
     hidden = {what: f"you may not list {what}" for what in ("pods", "persistentvolumeclaims", "leases", "nodes")}
-    assert examine(replace(HEALTHY, pods=(), claims=(), lease=None, around=Around(), denied=hidden)) == []
+    assert examine(replace(HEALTHY, pods=(), claims=(), lease=None, around=OutsideNamespace(), denied=hidden)) == []
     members = [
         {"nodeID": node_id(0), "pod": f"{NAME}-0", "suffrage": "Voter", "role": "leader", "state": "Participating"}
     ]
     quiet = changed(status={"members": members, "leader": f"{NAME}-0", "term": 7})
-    unasked = replace(quiet, answers={}, denied={EXEC: "you may not run commands in pods"})
+    unasked = replace(quiet, statuses={}, denied={EXEC: "you may not run commands in pods"})
     assert examine(unasked) == []
     assert f"{NAME}-0 leads in term 7" in drawn(unasked), "the operator knows"
 
@@ -314,7 +314,7 @@ def test_every_finding_has_a_case_and_a_place_in_the_manual() -> None:
 # -- status ------------------------------------------------------------------------------------------------------------
 
 
-def drawn(seen: Seen) -> str:
+def drawn(seen: ObservedCluster) -> str:
     console = Console(width=300)
     with console.capture() as text:
         console.print(tree(seen))
@@ -322,8 +322,8 @@ def drawn(seen: Seen) -> str:
 
 
 def test_status_shows_who_leads_who_lags_and_what_it_waits_for() -> None:
-    behind = {**HEALTHY.answers, f"{NAME}-2": answer(2, THREE, 0, applied_index=40, state=State.LAGGING)}
-    seen = replace(changed(status={"conditions": [condition("Progressing", "True", "CatchingUp")]}), answers=behind)
+    behind = {**HEALTHY.statuses, f"{NAME}-2": answer(2, THREE, 0, applied_index=40, state=State.LAGGING)}
+    seen = replace(changed(status={"conditions": [condition("Progressing", "True", "CatchingUp")]}), statuses=behind)
     told = summary(seen)
     assert (told["leader"], told["failures_tolerated"], told["members"][2]["lag"]) == (f"{NAME}-0", 1, 60)
     assert told["blocked_by"] == "CatchingUp: CatchingUp it is."
@@ -337,7 +337,7 @@ def test_status_works_without_operator_leader_and_rights() -> None:
     assert "no leader" in drawn(alone)
     assert "no operator has looked after this cluster since" in drawn(alone)
     assert summary(alone)["failures_tolerated"] is None
-    blind = replace(HEALTHY, pods=(), answers={}, denied={"pods": "you may not list pods"})
+    blind = replace(HEALTHY, pods=(), statuses={}, denied={"pods": "you may not list pods"})
     assert "no member answers" in drawn(blind)
     assert "not shown: you may not list pods" in drawn(blind)
 
@@ -359,36 +359,39 @@ FORBIDDEN = (
 
 def test_a_missing_right_is_named() -> None:
     assert denials(FORBIDDEN) == {"pods": "you may not list pods in namespace default"}
-    assert refusal(Done(1, "", FORBIDDEN)).reason == "forbidden"
+    assert kubectl_error(KubectlResult(1, "", FORBIDDEN)).reason == "forbidden"
 
 
 def test_an_error_of_a_member_keeps_its_code_and_its_words() -> None:
     problem = {"code": "no_leader", "outcome": "unknown", "detail": "no leader is known"}
     errors = f"waiting for a leader\n{json.dumps(problem)}\ncommand terminated with exit code 3\n"
-    error = told(Done(3, "", errors))
+    error = told(KubectlResult(3, "", errors))
     assert error is not None
     assert (str(error), error.code, error.reason) == ("no leader is known", UNKNOWN, "no_leader")
-    assert told(Done(1, "", "error: no such container")) is None
+    assert told(KubectlResult(1, "", "error: no such container")) is None
 
 
 def test_a_kubernetes_without_the_operators_definitions_is_named_as_such() -> None:
-    error = refusal(Done(1, "", 'error: the server doesn\'t have a resource type "raftbackups"'))
+    error = kubectl_error(KubectlResult(1, "", 'error: the server doesn\'t have a resource type "raftbackups"'))
     assert (error.reason, str(error).partition(":")[0]) == ("not_installed", "this Kubernetes knows no raftbackups")
 
 
 def test_a_change_that_breaks_off_has_an_unknown_outcome() -> None:
-    assert refusal(Done(1, "", "error: connection reset by peer"), UNKNOWN).code == UNKNOWN
-    assert refusal(Done(1, "", 'Error from server (NotFound): pods "three-0" not found'), UNKNOWN).code == FAILED
+    assert kubectl_error(KubectlResult(1, "", "error: connection reset by peer"), UNKNOWN).code == UNKNOWN
+    assert (
+        kubectl_error(KubectlResult(1, "", 'Error from server (NotFound): pods "three-0" not found'), UNKNOWN).code
+        == FAILED
+    )
 
 
 def test_the_only_cluster_needs_no_name() -> None:
     other = thing("RaftCluster", "other", {}, {})
-    assert chosen(Found((other,)), None) is other
+    assert chosen(FoundObjects((other,)), None) is other
     with pytest.raises(CommandError, match=f"name one of them: {NAME}, other") as error:
-        chosen(Found((other, HEALTHY.cluster)), None)
+        chosen(FoundObjects((other, HEALTHY.cluster)), None)
     assert error.value.code == USAGE
     with pytest.raises(CommandError, match="no RaftCluster x"):
-        chosen(Found(()), "x")
+        chosen(FoundObjects(()), "x")
 
 
 def test_members_are_told_apart_by_pod_and_silent_ones_left_out() -> None:

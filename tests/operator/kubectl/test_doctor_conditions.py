@@ -11,15 +11,15 @@ from tests.operator.kubectl.test_doctor_and_status import STALE, changed, condit
 from tests.operator.test_docs import RUNBOOK
 
 from oarlock_kubectl.doctor.report import examine
-from oarlock_kubectl.kubectl import Done, Kubectl
+from oarlock_kubectl.kubectl import Kubectl, KubectlResult
 from oarlock_kubectl.observe import DEPENDENTS, _dependents
-from oarlock_kubectl.observed import Seen
+from oarlock_kubectl.observed import ObservedCluster
 from oarlock_operator import names
 
 HEALTHY_REASONS = {"Idle", "Paused", "Hibernated"}
 
 
-def codes(seen: Seen) -> list[str]:
+def codes(seen: ObservedCluster) -> list[str]:
     return [one.code for one in examine(seen)]
 
 
@@ -110,10 +110,10 @@ def test_objects_that_no_operator_has_seen_are_findings() -> None:
 
 def test_a_missing_definition_hides_only_its_own_kind() -> None:
     class WithoutUsers(Kubectl):
-        def run(self, *arguments: str, **_: Any) -> Done:
+        def run(self, *arguments: str, **_: Any) -> KubectlResult:
             if names.USER_PLURAL in arguments[-1]:
-                return Done(1, "", 'error: the server doesn\'t have a resource type "raftusers"')
-            return Done(0, '{"items": [{}]}', "")
+                return KubectlResult(1, "", 'error: the server doesn\'t have a resource type "raftusers"')
+            return KubectlResult(0, '{"items": [{}]}', "")
 
     assert len(_dependents(WithoutUsers(), DEPENDENTS).items) == 2
 

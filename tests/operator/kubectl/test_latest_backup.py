@@ -22,8 +22,15 @@ from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import __main__ as program
 from oarlock_operator.backups import catalog
-from oarlock_operator.backups.catalog import Entry
-from oarlock_operator.backups.job_protocol import MANIFEST, ORDER_VARIABLE, Address, Order, Outcome, Taken
+from oarlock_operator.backups.catalog import CatalogEntry
+from oarlock_operator.backups.job_protocol import (
+    MANIFEST,
+    ORDER_VARIABLE,
+    BackupManifest,
+    JobOrder,
+    JobOutcome,
+    MemberAddress,
+)
 from oarlock_operator.backups.recorded_spec import record
 from oarlock_operator.backups.worker import listing
 from oarlock_operator.backups.worker.stores import store
@@ -47,11 +54,11 @@ SPEC = {
 }
 
 
-def entry(day: int, origin: str = "prod/three", cluster_id: str = "a", revision: int = 0, **more: Any) -> Entry:
+def entry(day: int, origin: str = "prod/three", cluster_id: str = "a", revision: int = 0, **more: Any) -> CatalogEntry:
     """A complete backup with a manifest as release c3a9aec wrote it. The revision is the day, unless it is given."""
     namespace, _, cluster = origin.rpartition("/")
     fields = {"uid": "u", "file": "a.snapshot", "size_bytes": 1, "index": day, "term": 1, "version": "1", "source": "b"}
-    taken = Taken(
+    taken = BackupManifest(
         backup=f"{namespace}/nightly" if namespace else "",
         cluster=cluster,
         cluster_id=cluster_id,
@@ -61,10 +68,10 @@ def entry(day: int, origin: str = "prod/three", cluster_id: str = "a", revision:
         **fields,
         **more,
     )
-    return Entry(directory=f"{cluster}/{day:02}", state="Complete", taken=taken)
+    return CatalogEntry(directory=f"{cluster}/{day:02}", state="Complete", taken=taken)
 
 
-def put(root: Path, one: Entry) -> Path:
+def put(root: Path, one: CatalogEntry) -> Path:
     assert one.taken is not None
     (root / one.directory).mkdir(parents=True)
     (root / one.directory / one.taken.file).write_bytes(b"x")
@@ -102,17 +109,17 @@ async def test_the_program_records_the_spec_and_lists_it(
 
     monkeypatch.setattr(program, "LAST_WORDS", str(tmp_path / "result"))
     monkeypatch.setattr(program, "SECRETS", str(tmp_path))
-    monkeypatch.setattr(program, "Members", lambda http: Closing())
+    monkeypatch.setattr(program, "MemberClient", lambda http: Closing())
     monkeypatch.setattr(program, "store", lambda *arguments: store(*arguments, str(tmp_path)))
     monkeypatch.setattr(names, "PROGRESS_PORT", 0)
     spec = {"pod": {"annotations": {"long": "x" * 5000}}}
-    take = order("take", PROD).model_copy(update={"spec": spec, "members": (Address(host="a"),)})
-    for wanted in (take, Order(action="list", cluster="", destination=PLACE)):
+    take = order("take", PROD).model_copy(update={"spec": spec, "members": (MemberAddress(host="a"),)})
+    for wanted in (take, JobOrder(action="list", cluster="", destination=PLACE)):
         monkeypatch.setenv(ORDER_VARIABLE, wanted.model_dump_json(exclude_defaults=True))
         assert await program.main() == 0
         result = (tmp_path / "result").read_text()
         assert len(result) < 4096, "Kubernetes would truncate the termination message"
-        assert not Outcome.model_validate_json(result).reason
+        assert not JobOutcome.model_validate_json(result).reason
     (listed,) = catalog.decode(capsys.readouterr().out)
     assert listed.taken is not None
     assert (listed.directory, listed.taken.spec, listed.taken.access_rights) == ("demo/1", spec, False)
@@ -152,9 +159,9 @@ def test_a_long_list_fits_into_a_log_and_a_partial_one_is_noticed() -> None:
 STAGING = [entry(1), entry(2), entry(3, "staging/three", "s"), entry(4, "prod/other", "o")]
 RECREATED = [entry(1), entry(2), entry(3, cluster_id="b", revision=-1), entry(4, cluster_id="b", revision=1)]
 BROKEN = [
-    Entry(directory="three/00", state="Incomplete", problem="it is old"),
-    Entry(directory="other/09", state="Incomplete", problem="it is of a different cluster"),
-    Entry(directory="three/03", state="Incomplete", problem="it has no manifest"),
+    CatalogEntry(directory="three/00", state="Incomplete", problem="it is old"),
+    CatalogEntry(directory="other/09", state="Incomplete", problem="it is of a different cluster"),
+    CatalogEntry(directory="three/03", state="Incomplete", problem="it has no manifest"),
 ]
 
 
@@ -173,7 +180,9 @@ BROKEN = [
         ([entry(1), entry(2, "three")], "?/three", "", "three/02", ""),
     ],
 )
-def test_latest_chooses(entries: list[Entry], wanted: str, cluster_id: str, directory: str, warning: str) -> None:
+def test_latest_chooses(
+    entries: list[CatalogEntry], wanted: str, cluster_id: str, directory: str, warning: str
+) -> None:
     choice = latest(entries, wanted, "prod", cluster_id)
     assert choice.directory == directory
     assert [warning in one for one in choice.warnings] == ([True] if warning else [])
@@ -191,7 +200,7 @@ def test_latest_chooses(entries: list[Entry], wanted: str, cluster_id: str, dire
         ([], "no_backup", "no complete backup of three$"),
     ],
 )
-def test_latest_never_guesses(entries: list[Entry], reason: str, message: str) -> None:
+def test_latest_never_guesses(entries: list[CatalogEntry], reason: str, message: str) -> None:
     with pytest.raises(CommandError, match=message) as error:
         latest(entries, "three", "prod")
     assert error.value.reason == reason
@@ -200,7 +209,7 @@ def test_latest_never_guesses(entries: list[Entry], reason: str, message: str) -
 def test_a_restore_takes_the_recorded_spec_without_secrets() -> None:
     written = entry(1, spec=record(Spec.model_validate(SPEC))).model_dump_json()
     assert "hunter2" not in written
-    taken = Entry.model_validate(json.loads(written)).taken
+    taken = CatalogEntry.model_validate(json.loads(written)).taken
     made, notes = manifest("three", {"keyPrefix": ""}, None, taken)
     spec = made["spec"]
     assert (spec["replicas"], spec["image"], spec["storage"]["size"]) == (5, "example/counter:1", "20Gi")

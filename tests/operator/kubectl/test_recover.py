@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 from oarlock_kubectl import recover
 from oarlock_kubectl.app import app
-from oarlock_kubectl.kubectl import Found
+from oarlock_kubectl.kubectl import FoundObjects
 from oarlock_operator import names
 
 
@@ -20,9 +20,9 @@ class Kubectl:
     def __init__(self, sim: Sim):
         self.sim, self.operator = sim, sim.reconciler()
 
-    def get(self, *_: str) -> Found:
+    def get(self, *_: str) -> FoundObjects:
         asyncio.run(self.sim.run(1, self.operator))
-        return Found((json.loads(json.dumps(self.sim.objects[(names.KIND, NAME)])),))
+        return FoundObjects((json.loads(json.dumps(self.sim.objects[(names.KIND, NAME)])),))
 
     def change(self, verb: str, what: str, change: str, *_: str) -> None:
         assert (verb, what.rpartition("/")[2]) == ("annotate", NAME)

@@ -13,8 +13,8 @@ from typer.testing import CliRunner, Result
 from oarlock.cli.output import CommandError
 from oarlock_kubectl import recover
 from oarlock_kubectl.app import app
-from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Found
-from oarlock_kubectl.listing_pod import Lister, Listing
+from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, FoundObjects
+from oarlock_kubectl.listing_pod import ListingPod, StoreListing
 from oarlock_kubectl.restore import command
 from oarlock_kubectl.restore.source import stored
 from oarlock_kubectl.store_options import located
@@ -47,9 +47,9 @@ class Namespace:
         meta = {"name": name, "namespace": "here", "uid": uid, "annotations": annotations}
         return {"kind": names.KIND, "metadata": meta, "spec": spec, "status": {}}
 
-    def get(self, kind: str, *what: str) -> Found:
+    def get(self, kind: str, *what: str) -> FoundObjects:
         if kind == BACKUPS:
-            return Found((backup(),) if what[0] in ("one", "three-new") else ())
+            return FoundObjects((backup(),) if what[0] in ("one", "three-new") else ())
         if kind != CLUSTERS:
             claims = [{"kind": "PersistentVolumeClaim", "metadata": {"name": one}} for one in self.claims]
             for one in claims:
@@ -57,8 +57,8 @@ class Namespace:
             self.claims = [one for one in self.claims if one not in self.going]
             if "three" not in self.clusters and self.late:
                 self.claims, self.late = [*self.claims, self.late], ""
-            return Found(tuple(claims))
-        found = Found(tuple(json.loads(json.dumps(one)) for name, one in self.clusters.items() if name in what))
+            return FoundObjects(tuple(claims))
+        found = FoundObjects(tuple(json.loads(json.dumps(one)) for name, one in self.clusters.items() if name in what))
         for name in what:
             if name in self.going:
                 del self.clusters[name]
@@ -191,7 +191,7 @@ def test_a_backup_that_is_gone_meanwhile_costs_nothing(monkeypatch: pytest.Monke
     )
     get = there.get
     monkeypatch.setattr(
-        there, "get", lambda kind, *what: Found((next(looks),)) if kind == BACKUPS else get(kind, *what)
+        there, "get", lambda kind, *what: FoundObjects((next(looks),)) if kind == BACKUPS else get(kind, *what)
     )
     done = run(monkeypatch, there, "three", "--from", "one", "--yes")
     assert (done.exit_code, there.done) == (1, [])
@@ -245,7 +245,7 @@ def test_a_restore_in_place_keeps_the_ca(monkeypatch: pytest.MonkeyPatch, observ
 
 
 def test_nothing_is_deleted_for_a_record_whose_stored_backup_has_expired(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Lister, "list", lambda *_: Listing("here", []))
+    monkeypatch.setattr(ListingPod, "list", lambda *_: StoreListing("here", []))
     there = Namespace("three", claims=("data-three-0",))
     done = run(monkeypatch, there, "three", "--from", "one", "--yes")
     assert "no backup at that location" in " ".join(done.output.split())

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from tests.operator.manager.test_loops import House
 
-from oarlock_operator.manager.liveness import REJECTED_SECONDS, SILENT_SECONDS, Watches, supervise
+from oarlock_operator.manager.liveness import REJECTED_SECONDS, SILENT_SECONDS, WatchHealth, supervise
 from oarlock_operator.settings import MustRestart
 
 
@@ -27,7 +27,7 @@ def test_only_a_lasting_rejection_of_a_watch_that_worked_is_fatal(
     statuses: tuple[int, ...], dead: bool, rejected: bool
 ) -> None:
     now = 0.0
-    watches = Watches(lambda: now)
+    watches = WatchHealth(lambda: now)
     watches.expect(["pods"])
     for status in statuses:
         now += REJECTED_SECONDS + 1
@@ -39,7 +39,7 @@ def test_only_a_lasting_rejection_of_a_watch_that_worked_is_fatal(
 
 def test_a_watch_that_is_never_requested_again_is_dead() -> None:
     now = 0.0
-    watches = Watches(lambda: now)
+    watches = WatchHealth(lambda: now)
     watches.expect(["pods", "raftusers"])
     now += SILENT_SECONDS + 1
     watches.record("pods", 200)

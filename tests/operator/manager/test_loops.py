@@ -1,4 +1,4 @@
-"""The loops: woken, never lost, never ended by an error; and the Lease, judged on our own clock."""
+"""The loops: woken, never lost, never ended by an error; and the ClusterLease, judged on our own clock."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
 
 from oarlock_operator.k8s.client import KubeError
-from oarlock_operator.k8s.leader_election import DURATION_SECONDS, RENEW_SECONDS, Lease
+from oarlock_operator.k8s.leader_election import DURATION_SECONDS, RENEW_SECONDS, ClusterLease
 from oarlock_operator.manager.loops import STALE_SECONDS, Loops
 
 
@@ -181,8 +181,8 @@ async def test_a_loop_that_does_not_finish_is_stale() -> None:
 # ---- the Lease
 
 
-def lease(sim: Sim, identity: str) -> Lease:
-    return Lease(FakeKube(sim), NAMESPACE, NAME, "uid", identity, lambda: sim.now)
+def lease(sim: Sim, identity: str) -> ClusterLease:
+    return ClusterLease(FakeKube(sim), NAMESPACE, NAME, "uid", identity, lambda: sim.now)
 
 
 async def test_a_lease_is_taken_renewed_and_given_back() -> None:

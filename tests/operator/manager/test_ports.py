@@ -18,7 +18,7 @@ from tests.operator.builders import answer
 
 import oarlock_operator
 from oarlock.wire.admin import NotesRequest, TransferRequest
-from oarlock_operator.admin_client import MemberError, Members
+from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.manager.health_server import serve
 from oarlock_operator.manager.readiness import Readiness
 from oarlock_operator.metrics import Metrics
@@ -28,8 +28,8 @@ from oarlock_operator.state.observed import Endpoint
 INSTALL = Path(__file__).resolve().parents[3] / "manifests/install.yaml"
 
 
-def members(handler: object) -> Members:
-    return Members(httpx.AsyncClient(transport=httpx.MockTransport(handler)))  # type: ignore[arg-type]  # any callable
+def members(handler: object) -> MemberClient:
+    return MemberClient(httpx.AsyncClient(transport=httpx.MockTransport(handler)))  # type: ignore[arg-type]  # any callable
 
 
 async def test_a_member_is_asked_at_its_address_with_the_token() -> None:

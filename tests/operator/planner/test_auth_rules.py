@@ -16,8 +16,8 @@ from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import IDLE, Decision, KeepRights, TakeSnapshot, Wait
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.resources.client_secrets import digest, is_right, secret, taken, token_in
-from oarlock_operator.state.observed import World
-from oarlock_operator.state.users import Access, Issue, Manifest, Revoke, Switch, User, WriteSecret, user
+from oarlock_operator.state.observed import ObservedState
+from oarlock_operator.state.users import Issue, Manifest, ObservedAuth, Revoke, Switch, User, WriteSecret, user
 
 ADMIN, WEB = "oarlock-operator." + 43 * "a", "raftuser.default.web." + 43 * "w"
 CLUSTER = world().cluster
@@ -33,7 +33,7 @@ def known(token: str, **rights: Any) -> TokenModel:
 
 
 USER = raftuser()
-ADMINS, USERS = secret(World(CLUSTER), None, ADMIN), secret(World(CLUSTER), USER, WEB)
+ADMINS, USERS = secret(ObservedState(CLUSTER), None, ADMIN), secret(ObservedState(CLUSTER), USER, WEB)
 THEIRS: Manifest = {"metadata": {"uid": "x", "resourceVersion": "1"}, "data": {}}
 
 
@@ -43,16 +43,16 @@ def seen(
     admin: Manifest | None = ADMINS,
     web: Manifest | None = USERS,
     **more: Any,
-) -> Access:
+) -> ObservedAuth:
     found: Mapping[str, TokenModel] = {one.name: one for one in tokens}
-    return Access(found, users, admin, {USER.key: web}, **more)
+    return ObservedAuth(found, users, admin, {USER.key: web}, **more)
 
 
 ROOT, ISSUED = known(ADMIN, admin=True), known(WEB, read=["b/", "a/"])
 
 
 def decide(
-    access: Access | None, auth: Auth | None = None, *, on: bool = True, version: int = 2, **parts: Any
+    access: ObservedAuth | None, auth: Auth | None = None, *, on: bool = True, version: int = 2, **parts: Any
 ) -> Decision:
     config, annotations = parts.pop("config", configuration(range(3))), parts.pop("annotations", {})
     said = {n: answer(n, config, 0, cluster_version=version, access_rights=on) for n in range(3)}
@@ -87,7 +87,7 @@ def decide(
         (seen(ROOT, ISSUED, users=(), unread=frozenset({"raftuser.default.web"})), True, None),
     ],
 )
-def test_a_step(access: Access, on: bool, step: object) -> None:
+def test_a_step(access: ObservedAuth, on: bool, step: object) -> None:
     decision = decide(access, on=on)
     assert (decision.step if isinstance(decision, KeepRights) else None) == step
     assert step is not None or decision == IDLE
@@ -106,7 +106,7 @@ def test_a_step(access: Access, on: bool, step: object) -> None:
         ),
     ],
 )
-def test_a_refusal(reason: str, says: str, access: Access | None, state: dict[str, Any]) -> None:
+def test_a_refusal(reason: str, says: str, access: ObservedAuth | None, state: dict[str, Any]) -> None:
     decision = decide(access, **state)
     assert isinstance(decision, Wait)
     assert (decision.reason, decision.blocked) == (reason, True)
@@ -137,14 +137,14 @@ def test_nobody_is_asked_who_cannot_answer(parts: dict[str, Any]) -> None:
 def test_what_is_more_urgent_comes_first() -> None:
     """A lost member is removed before a token is made."""
     lost = world(answers={2: answer(2, None, None, node_id=f"{NAME}-2-{7:016x}")})
-    both: World = replace(lost, cluster=lost.cluster.with_spec(auth=Auth()), access=seen(admin=None))
+    both: ObservedState = replace(lost, cluster=lost.cluster.with_spec(auth=Auth()), access=seen(admin=None))
     assert type(plan(both, diagnose(both))) is type(plan(lost, diagnose(lost)))
 
 
 def test_a_secret_is_recognised() -> None:
     assert token_in(ADMINS, None) == ADMIN
     assert token_in(ADMINS, USER) == "", "the token of another"
-    assert token_in(secret(World(CLUSTER), USER, "raftuser.default.web.short"), USER) == ""
+    assert token_in(secret(ObservedState(CLUSTER), USER, "raftuser.default.web.short"), USER) == ""
     assert USERS["metadata"]["ownerReferences"][0]["kind"] == names.USER_KIND
     assert ADMINS["metadata"]["ownerReferences"][0]["uid"] == UID
 
@@ -153,8 +153,8 @@ def test_a_secret_may_have_more_than_it_needs() -> None:
     """It would be written again in each pass."""
     meta = USERS["metadata"]
     more = {**meta, "ownerReferences": [*meta["ownerReferences"], {"uid": "x"}], "labels": {**meta["labels"], "a": "b"}}
-    assert is_right(World(CLUSTER), USER, {**USERS, "metadata": more, "data": {**USERS["data"], "theirs": ""}})
+    assert is_right(ObservedState(CLUSTER), USER, {**USERS, "metadata": more, "data": {**USERS["data"], "theirs": ""}})
     for owners in ([], [{"uid": "x"}]):
         other = {**USERS, "metadata": {**meta, "ownerReferences": owners}}
-        assert not is_right(World(CLUSTER), USER, other)
+        assert not is_right(ObservedState(CLUSTER), USER, other)
         assert taken(CLUSTER, USER, other) is bool(owners), "what is nobody's any more is taken back"

@@ -12,12 +12,12 @@ from tests.operator.fake.cluster import FakeKube, Sim
 from tests.operator.planner.test_foreign_certificates import FILES, world
 from tests.support.x509_certificates import certificate
 
-from oarlock.ca import issue, new_authority
+from oarlock.ca import issue, new_ca
 from oarlock.tls import TlsPem, client_context, credentials_of
 from oarlock.tls_checks import Hosts, problems
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.controller import act
-from oarlock_operator.planner.certificates import NAMED_PODS, MakeAuthority, WriteCertificate, hosts
+from oarlock_operator.planner.certificates import NAMED_PODS, MakeCa, WriteCertificate, hosts
 from oarlock_operator.state.observed import Manifest, pair_of
 
 
@@ -48,7 +48,7 @@ async def test_every_name_of_a_cluster_verifies(namespace: str, name: str, monke
         written.append(manifest)
 
     monkeypatch.setattr(kube, "create", create)
-    await act.make(MakeAuthority(None, ""), seen, kube)
+    await act.make(MakeCa(None, ""), seen, kube)
     ca = pair_of(written[0])
     assert ca is not None
     await act.make(WriteCertificate(None, None, ca, hosts(seen.cluster), ca.certificate, {}), seen, kube)
@@ -66,7 +66,7 @@ def test_the_certificate_names_as_many_pods_as_a_cluster_can_have() -> None:
 
 def test_two_cas_whose_names_are_cut_to_the_same_text_are_told_apart() -> None:
     now = datetime.now(UTC)
-    cas = [new_authority("x" + "é" * 40 + ending, now, 9) for ending in "ab"]
+    cas = [new_ca("x" + "é" * 40 + ending, now, 9) for ending in "ab"]
     for ca in cas:
         pair = issue(ca, "m" * 100, ["m1.example"], now, 1)
         handshake(TlsPem(*pair, cas[0].certificate + cas[1].certificate), "m1.example")

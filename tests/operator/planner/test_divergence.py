@@ -13,7 +13,7 @@ from oarlock.wire.admin import PeerModel, State
 from oarlock_operator import names
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import IDLE, Configure, DeleteVolume, Transfer, WriteRollout
-from oarlock_operator.state.observed import World
+from oarlock_operator.state.observed import ObservedState
 from oarlock_operator.status import conditions
 
 
@@ -24,7 +24,7 @@ def peers(*diverged: int, of: int) -> dict[str, PeerModel]:
     }
 
 
-def differing(*diverged: int, of: int = 2, answers: dict[int, Any] | None = None, **changes: Any) -> World:
+def differing(*diverged: int, of: int = 2, answers: dict[int, Any] | None = None, **changes: Any) -> ObservedState:
     """Member 0 leads, and these hold another state than it does."""
     config = changes.pop("config", configuration(range(of)))
     leads = answer(0, config, 0, peers=peers(*diverged, of=of), class_version=changes.pop("class_version", 0))
@@ -90,7 +90,7 @@ def test_who_is_judged_is_replaced_and_why_is_told() -> None:
     assert why in decision.why
 
 
-def given_up(found: World, ordinal: int) -> World:
+def given_up(found: ObservedState, ordinal: int) -> ObservedState:
     return replace(found, cluster=replace(found.cluster, annotations={names.REPLACE_ANNOTATION: node_id(ordinal)}))
 
 

@@ -17,12 +17,12 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers, 
 from tests.operator.fuzzer import quiet_logs
 from tests.support.x509_certificates import certificate
 
-from oarlock.ca import Pair, new_authority
-from oarlock.tls import TlsFiles, TlsPem, credentials_of, shown_by
+from oarlock.ca import KeyPair, new_ca
+from oarlock.tls import TlsFiles, TlsPem, certificate_infos, credentials_of
 from oarlock_operator import names
 from oarlock_operator.controller import observe
 from oarlock_operator.planner.certificates import WriteCertificate, next_step, trouble
-from oarlock_operator.state.observed import World
+from oarlock_operator.state.observed import ObservedState
 
 pytestmark = pytest.mark.usefixtures("quiet")
 SERVER_ONLY = x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH])
@@ -38,14 +38,14 @@ def new_sim(replicas: int = 3) -> Sim:
     return Sim(replicas, spec={"tls": {"secretName": "mine"}})
 
 
-def put(sim: Sim, leaf: Pair, ca: Pair, *intermediates: Pair) -> str:
+def put(sim: Sim, leaf: KeyPair, ca: KeyPair, *intermediates: KeyPair) -> str:
     """Writes the Secret, and returns the certificate's id."""
     chain = b"".join(one.certificate for one in (leaf, *intermediates))
     give(sim, authority(sim), HOSTS, tls_crt=chain, tls_key=leaf.key, ca_crt=ca.certificate)
-    return shown_by(chain)[0].id
+    return certificate_infos(chain)[0].id
 
 
-async def world(sim: Sim) -> World:
+async def world(sim: Sim) -> ObservedState:
     seen = await observe.objects(FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
     assert seen is not None
     return await observe.members(FakeMembers(sim), replace(seen, now=sim.wall().timestamp()))
@@ -70,7 +70,7 @@ async def test_usual_keys_and_chains_are_accepted(kind: str, encoding: str, trus
     signer = None if trusted == "itself" else middle
     leaf = certificate(sim.wall(), signer, HOSTS, key=KEYS[kind](), encoding=getattr(PrivateFormat, encoding))
     ca = {"root": root, "intermediate": middle, "itself": leaf}[trusted]
-    stripped = Pair(*(one.strip() for one in leaf))  # Vault writes no final line end.
+    stripped = KeyPair(*(one.strip() for one in leaf))  # Vault writes no final line end.
     put(sim, *((leaf, ca, middle) if trusted == "root" else (stripped, ca)))
     seen = await world(sim)
     step = next_step(seen)
@@ -78,7 +78,7 @@ async def test_usual_keys_and_chains_are_accepted(kind: str, encoding: str, trus
     assert isinstance(step, WriteCertificate)
     assert step.shown is not None
     member = credentials_of(FILES, TlsPem(*step.shown, step.authorities))
-    assert member.authorities == (shown_by(ca.certificate)[0].id,)
+    assert member.authorities == (certificate_infos(ca.certificate)[0].id,)
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ async def test_a_self_signed_renewal_is_trusted_before_it_is_presented(days: flo
     step = next_step(await world(sim))
     assert isinstance(step, WriteCertificate)
     assert step.shown == first
-    assert {one.id for one in shown_by(step.authorities)} == {before, after}
+    assert {one.id for one in certificate_infos(step.authorities)} == {before, after}
     await sim.run(40, reconciler)
     assert shown(sim) == {after}
 
@@ -145,7 +145,7 @@ async def test_a_ca_that_expires_before_its_certificate_is_reported_and_can_be_r
 ) -> None:
     """cert-manager issues certificates that outlive their CA, and does not issue them again when it renews the CA."""
     sim = new_sim()
-    give(sim, new_authority("short", sim.wall(), 10), HOSTS)
+    give(sim, new_ca("short", sim.wall(), 10), HOSTS)
     reconciler = await sim.run(40)
     assert "CertificateExpires" in said(sim, "Degraded")
     assert f"CA is valid until {sim.wall() + timedelta(days=10):%Y-%m}" in said(sim, "Degraded")

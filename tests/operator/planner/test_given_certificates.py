@@ -67,5 +67,5 @@ async def test_an_encrypted_key_in_a_kubeconfig_is_rejected_without_a_prompt(
     files.key.write_bytes(openssl(tmp_path, ENCRYPT))
     user = {"client-certificate": str(files.certificate), "client-key": str(files.key)}
     kubeconfig(tmp_path / "config", "https://127.0.0.1:1", user)
-    with pytest.raises(access.NoAccess, match="the client key is encrypted with a password"):
+    with pytest.raises(access.KubeconfigError, match="the client key is encrypted with a password"):
         await access.load()

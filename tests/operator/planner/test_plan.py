@@ -13,7 +13,7 @@ from tests.operator.builders import CLUSTER_ID, NAME, answer, configuration, mem
 from oarlock.wire.admin import State
 from oarlock_operator import names
 from oarlock_operator.controller import events
-from oarlock_operator.diagnosis.diagnose import Verdict, diagnose
+from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
 from oarlock_operator.planner.actions import (
     Bootstrap,
     Configure,
@@ -26,12 +26,12 @@ from oarlock_operator.planner.actions import (
     WriteLatch,
 )
 from oarlock_operator.planner.children import Apply, DeleteChild, ensure
-from oarlock_operator.planner.operation import latched
+from oarlock_operator.planner.operation import with_operation_record
 from oarlock_operator.planner.plan import IDLE, plan
-from oarlock_operator.state.observed import World, quorum
+from oarlock_operator.state.observed import ObservedState, quorum
 
 
-def decide(world_: World) -> Decision:
+def decide(world_: ObservedState) -> Decision:
     return plan(world_, diagnose(world_))
 
 
@@ -47,7 +47,7 @@ def reason(decision: Decision) -> str:
 
 def test_a_healthy_cluster_is_left_alone() -> None:
     assert decide(world()) is IDLE
-    assert diagnose(world()).verdict is Verdict.HEALTHY
+    assert diagnose(world()).verdict is ClusterHealth.HEALTHY
 
 
 # ---- replicas
@@ -104,14 +104,14 @@ def test_nothing_while_a_change_is_uncommitted() -> None:
 def test_two_identities_stop_everything() -> None:
     other = {1: answer(1, configuration(range(3)), None, cluster_id="other+nonce")}
     undecided = world(founded=False, answers=other, leader=None)
-    assert diagnose(undecided).verdict is Verdict.SPLIT_IDENTITY
+    assert diagnose(undecided).verdict is ClusterHealth.SPLIT_IDENTITY
     assert reason(decide(undecided)) == "SplitIdentity"
 
 
 # ---- founding
 
 
-def idle_world(**changes: Any) -> World:
+def idle_world(**changes: Any) -> ObservedState:
     """Three empty members of a cluster that is not founded."""
     said = {o: answer(o, None, None) for o in range(3)}
     return world(founded=False, leader=None, answers={**said, **changes.pop("answers", {})}, **changes)
@@ -190,7 +190,7 @@ def test_one_pod_of_two_is_not_enough_for_an_even_size() -> None:
 def test_an_event_about_what_waits_ends_with_one_full_stop() -> None:
     """What a decision says is a sentence where it waits, and a phrase where it acts."""
     found = world(spec=5, idle=[3], config=configuration(range(3)))
-    (told,) = events.of(latched(found, diagnose(found), decide(found)))
+    (told,) = events.of(with_operation_record(found, diagnose(found), decide(found)))
     assert told.message.endswith(" before adding them.")
 
 
@@ -261,7 +261,7 @@ def test_a_smaller_spec_waits_for_min_voters() -> None:
     assert found.target == 5
 
 
-def delete_world(**changes: Any) -> World:
+def delete_world(**changes: Any) -> ObservedState:
     retention = {"retention": {"whenScaled": "Delete"}}
     return world(spec=1, config=configuration([0]), storage=retention, live=changes.pop("live", 1), **changes)
 
@@ -292,7 +292,7 @@ def test_a_volume_stays_while(kept: str) -> None:
 # ---- healing
 
 
-def lost_world(lost: int, **changes: Any) -> World:
+def lost_world(lost: int, **changes: Any) -> ObservedState:
     """Three voters, of which some answer with a new, empty identity."""
     said = {o: answer(o, None, None, node_id=node_id(o, 2)) for o in range(3 - lost, 3)}
     return world(answers=said, **changes)
@@ -318,9 +318,9 @@ def test_another_identity_with_data_is_no_proof() -> None:
 
 def test_quorum_lost_is_told_from_quorum_uncertain() -> None:
     silent = world(leader=None, answers={1: None, 2: None})
-    assert diagnose(silent).verdict is Verdict.QUORUM_UNCERTAIN
+    assert diagnose(silent).verdict is ClusterHealth.QUORUM_UNCERTAIN
     proven = lost_world(2, leader=None)
-    assert diagnose(proven).verdict is Verdict.QUORUM_LOST
+    assert diagnose(proven).verdict is ClusterHealth.QUORUM_LOST
 
 
 # ---- the disruption budget
@@ -349,7 +349,7 @@ def test_the_budget_counts_the_larger_half() -> None:
 
 
 @st.composite
-def worlds(draw: st.DrawFn) -> World:
+def worlds(draw: st.DrawFn) -> ObservedState:
     """Any configuration, any answers, any volumes: most make no sense, and none may make the planner do harm."""
     present = draw(st.sets(st.integers(0, 5), min_size=1, max_size=6))
     learners = draw(st.sets(st.integers(0, 5), max_size=2)) - present
@@ -394,7 +394,7 @@ def worlds(draw: st.DrawFn) -> World:
 
 
 @given(worlds())
-def test_no_world_makes_the_planner_do_harm(found: World) -> None:
+def test_no_world_makes_the_planner_do_harm(found: ObservedState) -> None:
     """Invariants 1, 3, 5, 6 and 9 of one decision, whatever it was made from."""
     diagnosis = diagnose(found)
     decision = plan(found, diagnosis)

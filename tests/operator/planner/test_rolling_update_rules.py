@@ -13,25 +13,25 @@ from tests.operator.builders import NOW, REVISION, answer, configuration, node_i
 from oarlock.wire.admin import State
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, RolloutStatus
-from oarlock_operator.controller.rollout_limiter import Turns
+from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner import rollout
 from oarlock_operator.planner.actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
 from oarlock_operator.planner.children import Apply, ensure
-from oarlock_operator.planner.operation import latched
+from oarlock_operator.planner.operation import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.planner.rules.rolling_update import NAMED_SECONDS, SILENT_SECONDS
 from oarlock_operator.resources import statefulset
-from oarlock_operator.state.observed import Crash, World, quorum
+from oarlock_operator.state.observed import Crash, ObservedState, quorum
 from oarlock_operator.status import conditions
 
 OLD = "demo-older-revision"
 PULL = {"ready": False, "why": "its container waits: ImagePullBackOff", "waiting": "ImagePullBackOff"}
 
 
-def decide(found: World) -> Decision:
+def decide(found: ObservedState) -> Decision:
     diagnosis = diagnose(found)
-    return latched(found, diagnosis, plan(found, diagnosis))
+    return with_operation_record(found, diagnosis, plan(found, diagnosis))
 
 
 def hash_of(image: str | None) -> str:
@@ -46,7 +46,7 @@ def operation(image: str = "a:2") -> OperationStatus:
     return OperationStatus(type="RollingUpdate", target=hash_of(image), step="", started_time="2026-01-01T00:00:00Z")
 
 
-def rolling(*new: int, size: int = 3, **changes: Any) -> World:
+def rolling(*new: int, size: int = 3, **changes: Any) -> ObservedState:
     """A rolling update to a:2 under way, its template written; `new` ordinals run it already."""
     pods = {o: {"revision": REVISION if o in new else OLD} for o in range(size)}
     for ordinal, change in changes.pop("pods", {}).items():
@@ -125,7 +125,7 @@ def test_other_clusters_come_first_when_as_many_are_under_way() -> None:
 
 
 def test_turns_are_held_and_given_back() -> None:
-    turns = Turns(1)
+    turns = RolloutLimiter(1)
     assert turns.free("a")
     turns.hold("a")
     assert turns.free("a")
@@ -350,7 +350,7 @@ def test_with_nothing_to_go_back_to_nothing_is_given_up() -> None:
     assert not isinstance(decide(found), WriteRollout)
 
 
-def taken_back(**changes: Any) -> World:
+def taken_back(**changes: Any) -> ObservedState:
     """a:2 failed on demo-2; the StatefulSet still holds it."""
     failed = good(failed_hash=hash_of("a:2"), failed_reason="demo-2 did not start")
     status = {"rollout": failed, **changes.pop("status", {})}
@@ -438,7 +438,7 @@ def test_a_paused_cluster_is_left_alone() -> None:
 
 
 @st.composite
-def worlds(draw: st.DrawFn) -> World:
+def worlds(draw: st.DrawFn) -> ObservedState:
     """A rolling update at any point, with members and pods in any state."""
     size = draw(st.integers(1, 5))
     leader = draw(st.sampled_from([None, *range(size)]))
@@ -476,7 +476,7 @@ def worlds(draw: st.DrawFn) -> World:
 
 
 @given(worlds())
-def test_no_pod_is_removed_that_a_quorum_hangs_on(found: World) -> None:
+def test_no_pod_is_removed_that_a_quorum_hangs_on(found: ObservedState) -> None:
     """Invariants 4, 16, 17 and 19 of one decision, whatever it was made from."""
     diagnosis = diagnose(found)
     decision = decide(found)
@@ -485,10 +485,10 @@ def test_no_pod_is_removed_that_a_quorum_hangs_on(found: World) -> None:
         assert decision.target in diagnosis.participating
         old = {node_id(pod.ordinal) for pod in rollout.outdated(found)} & diagnosis.participating
         assert old == {node_id(decision.leader.ordinal)}, "to one that is updated, and the leader last"
-        assert rollout.latched(found)
+        assert rollout.is_recorded(found)
     if not isinstance(decision, RemovePod):
         return
-    assert rollout.latched(found), "the operation was written down first"
+    assert rollout.is_recorded(found), "the operation was written down first"
     assert rollout.live_hash(found) == rollout.wanted(found).hash
     assert rollout.updated(found, decision.pod) is False
     assert not any(pod.terminating for pod in found.pods)

@@ -13,15 +13,15 @@ from tests.operator.planner.test_plan import decide, reason, voters
 from oarlock.wire.admin import State
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
-from oarlock_operator.diagnosis.diagnose import Verdict, diagnose
+from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
 from oarlock_operator.diagnosis.disk_loss import condemned, only_host
 from oarlock_operator.planner.actions import Configure, DeleteVolume, RemovePod, Reset, Transfer, Wait
 from oarlock_operator.planner.plan import plan
-from oarlock_operator.state.observed import Around, Node, Volume, World
+from oarlock_operator.state.observed import KubeNode, ObservedState, Surroundings, Volume
 from oarlock_operator.status import conditions
 
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
-NODES = tuple(Node(f"node-{o}") for o in range(3))
+NODES = tuple(KubeNode(f"node-{o}") for o in range(3))
 
 
 def claim(ordinal: int, *finalizers: str, member: str = "", **changes: Any) -> Volume:
@@ -34,7 +34,7 @@ def claim(ordinal: int, *finalizers: str, member: str = "", **changes: Any) -> V
     return volume(ordinal, manifest={"metadata": meta, "spec": {"volumeName": f"pv-{ordinal}"}}, **changes)
 
 
-def silent(*, nodes: tuple[Node, ...] | None = NODES, replace_id: str = "", **changes: Any) -> World:
+def silent(*, nodes: tuple[KubeNode, ...] | None = NODES, replace_id: str = "", **changes: Any) -> ObservedState:
     """Member 1 of three does not answer; it ran on node-1, where its volume is."""
     changes.setdefault("volumes", [claim(o) for o in range(3)])
     mounts = {names.claim(NAME, o): (names.pod(NAME, o),) for o in range(3)} | changes.pop("mounts", {})
@@ -43,10 +43,10 @@ def silent(*, nodes: tuple[Node, ...] | None = NODES, replace_id: str = "", **ch
     hosts = {f"pv-{o}": tuple(n for n in nodes if n.name == f"node-{o}") for o in range(3)} if nodes is not None else {}
     hidden = "" if nodes is not None else "Nodes cannot be read."
     cluster = replace(found.cluster, annotations={names.REPLACE_ANNOTATION: replace_id} if replace_id else {})
-    return replace(found, cluster=cluster, around=Around(hosts, mounts, hidden=hidden))
+    return replace(found, cluster=cluster, around=Surroundings(hosts, mounts, hidden=hidden))
 
 
-def removed(**changes: Any) -> World:
+def removed(**changes: Any) -> ObservedState:
     """The same, once its identity is out of the configuration."""
     return silent(config=configuration([0, 2], tombstones=[node_id(1)]), spec=3, **changes)
 
@@ -102,7 +102,7 @@ def test_an_outdated_member_is_never_lost() -> None:
 def test_two_lost_and_one_silent_is_uncertain_until_a_disk_is_gone() -> None:
     ending = [claim(0), claim(1, terminating=True), claim(2, terminating=True)]
     found = silent(volumes=ending, leader=None, answers={2: None})
-    assert diagnose(found).verdict is Verdict.QUORUM_UNCERTAIN  # their pods hold the claims still
+    assert diagnose(found).verdict is ClusterHealth.QUORUM_UNCERTAIN  # their pods hold the claims still
 
 
 def affine(*terms: list[tuple[str, str, list[str]]], kind: str = "matchExpressions") -> dict[str, Any]:
@@ -137,7 +137,7 @@ def test_only_a_disk_that_names_one_single_node_is_lost_with_it(
 # ---- a claim that is being deleted under a member that participates
 
 
-def ending(*finalizers: str, **changes: Any) -> World:
+def ending(*finalizers: str, **changes: Any) -> ObservedState:
     disks = [claim(0), claim(1, *finalizers, terminating=True), claim(2)]
     return silent(volumes=disks, answers={1: answer(1, configuration(range(3)), changes.get("leader", 0))}, **changes)
 

@@ -15,13 +15,13 @@ from oarlock_operator.api.status import CatchUp, MemberStatus, Status
 from oarlock_operator.controller import observe
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.plan import plan
-from oarlock_operator.state.observed import World
+from oarlock_operator.state.observed import ObservedState
 from oarlock_operator.status import cluster_status
 
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 
-def told(found: World, error: str = "", now: datetime = NOW) -> Status:
+def told(found: ObservedState, error: str = "", now: datetime = NOW) -> Status:
     diagnosis = diagnose(found)
     return cluster_status.status(found, diagnosis, plan(found, diagnosis), error, now)
 
@@ -66,7 +66,7 @@ def test_not_available_while_writes_are_refused() -> None:
 def test_whether_clients_are_served_is_told_only_where_somebody_expects_it() -> None:
     """An alert hangs on it: what is being founded, paused or deleted must not wake anybody."""
 
-    def served(found: World, **changes: Any) -> bool | None:
+    def served(found: ObservedState, **changes: Any) -> bool | None:
         return cluster_status.served(told(found), replace(found.cluster, **changes))
 
     dark = world(answers=dict.fromkeys(range(3)))
@@ -150,7 +150,7 @@ def seen(*members: tuple[int, str], leader: str = "demo-0", cluster_id: str = "c
 def test_each_membership_change_and_each_change_of_leader_is_an_event() -> None:
     before = seen((0, "Voter"), (1, "Learner"), (2, "Voter"), (3, "Voter"))
     after = seen((0, "Voter"), (1, "Voter"), (2, "Learner"), (4, "Learner"), leader="demo-1")
-    happened = [(h.reason, h.kind) for h in cluster_status.happenings(before, after)]
+    happened = [(h.reason, h.kind) for h in cluster_status.status_changes(before, after)]
     assert happened == [
         ("MemberAdded", "added"),
         ("MemberPromoted", "promoted"),
@@ -162,8 +162,8 @@ def test_each_membership_change_and_each_change_of_leader_is_an_event() -> None:
 
 def test_no_news_is_no_event() -> None:
     same = seen((0, "Voter"))
-    assert cluster_status.happenings(same, same) == []
-    assert cluster_status.happenings(same, seen(leader="")) == []
+    assert cluster_status.status_changes(same, same) == []
+    assert cluster_status.status_changes(same, seen(leader="")) == []
 
 
 def test_the_lowest_version_of_a_voter_is_told() -> None:

@@ -64,12 +64,12 @@ REFUSALS = {None, (400, "invalid_argument"), (400, "empty_key"), (400, "duplicat
 @given(how=bends, noise=st.one_of(st.none(), st.binary(max_size=100)))
 def test_a_body_is_understood_or_refused(name: str, how: list[tuple[str, int, int]], noise: bytes | None) -> None:
     body, read = READERS[name]
-    refusal = None
+    rejection = None
     try:
         read(bent(body, how) if noise is None else noise)
     except (ApiError, ServiceError) as error:
-        refusal = to_problem(error).status, error.code
-    assert refusal in REFUSALS
+        rejection = to_problem(error).status, error.code
+    assert rejection in REFUSALS
 
 
 @pytest.mark.parametrize("name", READERS)
@@ -107,7 +107,7 @@ def strings(tree: Any) -> int:
     return sum(map(strings, tree)) if isinstance(tree, list) else isinstance(tree, str)
 
 
-def refuses(check: Any, body: bytes) -> bool:
+def rejects(check: Any, body: bytes) -> bool:
     try:
         check(body)
     except ApiError:
@@ -121,7 +121,7 @@ def test_what_an_object_names_twice_is_found(tree: Any) -> None:
     body = written(tree).encode()
     msgspec.json.decode(body)
     twice = any(len({name for name, _ in one}) < len(one) for one in objects(tree))
-    assert refuses(json_body.check_duplicate_keys, body) == twice
+    assert rejects(json_body.check_duplicate_keys, body) == twice
 
 
 @settings(max_examples=300, deadline=None)
@@ -130,8 +130,8 @@ def test_a_body_is_counted_by_its_objects_and_strings(tree: Any, most: int) -> N
     """Never by what stands within a string."""
     parts = len(list(objects(tree))) + strings(tree)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(json_body, "MOST_PARTS", most)
-        assert refuses(json_body.check_size, written(tree).encode()) == (parts > most)
+        patch.setattr(json_body, "MAX_PARTS", most)
+        assert rejects(json_body.check_size, written(tree).encode()) == (parts > most)
 
 
 def test_the_largest_requests_of_each_kind_are_within_the_bound() -> None:

@@ -131,7 +131,7 @@ def test_each_replacement_of_a_cached_token_takes_effect(cluster: Cluster) -> No
     """The secret stays the same, and the token is replaced more often than it remembers its former numbers."""
     secret = "web." + "s" * 43
     digest, token = access.digest_of(secret.encode()).hex(), f"Bearer {secret}"
-    for turn in range(access.MOST_FORMER + 3):
+    for turn in range(access.MAX_FORMER + 3):
         issue(cluster, "web", sha256=digest, write=[f"{turn}/"], replace=True, ttl_seconds=1)
         for member in cluster.members:
             calls = [

@@ -28,7 +28,7 @@ COUNTS = sorted(
     {1, 2, *(n * part + d for part in (watch_hub.PART_CHANGES, SLICE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))}
 )
 VALUE_BYTES = (PIECE_BYTES - 130, PIECE_BYTES, 2 * PIECE_BYTES + 1, PART_BYTES // 2 + 1)
-MOST_TURNS = 20_000
+MAX_TURNS = 20_000
 
 Message = tuple[int, list[dict[str, Any]]]
 
@@ -90,7 +90,7 @@ class Watches:
     async def check(self) -> None:
         """Lets every watcher read until nothing more arrives, and compares what it received with the model."""
         quiet = received = 0
-        for _ in range(MOST_TURNS):
+        for _ in range(MAX_TURNS):
             await self.turn(resumes=0.5)
             before, received = received, sum(len(client.data) for _, client, _ in self.open)
             quiet = quiet + 1 if received == before else 0

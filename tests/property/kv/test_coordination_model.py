@@ -35,7 +35,7 @@ from oarlock.kv.commands import (
 )
 from oarlock.kv.leases import keys_of, lease_digest, list_leases, queue_of, scan_lease_digest
 from oarlock.kv.machine import scan_digest
-from oarlock.kv.metadata import read_head
+from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Environment
 
 KEYS = [b"a", b"a/1", b"a/2", b"b", b"b/1", b"b/2", b"b/3"]  # some may be places in the queues of a and b
@@ -70,8 +70,13 @@ plain = st.one_of(
     st.builds(GrantLease, st.sampled_from(LEASES), st.just(5000)),
     st.builds(RevokeLease, st.sampled_from(LEASES), st.sampled_from([0, 0, 1, 2]), st.sampled_from([0, 0, 1, 2, 3])),
     st.builds(
-        *(Enter, st.sampled_from([b"a", b"b"]), values, st.sampled_from(LEASES), st.booleans()),
-        *(st.sampled_from([0, 7000]), st.just(3000)),
+        Enter,
+        st.sampled_from([b"a", b"b"]),
+        values,
+        st.sampled_from(LEASES),
+        st.booleans(),
+        st.sampled_from([0, 7000]),
+        st.just(3000),
     ),
     st.builds(Hold, st.sampled_from([b"a", b"b"]), numbers, st.just(9000), st.sampled_from([None, b"z"])),
     st.builds(Leave, st.sampled_from([b"a", b"b"]), numbers, st.integers(0, 6), st.booleans()),
@@ -82,7 +87,7 @@ batches = st.lists(st.lists(plain | fenced, min_size=1, max_size=4), max_size=8)
 
 def check(environment: Environment, model: Model, states: list[dict[bytes, KeyValue]]) -> None:
     with environment.reader() as trees:
-        head = read_head(trees)
+        head = read_metadata(trees)
         assert (head.revision, scan_digest(trees)) == (len(states) - 1, head.digest)
         assert (lease_digest(trees) or bytes(16)) == scan_lease_digest(trees)
         for revision, state in enumerate(states):

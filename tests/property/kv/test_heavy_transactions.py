@@ -18,7 +18,7 @@ def pause_between_slices(cluster: Cluster, seconds: float) -> None:
         assert member.node is not None
         loop = member.loop
         slow = SimpleNamespace(call_soon=partial(loop.call_later, seconds), call_later=loop.call_later)
-        member.node.working()._applier._loop = slow  # type: ignore[assignment]
+        member.node.active_driver()._applier._loop = slow  # type: ignore[assignment]
 
 
 @pytest.mark.parametrize("leader_changes", [False, True])

@@ -22,7 +22,7 @@ from oarlock.kv import (
 )
 from oarlock.kv.encoding import MAX_KEY_BYTES, escape, unescape
 from oarlock.kv.machine import scan_digest
-from oarlock.kv.metadata import KEYS, REVISIONS, read_head
+from oarlock.kv.metadata import KEYS, REVISIONS, read_metadata
 from oarlock.machine import Environment, Status
 
 KEYS_IN_USE = [b"a", b"a\0", b"ab", b"abcdefg", b"abcdefg\0", b"abcdefgh", b"abcdefgh\0", b"abcdefghi", b"b"]
@@ -95,7 +95,7 @@ def encode(command: tuple) -> bytes:  # type: ignore[type-arg]
 
 def check(environment: Environment, model: Model) -> None:
     with environment.reader() as trees:
-        head = read_head(trees)
+        head = read_metadata(trees)
         assert (head.revision, head.floor) == (model.revision, model.floor)
         assert scan_digest(trees) == head.digest
         for revision in range(model.revision + 2):

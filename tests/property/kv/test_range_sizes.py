@@ -29,7 +29,7 @@ from oarlock.kv.commands import (
     encode,
 )
 from oarlock.kv.encoding import LAST_SUB
-from oarlock.kv.leases import MOST_LOOKED_AT, belongs_to, keys_of, list_leases, queue_of
+from oarlock.kv.leases import MAX_LOOKED_AT, belongs_to, keys_of, list_leases, queue_of
 from oarlock.kv.metadata import KEYS
 from oarlock.kv.session import PART
 from oarlock.machine import Environment, Trees
@@ -215,10 +215,10 @@ def test_a_long_lock_queue_keeps_its_order(store: Store) -> None:
     store.check()
 
 
-@pytest.mark.parametrize("foreign", [0, 1, MOST_LOOKED_AT - 1])
+@pytest.mark.parametrize("foreign", [0, 1, MAX_LOOKED_AT - 1])
 def test_a_lease_belongs_to_the_writer_of_one_of_its_first_keys(store: Store, foreign: int) -> None:
     store.apply(GrantLease(1, 5000))
-    store.put(*map(key, range(foreign)), *(b"mine/%d" % number for number in range(MOST_LOOKED_AT)), lease=1)
+    store.put(*map(key, range(foreign)), *(b"mine/%d" % number for number in range(MAX_LOOKED_AT)), lease=1)
     with store.driver.environment.reader() as trees:
         assert belongs_to(trees, 1, Permissions(write=(b"mine/",)))
         assert not belongs_to(trees, 1, Permissions(write=(b"other/",)))

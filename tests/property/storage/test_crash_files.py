@@ -25,8 +25,8 @@ from tests.support.disk.crash_states import Left, every_crash
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
 from tests.support.models.wal_model import entries, frame, meta
 
-from oarlock.machine import Applied, Content
-from oarlock.machine.restore import Restored
+from oarlock.machine import Applied, StateContent
+from oarlock.machine.restore import RestoredState
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery, restore_staging
 from oarlock.storage.ballast import Ballast
@@ -108,7 +108,7 @@ def publish(store: SnapshotStore, disk: SimulatedFiles, log: list[tuple[int, int
     return store.publish(path, one)
 
 
-def start(disk: SimulatedFiles) -> crash_recovery.Recovered:
+def start(disk: SimulatedFiles) -> crash_recovery.StartupState:
     nonces = random.Random(str(disk.listdir(HOME / "wal")) if disk.exists(HOME / "wal") else "")
     directory = open_directory(disk)
     return crash_recovery.recover(directory, None, SEGMENT, lambda: nonces.randbytes(16))  # type: ignore[arg-type]
@@ -121,8 +121,8 @@ def _without_lmdb(monkeypatch: pytest.MonkeyPatch) -> None:
         return SimpleNamespace(applied=applied, close=lambda: None), False
 
     monkeypatch.setattr(crash_recovery, "_open_state", nothing)
-    content = Content(Applied(*RESTORED[-1], 50), meta(*RESTORED[-1]).placed, 1)
-    monkeypatch.setattr(restore_staging, "restore", lambda *_, **__: Restored(content, 1, 1, "0", 0))
+    content = StateContent(Applied(*RESTORED[-1], 50), meta(*RESTORED[-1]).placed, 1)
+    monkeypatch.setattr(restore_staging, "restore", lambda *_, **__: RestoredState(content, 1, 1, "0", 0))
 
 
 def member_life(disk: SimulatedFiles, promise: Promise) -> None:
@@ -152,7 +152,7 @@ def member_life(disk: SimulatedFiles, promise: Promise) -> None:
     found.close()
 
 
-def whole_log(disk: SimulatedFiles, found: crash_recovery.Recovered) -> list[tuple[int, int]]:
+def whole_log(disk: SimulatedFiles, found: crash_recovery.StartupState) -> list[tuple[int, int]]:
     """What snapshot and log amount to; the snapshots are whole, and nothing unfinished lies beside them."""
     log: list[tuple[int, int]] = []
     if found.snapshot is not None:

@@ -25,7 +25,7 @@ from tests.support.state_machine_driver import apply, publish, replay
 from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import NOBODY, Configuration, Entry, EntryKind, HardState, Member
 from oarlock.runtime.startup import crash_recovery
-from oarlock.runtime.startup.crash_recovery import Recovered, recover, sync_state
+from oarlock.runtime.startup.crash_recovery import StartupState, recover, sync_state
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.frame import Frame
 
@@ -44,7 +44,7 @@ ENTRIES = (
 )
 
 
-Process = tuple[DataDirectory, Recovered]
+Process = tuple[DataDirectory, StartupState]
 
 
 @contextmanager

@@ -21,7 +21,7 @@ from tests.support.models.wal_model import DIRECTORY, entries, frame, meta, stat
 
 from oarlock.raft.types import HardState
 from oarlock.storage.errors import Corrupt
-from oarlock.storage.recovery import Recovered, Scan
+from oarlock.storage.recovery import LogScan, RecoveredLog
 from oarlock.storage.wal import Wal
 
 SEGMENT = 4096
@@ -50,7 +50,7 @@ def begin() -> SimulatedFiles:
     return disk
 
 
-def open_wal(disk: SimulatedFiles) -> tuple[Wal, Recovered]:
+def open_wal(disk: SimulatedFiles) -> tuple[Wal, RecoveredLog]:
     """The same nonces on the same disk, so that a recovery that is tried again comes to disks that are known."""
     nonces = random.Random(str(sorted(disk.listdir(DIRECTORY))))
     return Wal.open(DIRECTORY, disk, segment_bytes=SEGMENT, new_nonce=lambda: nonces.randbytes(16))
@@ -82,7 +82,7 @@ def come_back(disk: SimulatedFiles, promise: Callable[[int], None]) -> None:
     wal.close()
 
 
-def frames_in(recovered: Recovered) -> int:
+def frames_in(recovered: RecoveredLog) -> int:
     """The most frames whose replay is what was recovered. Before the marker nothing is let go; after it, all below."""
     for count in range(len(FRAMES), -1, -1):
         hard, marker, log = STATES[count]
@@ -174,7 +174,7 @@ def test_a_log_that_leaves_a_sync_out_is_found(without: str, monkeypatch: pytest
 def test_a_recovery_that_does_not_write_again_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 4, and the oracle fires: what a killed process left readable is lost with the next power loss."""
 
-    def untouched(self: Wal, found: Scan) -> None:
+    def untouched(self: Wal, found: LogScan) -> None:
         self._outline, self._next_sequence = found.outline, max(found.present, default=0) + 1
 
     monkeypatch.setattr(Wal, "_resume", untouched)

@@ -17,7 +17,7 @@ from tests.support.models.wal_model import DIRECTORY, entry, frame, meta, open_w
 
 from oarlock.storage.errors import OutOfSpace, WalFailed
 from oarlock.storage.frame import Frame, encode_payload, frame_bytes, headers_after
-from oarlock.storage.recovery import Scan
+from oarlock.storage.recovery import LogScan
 from oarlock.storage.wal import Wal
 
 SIZES = st.sampled_from((0, 1, 40, 300, 700, 6000))
@@ -255,7 +255,7 @@ def test_the_model_notices_a_recovery_that_does_not_write_again(monkeypatch: pyt
     """Rule 4, and the oracle fires: what was only readable after a failed sync is lost with the next power loss."""
     real = Wal._resume
 
-    def trusting(self: Wal, found: Scan) -> None:  # takes everything it can read for durable, and appends to it
+    def trusting(self: Wal, found: LogScan) -> None:  # takes everything it can read for durable, and appends to it
         if not found.tail:
             return real(self, found)
         last = found.segments[-1]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import structlog
 from tests.simulation.infrastructure.scheduler import Loop, Violated, World
 
-from oarlock.machine.errors import OutOfSpace
+from oarlock.machine.errors import StateOutOfSpace
 from oarlock.peers.messages import Forward, ForwardReply, PeerMessage
 from oarlock.raft.core import Core
 from oarlock.raft.messages import (
@@ -120,7 +120,7 @@ class LogTap:
         state = f", {event['state']}" if isinstance(event.get("state"), str) else ""
         self.world.reach(f"log: {what}{state}")
         failure = sys.exc_info()[1] if event.get("exc_info") is True else event.get("exc_info")
-        if what in FAILURES and failure and not isinstance(failure, (OSError, StorageError, OutOfSpace)):
+        if what in FAILURES and failure and not isinstance(failure, (OSError, StorageError, StateOutOfSpace)):
             self.world.found = Violated(f"[uncaught] {name}: the member failed: {failure!r}")
         if event.get("cut_bytes"):
             self.world.reach("storage: a torn tail was cut")
@@ -221,5 +221,5 @@ def count_up(world: World, node: Node) -> None:
     if node.driver is not None:
         for error in node.driver.core.remote_errors:
             world.reach(f"raft: remote error, {error}")
-        for why in node.driver.replica.answers.refused:
+        for why in node.driver.replica.outputs.refused:
             world.reach(f"runtime: refused, {why}")

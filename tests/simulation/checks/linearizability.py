@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from oarlock.machine.command import Result
 
 SHORT = 40  # operations on a key
-MOST_STEPS = 300_000
+MAX_STEPS = 300_000
 
 
 class Seen(NamedTuple):
@@ -95,7 +95,7 @@ def judge(done: Iterable[Told]) -> dict[bytes, Answer]:
         if op.outcome == "acknowledged" or (op.kind != "read" and (op.outcome == "unknown" or op.tries > 1)):
             histories[op.key].append(op)
     return {
-        key: linearizable(_operations(history), step, ABSENT, MOST_STEPS)
+        key: linearizable(_operations(history), step, ABSENT, MAX_STEPS)
         for key, history in histories.items()
         if len(history) <= SHORT
     }

@@ -17,12 +17,12 @@ from urllib.parse import urlsplit
 import msgspec
 from tests.simulation.infrastructure.scheduler import Loop, World
 
-from oarlock.peers.client import Address, OpeningRefused, PeerClient, PeerGone, PeerUnreachable
+from oarlock.peers.client import DialAddress, HandshakeRejected, PeerClient, PeerGone, PeerUnreachable
 from oarlock.peers.frames import EMPTY_FRAME, HEADER
-from oarlock.peers.handshake import HEADER_NAME, BadHello, Hello, decode_hello, encode_hello
+from oarlock.peers.handshake import HEADER_NAME, BadHandshake, Handshake, decode_handshake, encode_handshake
 from oarlock.peers.outgoing import DIRECT_KEY
 from oarlock.peers.stream_client import StreamBroken
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 
 if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
@@ -327,7 +327,7 @@ async def _as_httpx(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 class Client(PeerClient):
     """What a member opens its peers with."""
 
-    def __init__(self, network: Network, process: Process, tokens: Tokens) -> None:
+    def __init__(self, network: Network, process: Process, tokens: ClusterTokens) -> None:
         self._network, self._process = network, process
         self._tokens = tokens
 
@@ -335,14 +335,16 @@ class Client(PeerClient):
         pass
 
     @asynccontextmanager
-    async def open_stream(self, address: Address, path: str, hello: Hello) -> AsyncIterator[tuple[Any, Hello]]:
-        async with self._open(address, path, hello, {}) as (connection, answer):
+    async def open_stream(
+        self, address: DialAddress, path: str, handshake: Handshake
+    ) -> AsyncIterator[tuple[Any, Handshake]]:
+        async with self._open(address, path, handshake, {}) as (connection, answer):
             yield connection, answer
 
     @asynccontextmanager
     async def open(
-        self, address: Address, path: str, hello: Hello, headers: Mapping[str, str] | None = None
-    ) -> AsyncIterator[tuple[Any, Hello]]:
+        self, address: DialAddress, path: str, handshake: Handshake, headers: Mapping[str, str] | None = None
+    ) -> AsyncIterator[tuple[Any, Handshake]]:
         fetch = (self._process.name, path)
         broken = self._network.unfinished
         first = (headers or {}).get("range", "bytes=0-").startswith("bytes=0-")
@@ -351,7 +353,7 @@ class Client(PeerClient):
             if fetch in broken:
                 self._network.world.reach("peers: an interrupted snapshot was resumed")
         broken.add(fetch)  # until this range has come: an error, and the end of the process, leave it here
-        async with self._open(address, path, hello, headers or {}) as (connection, answer):
+        async with self._open(address, path, handshake, headers or {}) as (connection, answer):
             if not first:
                 self._network.on_range(connection)
             yield Response(connection), answer
@@ -359,8 +361,8 @@ class Client(PeerClient):
 
     @asynccontextmanager
     async def _open(
-        self, address: Address, path: str, hello: Hello, headers: Mapping[str, str]
-    ) -> AsyncIterator[tuple[Connection, Hello]]:
+        self, address: DialAddress, path: str, handshake: Handshake, headers: Mapping[str, str]
+    ) -> AsyncIterator[tuple[Connection, Handshake]]:
         network, here = self._network, self._process
         there = network.processes.get(address.connect_to)
         if there is None or not there.up or address.port != there.port:
@@ -376,7 +378,7 @@ class Client(PeerClient):
             "query_string": parts.query.encode(),
             "headers": [
                 (b"authorization", self._tokens.authorization),
-                (HEADER_NAME.encode(), encode_hello(hello)),
+                (HEADER_NAME.encode(), encode_handshake(handshake)),
                 *((name.encode(), value.encode()) for name, value in headers.items()),
             ],
         }
@@ -392,15 +394,15 @@ class Client(PeerClient):
                 async for piece in connection.pieces():
                     body += piece
                 code = msgspec.json.decode(bytes(body) or b"{}").get("code", "")
-                raise OpeningRefused(connection.status, code or f"http_{connection.status}", "", answer)
+                raise HandshakeRejected(connection.status, code or f"http_{connection.status}", "", answer)
             assert answer is not None, "an answer without a hello"
             yield connection, answer
         finally:
             connection.close()
 
 
-def _answer(value: bytes) -> Hello | None:
+def _answer(value: bytes) -> Handshake | None:
     try:
-        return decode_hello(value) if value else None
-    except BadHello:
+        return decode_handshake(value) if value else None
+    except BadHandshake:
         return None

@@ -25,7 +25,7 @@ from oarlock.api.kv.app import KvApp
 from oarlock.kv import retention
 from oarlock.kv.encoding import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession
-from oarlock.machine import ApplyContext, Machine, Result, Trees
+from oarlock.machine import ApplyContext, Result, StateMachine, Trees
 from oarlock.machine.environment import Environment
 from oarlock.runtime.host import Host
 from oarlock.runtime.node import Node
@@ -92,7 +92,7 @@ class NewerSession(ForgetfulSession):
         return result
 
 
-def store(process: Process) -> Machine:
+def store(process: Process) -> StateMachine:
     """What a process runs, unless its story says otherwise."""
     return (NewerKv if process.newer else ForgetfulKv)(process.no_room_to_apply)
 
@@ -108,7 +108,7 @@ class Process:
         self.node: Node | None = None
         self._api: KvApp | None = None
         self.newer = False
-        self.machine: Callable[[Process], Machine] = store
+        self.machine: Callable[[Process], StateMachine] = store
         self.port = PORT  # of its peer URL
         self.refused_start: Exception | None = None
         self.died_of: str | None = None

@@ -23,7 +23,7 @@ from typing import Any
 
 THREAD_SECONDS = (0.0002, 0.004)  # what a piece of work in a thread takes
 RATES = (1.0, 1.0, 0.97, 1.03)  # of members' clocks
-MOST_IN_AN_INSTANT = 20_000
+MAX_IN_AN_INSTANT = 20_000
 MANY_TASKS = 1000
 
 
@@ -88,7 +88,7 @@ class World:
                 loop.kept.append(handle)
                 continue
             instant = instant + 1 if at <= self.now else 0
-            if instant > MOST_IN_AN_INSTANT:
+            if instant > MAX_IN_AN_INSTANT:
                 raise Violated(f"time stands still: {handle}")
             self.now = max(self.now, at)
             self.events += 1

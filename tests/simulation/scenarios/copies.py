@@ -21,7 +21,7 @@ from oarlock.storage.files import replace_file
 from oarlock.storage.identity import Identity, decode_identity, encode_identity
 
 ORIGINAL, STAGING = "prod", "staging"
-MOST_COPIES = 4  # that run at the same time
+MAX_COPIES = 4  # that run at the same time
 
 
 def copy_of(original: Process, name: str, scope: str) -> Process:
@@ -74,7 +74,7 @@ class Copies(Story):
             return
         if original.node is not None and original.node.cluster_id is not None:
             running = [process for process in self.copies if process.up]
-            if len(running) >= MOST_COPIES:
+            if len(running) >= MAX_COPIES:
                 running[0].kill()
             self._start_copy(original, rng.choice(("bound", "bound, no scope", "released", "unchecked")))
         self.keeper.after(rng.expovariate(1 / 1.5), self._copy_at_times)

@@ -20,13 +20,13 @@ from tests.simulation.scenario import Story
 
 from oarlock import Machine as UserMachine
 from oarlock import Rejected, Table, Value, command
-from oarlock.machine import Machine, Result, Status, decode_batch
+from oarlock.machine import Result, StateMachine, Status, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind, NodeId
 from oarlock.runtime.errors import RequestError
 from oarlock.typed import TypedMachine
 from oarlock.typed.calls import payload_of
-from oarlock.typed.entries import decode_called, decode_raised
+from oarlock.typed.entries import decode_command_entry, decode_version_entry
 
 START = 100  # in each account
 PATIENCE_SECONDS = 4.0
@@ -88,7 +88,7 @@ class Account:
 
     def apply(self, entry: Entry, at_ms: float = 0.0) -> None:
         self.index, self.time_ms = entry.index, entry.time_ms
-        if entry.kind == EntryKind.MACHINE and (version := decode_raised(entry.data).version) > self.version:
+        if entry.kind == EntryKind.MACHINE and (version := decode_version_entry(entry.data).version) > self.version:
             if version == 2 and self.version and self.accounts:
                 self.moves = dict.fromkeys(self.accounts, 1000)
                 self.revision += 1
@@ -96,7 +96,7 @@ class Account:
         if entry.kind != EntryKind.COMMANDS:
             return
         for one in decode_batch(entry.data).commands:
-            self._move(entry.index, *msgspec.structs.astuple(MOVE.decode(decode_called(one.payload).arguments)))
+            self._move(entry.index, *msgspec.structs.astuple(MOVE.decode(decode_command_entry(one.payload).arguments)))
 
     def _move(self, index: int, mark: str, source: str, target: str, amount: int) -> None:
         trial = dict(self.accounts)
@@ -216,7 +216,7 @@ class SavingsStory(Story):
                 raise violated("state", f"{process.name} holds {found}, and the log says {ledger}")
 
 
-def _savings(process: Process) -> Machine:
+def _savings(process: Process) -> StateMachine:
     return TypedMachine(Newer.Savings if process.newer else Savings, work_clock=lambda: 0.0)
 
 

@@ -27,10 +27,10 @@ from oarlock.storage.recovery import scan
 from oarlock.wire.admin import BarrierResponse, RecoverResponse, ResetResponse, State, StatusResponse
 from oarlock.wire.recovery_decision import clusters_of
 from oarlock.wire.recovery_steps import (
-    Call,
-    Refusal,
-    Said,
-    Steps,
+    AdminCall,
+    AdminFailure,
+    AdminReply,
+    RecoverySteps,
     cancel,
     confirmed_leader,
     freeze,
@@ -257,9 +257,9 @@ class Recoveries:
         urls = [p.peer_url for p in self.processes]
         here = rng.choice(self.processes)  # from whose machine the others can be reached, or not
 
-        async def drive(steps: Steps[Any]) -> Any:
+        async def drive(steps: RecoverySteps[Any]) -> Any:
             nonlocal left
-            said: Said = None
+            said: AdminReply = None
             while True:
                 try:
                     call = steps.send(said)
@@ -293,7 +293,7 @@ class Recoveries:
                     self.world.reach("a recovery was not allowed")
                     return
                 done = await drive(recover(request_id, lost[0], everybody))
-                if isinstance(done, Refusal):
+                if isinstance(done, AdminFailure):
                     self.world.reach(f"a recovery was refused: {done.code}")
                     return
                 successors = {lost[0]: done.cluster_id}
@@ -303,7 +303,7 @@ class Recoveries:
         except BrokenOffError:
             self.world.reach("a recovery was broken off")
 
-    def _give_up_frozen(self, found: dict[str, StatusResponse | Refusal]) -> None:
+    def _give_up_frozen(self, found: dict[str, StatusResponse | AdminFailure]) -> None:
         """Of a cluster that was recovered more than once, the last members of the first may still be frozen."""
         for process in self.processes:
             status = found.get(process.peer_url)
@@ -327,31 +327,31 @@ class Recoveries:
     def _reaches(self, person: Process, process: Process) -> bool:
         return process.up and process.node is not None and (person.name, process.name) not in self.network.cut
 
-    async def _ask(self, call: Call, person: Process) -> Said:
+    async def _ask(self, call: AdminCall, person: Process) -> AdminReply:
         """Over a network that loses an answer now and then, from a member that may die."""
         await asyncio.sleep(self.world.rng.uniform(0.001, 0.3))
         process = next((p for p in self.processes if p.peer_url == call.url), None)
         if process is None or process.node is None or not self._reaches(person, process):
-            return Refusal("", "it cannot be reached")
+            return AdminFailure("", "it cannot be reached")
         node, answer = process.node, self.keeper.create_future()
 
         async def serve() -> None:
             try:
                 said = await self._serve(process, node, call)
             except RequestError as e:
-                said = Refusal(e.code, e.message)
+                said = AdminFailure(e.code, e.message)
             if not answer.done() and (self.ended or self.world.rng.random() > 0.03):
                 self.keeper.after(0.001, lambda: answer.done() or answer.set_result(said))
 
         process.loop.create_task(serve())
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
-                said: Said = await answer
+                said: AdminReply = await answer
                 return said
         except TimeoutError:
-            return Refusal("", "no answer")
+            return AdminFailure("", "no answer")
 
-    async def _serve(self, process: Process, node: Node, call: Call) -> Said:
+    async def _serve(self, process: Process, node: Node, call: AdminCall) -> AdminReply:
         body: Any = call.body
         match call.path.partition("?")[0]:
             case "/admin/status":

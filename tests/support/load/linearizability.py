@@ -22,8 +22,8 @@ from typing import Generic, NamedTuple, TypeVar
 
 from tests.support.load.history_checker import Outcome, Read, Seen, Write
 
-MOST_STEPS = 5_000_000
-MOST_REMEMBERED = 1_000_000  # of (operations done, state): some 200 bytes each
+MAX_STEPS = 5_000_000
+MAX_REMEMBERED = 1_000_000  # of (operations done, state): some 200 bytes each
 _ASK_EVERY = 4096  # steps between two looks at the budget of seconds
 
 
@@ -58,7 +58,7 @@ def linearizable(
     operations: Sequence[Operation[What]],
     step: Callable[[State, What], State | Verdict],
     initial: State,
-    most_steps: int = MOST_STEPS,
+    most_steps: int = MAX_STEPS,
     enough: Callable[[], bool] = _never,
 ) -> Answer:
     """Whether some order of the operations, true to their times, is one that `step` allows from `initial` on.
@@ -75,7 +75,7 @@ def linearizable(
     while at:  # 0 is the head: every operation has its place
         number = line.operation[at]
         if line.is_call[at]:
-            if steps >= most_steps or len(remembered) > MOST_REMEMBERED or (steps % _ASK_EVERY == 0 and enough()):
+            if steps >= most_steps or len(remembered) > MAX_REMEMBERED or (steps % _ASK_EVERY == 0 and enough()):
                 return Answer.UNKNOWN
             steps += 1
             waits = behind[number] & ~done  # for an equal one

@@ -10,7 +10,7 @@ from tests.support.disk.fake_filesystem import SimulatedFiles
 
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, PlacedConfiguration, SnapshotMeta
 from oarlock.storage.frame import Frame
-from oarlock.storage.wal import Recovered, Wal
+from oarlock.storage.wal import RecoveredLog, Wal
 
 DIRECTORY = Path("/wal")
 SMALL = 4096
@@ -41,7 +41,7 @@ def meta(index: int, term: int, digest: str = "0" * 64, size_bytes: int = 0) -> 
     return SnapshotMeta(index, term, index * 10, placed, 1, size_bytes, digest)
 
 
-def open_wal(disk: SimulatedFiles, segment_bytes: int = SMALL) -> tuple[Wal, Recovered]:
+def open_wal(disk: SimulatedFiles, segment_bytes: int = SMALL) -> tuple[Wal, RecoveredLog]:
     rng = random.Random(disk.rng.random())
     return Wal.open(DIRECTORY, disk, segment_bytes=segment_bytes, new_nonce=lambda: rng.randbytes(16))
 
@@ -66,5 +66,5 @@ def state_after(frames: Sequence[Frame]) -> tuple[HardState, SnapshotMeta | None
     return HardState(hard.term, hard.vote, commit), marker, tuple(log[index] for index in sorted(log))
 
 
-def state_of(recovered: Recovered) -> tuple[HardState, SnapshotMeta | None, tuple[Entry, ...]]:
+def state_of(recovered: RecoveredLog) -> tuple[HardState, SnapshotMeta | None, tuple[Entry, ...]]:
     return recovered.hard_state, recovered.marker, recovered.entries

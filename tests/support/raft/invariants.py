@@ -18,7 +18,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.log import size_of
 from oarlock.raft.progress import ProgressState
-from oarlock.raft.state import Role, State
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Entry, EntryKind, NodeId
 
 CONFIGURATION = int(EntryKind.CONFIGURATION)
@@ -37,7 +37,7 @@ def kept(before: list[Entry], entries: list[Entry]) -> int:
 
 def check_basic(core: Core, checked: Glimpse | None = None) -> None:
     """`checked`: has passed this check, so the order among its entries is known."""
-    state: State = core._state
+    state: RaftState = core._state
     log = state.log
     start = log.start_index
     _require(start <= state.handed_out <= state.commit <= log.last_index, "start <= handed out <= commit <= last", core)
@@ -76,7 +76,7 @@ def _check_log(core: Core, whole: list[Entry], known: int) -> None:
         _require(core.placed.index <= log.start_index, "else one from before it", core)
 
 
-def _check_role(core: Core, state: State) -> None:
+def _check_role(core: Core, state: RaftState) -> None:
     match core.role:
         case Role.FOLLOWER:
             _require(core.leader != core.node_id, "a follower does not follow itself", core)

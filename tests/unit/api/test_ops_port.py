@@ -15,7 +15,7 @@ from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember, run
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.limits import Limits
 from oarlock.runtime.metrics import FAST_SECONDS, Histogram
-from oarlock.runtime.snapshots.snapshotter import MOST_READERS
+from oarlock.runtime.snapshots.snapshotter import MAX_READERS
 
 NAMES = {
     "oarlock_raft_term": "gauge",
@@ -177,17 +177,17 @@ async def test_who_takes_a_snapshot_too_slowly_is_cut_off(tmp_path: Path) -> Non
                 await asyncio.shield(nothing)
 
         async with asyncio.timeout(PATIENCE_SECONDS):
-            slow = [asyncio.create_task(app(scope, receive, send)) for _ in range(MOST_READERS)]
-            while len(taken) < 2 * MOST_READERS:  # noqa: ASYNC110
+            slow = [asyncio.create_task(app(scope, receive, send)) for _ in range(MAX_READERS)]
+            while len(taken) < 2 * MAX_READERS:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
             refused = await member.client.get("/v1/snapshot")
             assert (refused.status_code, refused.json()["code"]) == (429, "overloaded")
             assert refused.headers["retry-after"] == "1"
             assert (await member.client.head("/v1/snapshot")).status_code == 200  # copies nothing
             _, values = await scrape(member)
-            assert values["oarlock_snapshot_readers"] == MOST_READERS
+            assert values["oarlock_snapshot_readers"] == MAX_READERS
             await asyncio.gather(*slow)
-        assert Counter(taken) == {"http.response.start": MOST_READERS, "http.response.body": MOST_READERS}
+        assert Counter(taken) == {"http.response.start": MAX_READERS, "http.response.body": MAX_READERS}
         assert (await member.client.get("/v1/snapshot")).status_code == 200
 
 

@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 from oarlock import __version__
 from oarlock.api.server import bind
 from oarlock.cli.app import make
-from oarlock.cli.commands.serve import STOP_SECONDS, Address
+from oarlock.cli.commands.serve import STOP_SECONDS, ListenAddress
 from oarlock.cli.inputs import ip_argument
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.tls import Mode
@@ -224,7 +224,7 @@ def test_unknown_outcome_is_in_the_json_too(monkeypatch: pytest.MonkeyPatch) -> 
     ],
 )
 def test_addresses(text: str, host: str, port: int, url: str) -> None:
-    address = Address.parse(text, "--listen-client")
+    address = ListenAddress.parse(text, "--listen-client")
     assert (address.host, address.port, address.url(Mode.PERMISSIVE)) == (host, port, url)
     assert address.url(Mode.REQUIRED) == url.replace("http", "https")
 
@@ -238,11 +238,11 @@ def test_an_advertised_ip_that_peers_would_reject_is_a_usage_error(address: str)
 def test_wildcard_is_advertised_by_the_hosts_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: "box")
     for text in (":2379", "*:2379", "0.0.0.0:2379", "[::]:2379"):
-        assert Address.parse(text, "--listen-client").url(Mode.OFF) == "http://box:2379"
+        assert ListenAddress.parse(text, "--listen-client").url(Mode.OFF) == "http://box:2379"
 
 
 def test_port_alone_listens_on_every_address() -> None:
-    address = Address.parse(":0", "--listen-client")
+    address = ListenAddress.parse(":0", "--listen-client")
     with bind(address.host, address.port) as listener:
         port = listener.getsockname()[1]
         for host in ("127.0.0.1", "::1") if socket.has_dualstack_ipv6() else ("127.0.0.1",):

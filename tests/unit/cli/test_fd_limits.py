@@ -6,18 +6,18 @@ import resource
 
 import pytest
 
-from oarlock.cli.process.fd_limits import LEAST_FILES, OWN_FILES, USUAL_FILES, raise_limit, share
+from oarlock.cli.process.fd_limits import LEAST_FILES, OWN_FILES, USUAL_FILES, divide_descriptors, raise_limit
 
 
 def test_nobody_gets_less_than_asked_for_where_there_are_enough_files() -> None:
-    ports = share(USUAL_FILES, 4096)
+    ports = divide_descriptors(USUAL_FILES, 4096)
     assert (ports.client, ports.peer, ports.ops) == (4096, 4096, 4096)
 
 
 @pytest.mark.parametrize("files", [LEAST_FILES, 256, 1024, 4096, 20_000, 65_536])
 @pytest.mark.parametrize("wanted", [16, 300, 4096, 1_000_000])
 def test_all_ports_together_leave_the_member_its_own_files(files: int, wanted: int) -> None:
-    ports = share(files, wanted)
+    ports = divide_descriptors(files, wanted)
     assert ports.client + ports.peer + ports.ops + OWN_FILES <= files
     assert 16 <= ports.client <= wanted
     assert ports.peer >= 48, "the streams of eight peers, and whoever helps a member in need"
@@ -26,7 +26,7 @@ def test_all_ports_together_leave_the_member_its_own_files(files: int, wanted: i
 
 def test_too_few_files_are_told_with_both_numbers() -> None:
     with pytest.raises(ValueError, match=rf"{LEAST_FILES - 1} files.* needs {LEAST_FILES}"):
-        share(LEAST_FILES - 1, 4096)
+        divide_descriptors(LEAST_FILES - 1, 4096)
 
 
 @pytest.mark.parametrize(

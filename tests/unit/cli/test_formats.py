@@ -15,7 +15,7 @@ from oarlock.cli.connections import split_endpoints
 from oarlock.cli.formats import json_text, number, table, text_field, words
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.redaction import redacted, redacted_usage
-from oarlock.wire.token import draw_client_token
+from oarlock.wire.token import generate_client_token
 
 ESCAPE = re.compile(r"\\(?:[\\ntr]|x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8})")
 TEXTS = st.lists(st.sampled_from([*"\\ntx41 '\"\n\t\x1b\x85\u2028é", "base64:", "[b]"])).map("".join) | st.text()
@@ -73,7 +73,7 @@ def test_table_neither_wraps_nor_shortens_nor_interprets() -> None:
 
 
 def test_messages_lose_tokens_and_passwords() -> None:
-    token = draw_client_token("web")
+    token = generate_client_token("web")
     assert redacted(f"there is no token '{token}'") == "there is no token 'web.***'"
     assert redacted("http://ann:p@ss@host:1/a cannot be reached") == "http://***@host:1/a cannot be reached"
     assert redacted_usage("extra argument (0123456789abcdef0123456789abcdef)") == "extra argument (***)"

@@ -14,7 +14,7 @@ from oarlock.admin.client import AdminClient
 from oarlock.cli.commands import cluster_recover
 from oarlock.errors import CallError
 from oarlock.wire.admin import FreezeRequest, RecoverRequest, UnfreezeRequest
-from oarlock.wire.recovery_steps import Call, Refusal
+from oarlock.wire.recovery_steps import AdminCall, AdminFailure
 
 BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": RecoverRequest}
 
@@ -29,8 +29,8 @@ def admin_of(models: dict[str, Model], *, old: str = "") -> AdminClient:
             raise httpx.ConnectError("connection refused")
         if model.name == old:
             return httpx.Response(404, json={"code": "no_such_route", "detail": "?", "outcome": "not_applied"})
-        said = model.serve(Call(url, request.url.path, BODIES[what](**json.loads(request.content)), None))
-        if isinstance(said, Refusal):
+        said = model.serve(AdminCall(url, request.url.path, BODIES[what](**json.loads(request.content)), None))
+        if isinstance(said, AdminFailure):
             return httpx.Response(409, json={"code": said.code, "detail": said.why, "outcome": "not_applied"})
         return httpx.Response(204) if said is None else httpx.Response(200, text=said.model_dump_json())
 

@@ -11,7 +11,7 @@ import httpx
 import pytest
 from tests.unit.test_tls import listening
 
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client.diagnostics import connect_failed
 from oarlock.errors import CallError
 from oarlock.tls import Mode, trusting
@@ -31,7 +31,7 @@ def failure(port: int, context: ssl.SSLContext) -> CallError:
 async def test_the_ca_file_is_not_blamed_for_dates_or_names(
     tmp_path: Path, host: str, days: float, remedy: str
 ) -> None:
-    files = Authority(tmp_path, datetime.datetime.now(datetime.UTC)).issue("m1", [host], days)
+    files = DevCa(tmp_path, datetime.datetime.now(datetime.UTC)).issue("m1", [host], days)
     async with listening(files, Mode.REQUIRED) as (port, _):
         error = await asyncio.to_thread(failure, port, trusting(files.authority))
     assert remedy in str(error)

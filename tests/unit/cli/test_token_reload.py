@@ -9,16 +9,16 @@ import pytest
 from tests.support.transport_harness import until
 
 from oarlock.cli.process import token_reload
-from oarlock.cli.process.token_reload import follow, read_tokens
-from oarlock.peers.tokens import Tokens
+from oarlock.cli.process.token_reload import read_tokens, reload_tokens
+from oarlock.peers.tokens import ClusterTokens
 
 
 async def test_a_token_is_replaced_without_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(token_reload, "EVERY_SECONDS", 0.001)
     sent, accepted = tmp_path / "token", tmp_path / "accepted"
     sent.write_text("old\n")
-    tokens = Tokens(*read_tokens(sent, [accepted]))
-    following = asyncio.create_task(follow(tokens, sent, [accepted]))
+    tokens = ClusterTokens(*read_tokens(sent, [accepted]))
+    following = asyncio.create_task(reload_tokens(tokens, sent, [accepted]))
     accepted.write_bytes(b"\xef\xbb\xbfnew\r\n")
     await until(lambda: tokens.known == ("old", "new"), "the files are read")
     sent.write_text("new")

@@ -14,10 +14,10 @@ import pytest
 
 from oarlock.client import Client, Error
 from oarlock.client.calls import Calls
-from oarlock.client.lease_lifecycle import Claim, LockClaim
-from oarlock.client.retries import Reply, Request
-from oarlock.client.txn_buffer import Draft
-from oarlock.client.watches import Watch
+from oarlock.client.lease_lifecycle import LeaseLifecycle, LockLifecycle
+from oarlock.client.retries import AttemptResult, AttemptStep
+from oarlock.client.txn_buffer import TxnBuffer
+from oarlock.client.watches import WatchState
 from oarlock.machine.idempotency import uuid7_ms
 
 URLS = [f"http://m{number}" for number in range(1, 6)]
@@ -38,14 +38,14 @@ class World:
             except StopIteration as done:
                 return done.value
             attempts, call = attempts if step.call is call else [], step.call
-            if isinstance(step, Request):
+            if isinstance(step, AttemptStep):
                 self.requests.append((self.now, step))
                 delay, result = respond(step)
                 if self.now + delay > step.deadline:
                     delay, result = max(0, step.deadline - self.now), httpx.ReadTimeout("timed out")
                 elif isinstance(result, httpx.Response):
                     result.request = httpx.Request(step.method, step.url)
-                attempts.append((self.now + delay, self.now, Reply(step, result)))
+                attempts.append((self.now + delay, self.now, AttemptResult(step, result)))
                 attempts.sort(key=lambda attempt: attempt[0])
             if attempts and attempts[0][0] <= self.now + step.seconds:
                 self.now, self.last_sent_at, reply = attempts.pop(0)
@@ -134,7 +134,7 @@ def test_many_waiters_of_one_client_poll_less_often(world):
     calls, responses = Calls(URLS, 10), iter([ok(ENTRY, 202), ok(ENTRY, 201), ok()])
     calls.waiters.update(range(249))
     world.run(
-        LockClaim(calls, 10, "locks", "job", {}, None).acquire(),
+        LockLifecycle(calls, 10, "locks", "job", {}, None).acquire(),
         lambda request: (int("locks" in request.url), next(responses)),
     )
     assert [request.headers.get("oarlock-heartbeat") for _, request in world.requests] == ["1", "10", None]
@@ -147,7 +147,7 @@ def test_a_claim_never_outlives_the_ttl_counted_from_its_last_acknowledged_reque
     """A member may renew the lease as soon as a request is sent, however late its response arrives."""
     rng = random.Random(seed)
     ttl, calls = rng.choice([1, 3, 10]), Calls(URLS[:3], 60)
-    claim = Claim(calls, ttl) if kind == "lease" else LockClaim(calls, ttl, "locks", "job", {}, None)
+    claim = LeaseLifecycle(calls, ttl) if kind == "lease" else LockLifecycle(calls, ttl, "locks", "job", {}, None)
 
     def respond(request):
         return SILENT if rng.random() < 0.2 else (rng.uniform(0, 0.35) * ttl, ok(ENTRY, 201))
@@ -168,7 +168,7 @@ def test_a_claim_never_outlives_the_ttl_counted_from_its_last_acknowledged_reque
 
 def test_a_waiter_resumes_its_entry_and_starts_again_if_the_entry_is_lost(world):
     responses = iter([ok(ENTRY, 202), problem(409, "place_lost", "unknown"), ok({**ENTRY, "token": 9}, 201), ok()])
-    claim = LockClaim(Calls(URLS, 10), 10, "locks", "job", {}, 30)
+    claim = LockLifecycle(Calls(URLS, 10), 10, "locks", "job", {}, 30)
     world.run(claim.acquire(), lambda request: (int("locks" in request.url), next(responses)))
     first, resumed, again, _ = [request for _, request in world.requests]
     assert [one.headers.get("oarlock-queue-entry") for one in (first, resumed, again)] == [None, "7;abc", None]
@@ -180,7 +180,7 @@ def test_a_waiter_resumes_its_entry_and_starts_again_if_the_entry_is_lost(world)
 @pytest.mark.parametrize("kind", ["lease", "lock"])
 def test_a_claim_that_was_held_for_a_day_is_released_with_one_fresh_idempotency_key(world, kind):
     calls = Calls(URLS, 10)
-    claim = Claim(calls, 10**6) if kind == "lease" else LockClaim(calls, 10**6, "locks", "job", {}, None)
+    claim = LeaseLifecycle(calls, 10**6) if kind == "lease" else LockLifecycle(calls, 10**6, "locks", "job", {}, None)
     world.run(claim.acquire(), lambda request: (0.01, ok(ENTRY, 201)))
     world.now, world.requests = 87_400.0, []
     world.run(claim.release(), lambda request: SILENT)
@@ -190,7 +190,7 @@ def test_a_claim_that_was_held_for_a_day_is_released_with_one_fresh_idempotency_
 
 
 def test_a_failing_renewal_logs_its_cause_once(world, caplog):
-    claim = Claim(Calls(URLS, 10), 10)
+    claim = LeaseLifecycle(Calls(URLS, 10), 10)
     world.run(claim.acquire(), lambda request: (0.01, ok(ENTRY, 201)))
     for _ in range(3):
         assert world.run(claim.renew(), lambda request: (0.01, problem(401, "unauthenticated")))
@@ -198,14 +198,14 @@ def test_a_failing_renewal_logs_its_cause_once(world, caplog):
 
 
 def test_a_wrong_clock_is_reported_instead_of_being_retried_forever(world):
-    claim = LockClaim(Calls(URLS, 10), 10, "locks", "job", {}, None)
+    claim = LockLifecycle(Calls(URLS, 10), 10, "locks", "job", {}, None)
     with pytest.raises(Error, match="idempotency_expired"):
         world.run(claim.acquire(), lambda request: (0.01, problem(409, "idempotency_expired", "unknown")))
     assert len(world.requests) == 1
 
 
 def test_nothing_is_released_if_no_request_left_the_host(world):
-    claim = LockClaim(Calls(URLS, 10), 10, "locks", "job", {}, None)
+    claim = LockLifecycle(Calls(URLS, 10), 10, "locks", "job", {}, None)
     with pytest.raises(Error, match="refused"):
         world.run(claim.acquire(), lambda request: REFUSED)
     assert not claim.needs_release
@@ -219,7 +219,7 @@ def stream_of(*sizes):
 @pytest.mark.parametrize("seed", range(10))
 def test_a_watch_reads_a_stream_that_is_cut_anywhere(seed):
     rng, data = random.Random(seed), stream_of(3, 0, 50, 1)
-    watch, changes = Watch(Calls(URLS, 10), None, "", None, False, False), []
+    watch, changes = WatchState(Calls(URLS, 10), None, "", None, False, False), []
     cuts = [0, *sorted(rng.sample(range(len(data)), 40)), len(data)]
     for start, end in zip(cuts, cuts[1:], strict=False):  # noqa: RUF007
         changes += watch.take(data[start:end])
@@ -229,7 +229,7 @@ def test_a_watch_reads_a_stream_that_is_cut_anywhere(seed):
 
 def test_a_watch_does_not_copy_an_incomplete_message_for_each_piece():
     """Allocations stand in for time. A growing buffer is reallocated only a logarithmic number of times."""
-    watch, piece, allocated = Watch(Calls(URLS, 10), None, "", None, False, False), b"x" * 10_000, 0
+    watch, piece, allocated = WatchState(Calls(URLS, 10), None, "", None, False, False), b"x" * 10_000, 0
     tracemalloc.start()
     try:
         for _ in range(500):
@@ -268,7 +268,7 @@ def test_urls_may_be_given_as_arguments_lists_or_with_commas():
 
 
 def test_numbers_and_bytes_are_sent_unchanged_or_rejected():
-    calls, draft = Calls(URLS, 10), Draft()
+    calls, draft = Calls(URLS, 10), TxnBuffer()
     assert next(calls.put("k", "v", "", 12345678.5, None, None)).url.endswith("ttl_seconds=12345678.5")
     assert (
         next(calls.do("add", {"amount": 2**63 + 1, "note": None})).content

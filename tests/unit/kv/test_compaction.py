@@ -25,8 +25,8 @@ from oarlock.kv import (
 )
 from oarlock.kv.commands import Compact, decode_operation
 from oarlock.kv.machine import scan_digest
-from oarlock.kv.metadata import KEYS, REVISIONS, TRAIL, read_head
-from oarlock.machine import Environment, OutOfSpace, Status
+from oarlock.kv.metadata import KEYS, REVISIONS, TRAIL, read_metadata
+from oarlock.machine import Environment, StateOutOfSpace, Status
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def test_a_floor_never_goes_back(kv: Driver) -> None:
     assert kv.command(encode_compact(4)).status == Status.COMPACTED
     assert kv.command(encode_compact(11)).status == Status.FUTURE
     with kv.environment.reader() as trees:
-        assert read_head(trees).floor == 5
+        assert read_metadata(trees).floor == 5
 
 
 def test_the_example_in_the_sweeps_docstring(kv: Driver) -> None:
@@ -120,7 +120,7 @@ def test_sweeping_changes_nothing_that_can_be_read(kv: Driver) -> None:
     assert kv.environment.state_hash == hash_before
     with kv.environment.reader() as trees:
         live = {i.key for i in list_page(trees).items}
-        assert scan_digest(trees) == read_head(trees).digest
+        assert scan_digest(trees) == read_metadata(trees).digest
     kv.command(encode_compact(kv.environment.revision))
     kv.maintain()
     assert sizes(kv.environment) == (len(live), len(live))  # nothing is left but what is current
@@ -161,7 +161,7 @@ def test_maintenance_on_a_full_disk_is_put_off(kv: Driver, monkeypatch: pytest.M
 
     with monkeypatch.context() as patch:
         patch.setattr(compaction, "sweep", full)
-        with pytest.raises(OutOfSpace):
+        with pytest.raises(StateOutOfSpace):
             kv.environment.maintain(1.0, never)
     kv.maintain()
     assert sizes(kv.environment) == (1, 1)

@@ -10,7 +10,7 @@ from tests.support.state_machine_driver import Driver, TickingClock
 
 from oarlock.kv import KvMachine, encode_delete, encode_put
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target, Txn, encode, numbers_of
-from oarlock.kv.leases import Leases, list_leases
+from oarlock.kv.leases import LeaseTable, list_leases
 from oarlock.kv.session import PART, PART_BYTES, KvSession
 
 KEYS = 3 * PART + 1
@@ -64,13 +64,13 @@ def test_one_key_anywhere_in_a_large_prefix_decides_a_comparison(driver: Driver,
 
 def test_the_leases_of_a_deleted_prefix_end_in_slices(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     driver.commands(*[encode(Txn((), (PutKey(b"p/%d" % lease, b"", lease, 1000),))) for lease in range(1, KEYS + 1)])
-    ended, end = [0], Leases.end
+    ended, end = [0], LeaseTable.end
 
-    def counted(leases: Leases, lease: int) -> None:
+    def counted(leases: LeaseTable, lease: int) -> None:
         ended[-1] += 1
         end(leases, lease)
 
-    monkeypatch.setattr(Leases, "end", counted)
+    monkeypatch.setattr(LeaseTable, "end", counted)
     job = driver.environment.begin([driver.batch(encode(Txn((), (DeleteKeys(b"p/", prefix=True),))))])
     while not job.run(0.5, TickingClock()):
         ended.append(0)

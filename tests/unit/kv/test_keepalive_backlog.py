@@ -47,20 +47,20 @@ class Heavy:
 
     async def commit(self, command: Command) -> None:
         """Commits a command behind HEAVY, in an entry of its own."""
-        core = self._node.working().core
+        core = self._node.active_driver().core
         before = core.last_index
-        self._node.commanded(command, grows=False).cancel()
+        self._node.propose_command(command, grows=False).cancel()
         await until(self._node, lambda: core.commit_index > before)
 
     async def elect_again(self) -> None:
-        driver = self._node.working()
+        driver = self._node.active_driver()
         core, term = driver.core, driver.core.term
         become_follower(core._state, term, NOBODY)
         driver.wake()
         await until(self._node, lambda: core.term > term and core.noop_committed)
 
     async def assert_waits(self, asked: asyncio.Future[Result]) -> None:
-        keeping, core = self._node.working()._keeping, self._node.working().core
+        keeping, core = self._node.active_driver()._keeping, self._node.active_driver().core
         await until(self._node, lambda: asked.done() or (keeping.held and keeping._shown == core.commit_index))
         assert not asked.done()
 
@@ -129,7 +129,7 @@ async def test_a_keepalive_waits_for_a_permission_change_of_an_earlier_term(
 async def test_waiting_reads_and_writes_do_not_crowd_out_keepalives(member: RunningMember, heavy: Heavy) -> None:
     node, lease = member.node, await grant(member)
     await heavy.start()
-    replica = node.working().replica
+    replica = node.active_driver().replica
     replica._reads._most = 0
     replica.writes.in_flight_bytes = replica.limits.in_flight_bytes
     for rejected in (node.read(), node.propose(encode_put(b"k", b""))):

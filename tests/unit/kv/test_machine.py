@@ -21,7 +21,7 @@ from oarlock.kv import (
     result_number,
 )
 from oarlock.kv.machine import scan_digest
-from oarlock.kv.metadata import read_head
+from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Result, Status
 
 
@@ -30,7 +30,7 @@ def kv(tmp_path: Path) -> Iterator[Driver]:
     driver = Driver(tmp_path / "state.mdb", KvMachine())
     yield driver
     with driver.environment.reader() as trees:  # in every test: the incremental digest is that of the content
-        assert scan_digest(trees) == read_head(trees).digest
+        assert scan_digest(trees) == read_metadata(trees).digest
     driver.close()
 
 
@@ -94,13 +94,13 @@ def test_delete(kv: Driver) -> None:
 def test_what_fails_takes_no_revision_and_leaves_no_trace(kv: Driver) -> None:
     kv.command(encode_put(b"a", b"1"))
     with kv.environment.reader() as trees:
-        before = read_head(trees)
+        before = read_metadata(trees)
     kv.time_ms += 60_000
     kv.commands(
         encode_put(b"a", b"2", if_none_match=True), encode_put(b"b", b"", if_match=1), encode_delete(b"b"), b"?"
     )
     with kv.environment.reader() as trees:
-        assert read_head(trees) == before
+        assert read_metadata(trees) == before
 
 
 @pytest.mark.parametrize(

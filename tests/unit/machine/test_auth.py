@@ -128,7 +128,7 @@ def test_a_replacement_begins_its_time_anew(kv: Driver) -> None:
 
 
 def test_there_is_a_bound_and_expired_ones_make_room(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.machine.auth.MOST_TOKENS", 50)
+    monkeypatch.setattr("oarlock.machine.auth.MAX_TOKENS", 50)
     made = [IssueToken(f"t{n}", bytes(32), Permissions(), 1000 if n else 0) for n in range(50)]
     results = kv.commands(*[Command(encode_change(one), by=MEMBER, of_access=True) for one in made])
     assert {result.status for result in results} == {Status.CREATED}

@@ -15,9 +15,19 @@ from tests.support.counter_machine import CounterMachine
 from tests.support.state_machine_driver import Driver, apply, never
 
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get, list_page
-from oarlock.machine import Applied, ApplyJob, Command, Content, Environment, OutOfSpace, Status, WrongState, state
+from oarlock.machine import (
+    Applied,
+    ApplyJob,
+    Command,
+    Environment,
+    StateContent,
+    StateOutOfSpace,
+    Status,
+    WrongState,
+    state,
+)
 from oarlock.machine import environment as environment_module
-from oarlock.machine.protocol import Head
+from oarlock.machine.protocol import StateSummary
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
 
 A = Member("a-0000000000000001", "http://a:2380", "http://a:2379")
@@ -145,7 +155,7 @@ def test_a_copy_says_what_it_covers_and_opens_as_the_state(kv: Driver, tmp_path:
     kv.commands(*[encode_put(b"k%04d" % n, b"v" * 100) for n in range(500)])
     copy = tmp_path / "copy.mdb"
     content = kv.environment.copy_to(copy)
-    assert content == Content(kv.environment.applied, PlacedConfiguration(1, 3, JOINT), 1)
+    assert content == StateContent(kv.environment.applied, PlacedConfiguration(1, 3, JOINT), 1)
     kv.command(encode_put(b"later", b""))
     restored = Environment.open(copy, KvMachine())
     assert restored.applied == content.applied
@@ -181,7 +191,7 @@ def test_snapshot_contains_sessions_and_leases(kv: Driver, tmp_path: Path) -> No
 def test_a_copy_is_made_while_writes_go_on(kv: Driver, tmp_path: Path) -> None:
     """Rule 25's exception: the copy's transaction is its own, and the copy is of one moment."""
     kv.commands(*[encode_put(b"k%04d" % n, b"0" * 2000) for n in range(1000)])
-    copies: list[Content] = []
+    copies: list[StateContent] = []
     thread = threading.Thread(target=lambda: copies.append(kv.environment.copy_to(tmp_path / "copy.mdb")))
     thread.start()
     hashes = {kv.environment.applied.index: kv.environment.state_hash}
@@ -202,13 +212,13 @@ def test_the_old_state_closes_when_the_copy_has_left(
     copied, go_on = threading.Event(), threading.Event()
     contents = environment_module.contents
 
-    def slow(path: Path) -> Content:
+    def slow(path: Path) -> StateContent:
         copied.set()
         assert go_on.wait(10)
         return contents(path)
 
     monkeypatch.setattr(environment_module, "contents", slow)
-    copies: list[Content] = []
+    copies: list[StateContent] = []
     thread = threading.Thread(target=lambda: copies.append(kv.environment.copy_to(tmp_path / "copy.mdb")))
     thread.start()
     assert copied.wait(10)
@@ -271,7 +281,7 @@ def test_enospc_is_not_permanent(kv: Driver) -> None:
     with disk_full(kv.path):
         for _ in range(3):
             job = kv.environment.begin([entry])
-            with pytest.raises(OutOfSpace):
+            with pytest.raises(StateOutOfSpace):
                 _run_and_commit(job)
             assert kv.environment.applied.index == 1
             assert kv.environment.state_hash == before
@@ -300,7 +310,7 @@ def test_a_full_map_is_like_a_full_disk(tmp_path: Path, monkeypatch: pytest.Monk
         put()
     before = here.environment.state_hash
     elsewhere.command(encode_put(b"large", b"v" * 1_000_000))
-    with pytest.raises(OutOfSpace, match="outgrown the addresses"):
+    with pytest.raises(StateOutOfSpace, match="outgrown the addresses"):
         here.apply(elsewhere.entries[-1:])
     assert here.environment.state_hash == before
     monkeypatch.undo()
@@ -315,7 +325,7 @@ def test_no_room_for_a_copy_leaves_no_copy(kv: Driver, tmp_path: Path) -> None:
     kv.commands(*[encode_put(b"k%d" % n, b"v" * 50_000) for n in range(20)])
     small = tmp_path / "small"
     small.write_bytes(bytes(65536))
-    with disk_full(small), pytest.raises(OutOfSpace):
+    with disk_full(small), pytest.raises(StateOutOfSpace):
         kv.environment.copy_to(tmp_path / "copy.mdb")
     assert not (tmp_path / "copy.mdb").exists()
     kv.environment.copy_to(tmp_path / "copy.mdb")
@@ -328,7 +338,7 @@ def test_no_room_for_a_new_state(tmp_path: Path, room: int) -> None:
     small = tmp_path / "small"
     small.write_bytes(bytes(room))
     lock = tmp_path / "state.mdb-lock"
-    with disk_full(small), pytest.raises(OutOfSpace):
+    with disk_full(small), pytest.raises(StateOutOfSpace):
         Environment.open(tmp_path / "state.mdb", KvMachine())
     assert (lock.stat().st_blocks > 0) == (room > 4096)
     Environment.open(tmp_path / "state.mdb", KvMachine()).close()
@@ -362,10 +372,10 @@ def test_state_hash_covers_all_that_is_replicated(tmp_path: Path) -> None:
 def test_state_hash_is_what_it_was_in_every_version() -> None:
     """Rules 26 and 34: during an upgrade members of two versions compare it. A field more in one of these structs
     changes it: whatever is to be covered anew counts only from a cluster version on that all members speak."""
-    position = state.Position(7, 2, 1000, 1, 3, bytes(range(16)))
+    position = state.StatePosition(7, 2, 1000, 1, 3, bytes(range(16)))
     placed = state.placed_digest(PlacedConfiguration(5, 2, JOINT))
     assert placed.hex() == "a72125597d88f5353eb8295af2f99dc1"
-    assert state.state_hash(position, placed, Head(9, bytes(16))) == "eac0af2d18e57a764b52169c74f66b92"
+    assert state.state_hash(position, placed, StateSummary(9, bytes(16))) == "eac0af2d18e57a764b52169c74f66b92"
 
 
 def test_state_hash_is_the_same_after_a_copy_and_after_maintenance(kv: Driver, tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from oarlock.machine import CannotRestore, Command, Result, Status, WrongState
 from oarlock.machine.auth import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.command import MEMBER
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.restore import A_SECOND, LEAP, Restored, restore
+from oarlock.machine.restore import A_SECOND, LEAP, RestoredState, restore
 from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
 from oarlock.testing import LocalMember
@@ -59,7 +59,7 @@ def saved(driver: Driver, name: str = "backup") -> Path:
     return path
 
 
-def restored(path: Path, now: float = NOW, *, prefix: bytes = b"", keep_tokens: bool = False) -> Restored:
+def restored(path: Path, now: float = NOW, *, prefix: bytes = b"", keep_tokens: bool = False) -> RestoredState:
     return restore(path, KvMachine(), NEW, wall_seconds=now, prefix=prefix, keep_tokens=keep_tokens)
 
 

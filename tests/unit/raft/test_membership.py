@@ -21,7 +21,7 @@ def change(solo: Solo, voters: str, learners: str = "", promote: str = "", if_co
     return solo.take()
 
 
-def refusal(solo: Solo, *args: str, **more: str) -> str:
+def rejection(solo: Solo, *args: str, **more: str) -> str:
     last = solo.core.last_index
     with pytest.raises(ConfigurationRefused) as caught:
         change(solo, *args, **more)
@@ -79,7 +79,7 @@ def test_conf_change_requires_commit_in_term() -> None:
     solo.step(PreVoteReply, "b", 2, True)
     solo.step(VoteReply, "b", 2, True)
     assert solo.core.role is Role.LEADER
-    assert refusal(solo, "ab") == "precondition_failed"
+    assert rejection(solo, "ab") == "precondition_failed"
     solo.accept("b")
     solo.beat("b")
     change(solo, "ab")
@@ -89,28 +89,28 @@ def test_second_conf_change_rejected() -> None:
     """M2, rule 12: while one is uncommitted, while one is joint, and by a new leader that finds one in its log."""
     solo = leading(quorum="bc")
     change(solo, "abc", "d")
-    assert refusal(solo, "abc", "de") == "precondition_failed"
+    assert rejection(solo, "abc", "de") == "precondition_failed"
     solo.accept("b")
     change(solo, "ab", "d")
-    assert refusal(solo, "abc", "d") == "precondition_failed"
+    assert rejection(solo, "abc", "d") == "precondition_failed"
     solo.accept("b")
     assert placed(solo) == "voters ab, learners d, tombstones c"
-    assert refusal(solo, "ab") == "precondition_failed", "the final one is not yet committed"
+    assert rejection(solo, "ab") == "precondition_failed", "the final one is not yet committed"
 
     joint = configuration("abd", outgoing="abc")
     found = Solo(entries=[change_entry(1, 1, configuration("abc", "d")), change_entry(2, 1, joint)])
     found.lead("b")
-    assert refusal(found, "abc") == "precondition_failed"
+    assert rejection(found, "abc") == "precondition_failed"
 
 
 def test_conf_change_cas() -> None:
     """M17, rule 12: on the term and index of the latest configuration; an index alone can name two entries."""
     solo = leading()
     for other in ("1", "2.1", "1.2", "x"):
-        assert refusal(solo, "ab", if_config=other) == "precondition_failed"
+        assert rejection(solo, "ab", if_config=other) == "precondition_failed"
     change(solo, "abc", "d", if_config="1.1")
     solo.accept("b")
-    assert refusal(solo, "ab", if_config="1.1") == "precondition_failed"
+    assert rejection(solo, "ab", if_config="1.1") == "precondition_failed"
     assert solo.core.placed.id == "2.3"
 
 
@@ -121,9 +121,9 @@ def test_only_a_leader_changes_members() -> None:
 
 def test_malformed_changes_are_refused() -> None:
     solo = leading(learners="d")
-    assert refusal(solo, "") == "bad_request"
-    assert refusal(solo, "aab") == "bad_request"
-    assert refusal(solo, "abc", "c") == "bad_request"
+    assert rejection(solo, "") == "bad_request"
+    assert rejection(solo, "aab") == "bad_request"
+    assert rejection(solo, "abc", "c") == "bad_request"
     with pytest.raises(ConfigurationRefused) as caught:
         solo.core.change_configuration((*members("abc"), type(member("a"))("d", "u", "u")), (), "1.1", solo.now)
     assert caught.value.code == "bad_request"
@@ -147,8 +147,8 @@ def test_address_change_is_one_simple_entry() -> None:
 def test_voter_that_is_not_caught_up_is_refused() -> None:
     """Rule 13: neither a stranger nor a learner that is behind what was committed one heartbeat ago."""
     solo = leading(learners="d")
-    assert refusal(solo, "abce") == "not_caught_up"
-    assert refusal(solo, "abcd") == "not_caught_up", "never heard of"
+    assert rejection(solo, "abce") == "not_caught_up"
+    assert rejection(solo, "abcd") == "not_caught_up", "never heard of"
     solo.accept("d")
     for _ in range(3):
         solo.core.propose(b"x", solo.now)
@@ -156,16 +156,16 @@ def test_voter_that_is_not_caught_up_is_refused() -> None:
         solo.accept("b")
     solo.beat("b", "d")
     solo.beat("b", "d")
-    assert refusal(solo, "abcd") == "not_caught_up"
+    assert rejection(solo, "abcd") == "not_caught_up"
     solo.accept("d", index=4)
-    assert refusal(solo, "abcd") == "not_caught_up"
+    assert rejection(solo, "abcd") == "not_caught_up"
     solo.accept("d", index=5)
     assert solo.core.is_caught_up(node_id("d"))
     solo.tick(0.3)
     solo.beat("b")
     for _ in range(8):
         solo.beat("b")
-    assert refusal(solo, "abcd") == "not_caught_up", "not heard of for an election timeout"
+    assert rejection(solo, "abcd") == "not_caught_up", "not heard of for an election timeout"
     solo.beat("b", "d")
     change(solo, "abcd")
     assert placed(solo) == "voters abcd, outgoing abc"
@@ -190,11 +190,11 @@ def test_add_voter_refused_without_healthy_quorum() -> None:
     solo.beat("b", "c", "d", "e")
     for _ in range(11):
         solo.beat("b", "d")
-    assert refusal(solo, "abcd") == "not_caught_up"
+    assert rejection(solo, "abcd") == "not_caught_up"
     solo = leading("abc", "de", quorum="b")
     solo.accept("d", "e")
     solo.beat("b", "d", "e")
-    assert refusal(solo, "ac") == "would_lose_quorum"
+    assert rejection(solo, "ac") == "would_lose_quorum"
     change(solo, "abde")
 
 
@@ -223,14 +223,14 @@ def test_reused_id_rejected() -> None:
     change(solo, "abc")
     assert placed(solo) == "voters abc, tombstones d"
     solo.accept("b")
-    assert refusal(solo, "abc", "d") == "tombstoned"
-    assert refusal(solo, "abcd") == "tombstoned"
+    assert rejection(solo, "abc", "d") == "tombstoned"
+    assert rejection(solo, "abcd") == "tombstoned"
     solo.beat("b")
     change(solo, "ab")
     solo.accept("b")
     solo.accept("b")
     assert placed(solo) == "voters ab, tombstones dc"
-    assert refusal(solo, "ab", "c") == "tombstoned"
+    assert rejection(solo, "ab", "c") == "tombstoned"
 
 
 def at(address: str, *names: str, promote: bool = False) -> tuple[Member, ...]:

@@ -167,8 +167,8 @@ def test_failed_fetch_is_told_and_offered_again() -> None:
     meta = snapshot_meta(5, 1, ABC)
     solo.step(SnapshotOffer, "b", 1, meta)
     solo.core.refuse_snapshot(meta, solo.now)
-    (refusal,) = only(solo.take(), SnapshotRefusal)
-    assert (refusal.to, refusal.index) == (node_id("b"), 5)
+    (rejection,) = only(solo.take(), SnapshotRefusal)
+    assert (rejection.to, rejection.index) == (node_id("b"), 5)
     solo.step(SnapshotOffer, "b", 1, meta)
     assert fetches(solo) == [meta, meta]
 
@@ -269,8 +269,8 @@ def test_refused_snapshot_is_doubted_and_its_successor_offered_at_once() -> None
     solo = leader_with_compacted_log()
     solo.step(AppendReply, "c", 2, False, 1, 0, 0)
     offered = solo.core.snapshot
-    refusal = SnapshotRefusal(node_id("c"), node_id("a"), 2, 6)
-    solo.core.step(refusal, solo.now)
+    rejection = SnapshotRefusal(node_id("c"), node_id("a"), 2, 6)
+    solo.core.step(rejection, solo.now)
     assert solo.core.has_ready()
     assert solo.core.ready(solo.now).doubted == offered
     assert solo.core.ready(solo.now).doubted is None

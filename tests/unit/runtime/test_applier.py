@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from oarlock.machine.errors import OutOfSpace, UnknownEntry
+from oarlock.machine.errors import StateOutOfSpace, UnknownEntry
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime import applier
@@ -75,7 +75,7 @@ class Job:
         self.environment.ran += 1
         self.environment.budgets.append(budget)
         if self.environment.full:
-            raise OutOfSpace("full")
+            raise StateOutOfSpace("full")
         if self.known == 0:
             raise UnknownEntry(self.entries[0], "a kind from the future")
         self.slices -= 1
@@ -267,17 +267,17 @@ async def test_readers_never_find_a_closed_environment() -> None:
     assert bench.applied == [11]
 
 
-@pytest.mark.parametrize("refusal", [OutOfSpace("full"), OSError(errno.EMFILE, "too many open files")], ids=repr)
-async def test_a_swap_waits_for_room(monkeypatch: pytest.MonkeyPatch, refusal: Exception) -> None:
+@pytest.mark.parametrize("rejection", [StateOutOfSpace("full"), OSError(errno.EMFILE, "too many open files")], ids=repr)
+async def test_a_swap_waits_for_room(monkeypatch: pytest.MonkeyPatch, rejection: Exception) -> None:
     """Rule 5: no room for the copy of an installed snapshot, or no file to open it, ends nothing."""
     monkeypatch.setattr(applier, "NO_SPACE_SECONDS", 0.0)
     bench = Bench()
-    bench.swap_refused = refusal
+    bench.swap_refused = rejection
     bench.applier.add_swap(meta(10))
     bench.applier.marker_durable()
     bench.applier.run()
     await bench.drain()
-    assert bench.applier.out_of_space == str(refusal)
+    assert bench.applier.out_of_space == str(rejection)
     assert not bench.failures
     bench.swap_refused = None
     await bench.drain()
@@ -288,7 +288,7 @@ async def test_a_swap_waits_for_room(monkeypatch: pytest.MonkeyPatch, refusal: E
 async def test_a_stop_during_a_swap_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "NO_SPACE_SECONDS", 0.0)
     bench = Bench()
-    bench.swap_refused = OutOfSpace("full")
+    bench.swap_refused = StateOutOfSpace("full")
     bench.applier.add_swap(meta(10))
     bench.applier.marker_durable()
     bench.applier.run()

@@ -14,10 +14,10 @@ from tests.unit.storage.test_compressed import compress
 
 from oarlock.machine.command import Batch, Command, encode_batch
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import OutOfSpace
+from oarlock.machine.errors import StateOutOfSpace
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery
-from oarlock.runtime.startup.crash_recovery import Recovered, copy_state, newest_state, next_state, recover
+from oarlock.runtime.startup.crash_recovery import StartupState, copy_state, newest_state, next_state, recover
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.errors import OutOfSpace as NoRoom
@@ -84,7 +84,7 @@ class Home:
         work.unlink()
         return meta
 
-    def restart(self, *, clean: bool = False) -> Recovered:
+    def restart(self, *, clean: bool = False) -> StartupState:
         """The next process."""
         if clean:
             assert self.directory is not None
@@ -101,7 +101,7 @@ def apply(path: Path, upto: tuple[Entry, ...]) -> None:
     environment.close()
 
 
-def figures(recovered: Recovered) -> tuple[bool, int, int, int]:
+def figures(recovered: StartupState) -> tuple[bool, int, int, int]:
     """(reused, applied index, first and last index of the log after it); the files are closed."""
     found = recovered.entries
     bounds = (found[0].index, found[-1].index) if found else (0, 0)
@@ -349,7 +349,7 @@ def test_a_full_disk_leaves_no_half_copy(tmp_path: Path, monkeypatch: pytest.Mon
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "copy_file_range", full, raising=False)
-        with pytest.raises(OutOfSpace):
+        with pytest.raises(StateOutOfSpace):
             copy_state(source, tmp_path / "state-2.mdb")
     assert [p.name for p in tmp_path.iterdir()] == ["source"]
     copy_state(source, tmp_path / "state-2.mdb")
@@ -370,7 +370,7 @@ def test_a_copy_where_the_kernel_cannot(
     source.write_bytes(content)
     calls = []
 
-    def refuses(src: int, dst: int, count: int) -> int:
+    def rejects(src: int, dst: int, count: int) -> int:
         calls.append(count)
         if before and len(calls) == 1:
             return os.write(dst, os.read(src, before))
@@ -378,7 +378,7 @@ def test_a_copy_where_the_kernel_cannot(
             return 0
         raise OSError(code, "not here")
 
-    monkeypatch.setattr(os, "copy_file_range", refuses, raising=False)
+    monkeypatch.setattr(os, "copy_file_range", rejects, raising=False)
     copy_state(source, tmp_path / "state-2.mdb")
     assert len(calls) == (2 if before else 1)
     assert (tmp_path / "state-2.mdb").read_bytes() == content

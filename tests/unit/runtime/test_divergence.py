@@ -17,9 +17,9 @@ from oarlock.runtime.replica.divergence import (
     RECENT_TOLD,
     STATES_TAKEN,
     WITNESS_SECONDS,
-    Finding,
-    Odd,
-    States,
+    DivergenceFinding,
+    Outlier,
+    StateHashes,
     compare,
     heard,
     job_length,
@@ -35,21 +35,21 @@ def configuration(voters: str, learners: str = "", outgoing: str = "") -> Config
     return Configuration(voters=members(voters), learners=members(learners), outgoing=members(outgoing))
 
 
-def states(*, since: int = 0, **at: str) -> States:
+def states(*, since: int = 0, **at: str) -> StateHashes:
     """`i5="x"`: the hash at index 5. `since`: the state that this member began with."""
-    made = States(since)
+    made = StateHashes(since)
     for name, state_hash in at.items():
         made.note(int(name[1:]), state_hash)
     return made
 
 
 def found(
-    own: States,
-    reports: dict[str, States],
+    own: StateHashes,
+    reports: dict[str, StateHashes],
     members: Configuration,
     present: str = "bcde",
     before: dict[str, int] | None = None,
-) -> Finding:
+) -> DivergenceFinding:
     return compare(A, own, reports, set(map(node_id, present)), members, before or {})
 
 
@@ -64,7 +64,7 @@ def test_jobs_end_at_checkpoints() -> None:
 
 def test_what_a_member_remembers_and_tells_is_bounded() -> None:
     """Rule 33."""
-    own = States()
+    own = StateHashes()
     assert own.told() == ()
     last = 500 * CHECKPOINT_ENTRIES
     for index in range(1, last + 8):
@@ -90,26 +90,30 @@ def test_what_a_peer_told_before_it_began_anew_is_forgotten() -> None:
 def test_equal_states_and_states_that_cannot_be_compared_say_nothing() -> None:
     own = states(i256="x", i300="y")
     three = configuration("abc")
-    assert found(own, {}, three) == Finding()
-    assert found(own, {B: states(i256="x", i300="y"), C: states(i256="x")}, three) == Finding()
-    assert found(own, {B: states(i299="z"), C: states(i512="z")}, three) == Finding()  # where the leader knows none
-    assert found(own, {D: states(i256="z")}, three) == Finding()  # of no member
+    assert found(own, {}, three) == DivergenceFinding()
+    assert found(own, {B: states(i256="x", i300="y"), C: states(i256="x")}, three) == DivergenceFinding()
+    assert (
+        found(own, {B: states(i299="z"), C: states(i512="z")}, three) == DivergenceFinding()
+    )  # where the leader knows none
+    assert found(own, {D: states(i256="z")}, three) == DivergenceFinding()  # of no member
 
 
 def test_the_odd_one_out_is_who_a_majority_contradicts() -> None:
     own, x, z = states(i256="x"), states(i256="x"), states(i256="z")
     three = configuration("abc")
-    assert found(own, {B: x, C: z}, three) == Finding({C: 256}, {C: Odd(256, "x")})
-    assert found(own, {B: z, C: z}, three) == Finding({B: 256, C: 256}, {A: Odd(256, "z")})  # the leader itself
-    assert found(own, {B: x, C: x, D: z}, configuration("abc", "d")).odd == {D: Odd(256, "x")}  # a learner
+    assert found(own, {B: x, C: z}, three) == DivergenceFinding({C: 256}, {C: Outlier(256, "x")})
+    assert found(own, {B: z, C: z}, three) == DivergenceFinding(
+        {B: 256, C: 256}, {A: Outlier(256, "z")}
+    )  # the leader itself
+    assert found(own, {B: x, C: x, D: z}, configuration("abc", "d")).odd == {D: Outlier(256, "x")}  # a learner
     five = configuration("abcde")
-    assert found(own, {B: x, C: x, D: z, E: states(i256="w")}, five).odd == {D: Odd(256, "x"), E: Odd(256, "x")}
+    assert found(own, {B: x, C: x, D: z, E: states(i256="w")}, five).odd == {D: Outlier(256, "x"), E: Outlier(256, "x")}
 
 
 def test_it_is_told_at_a_checkpoint_where_that_is_known() -> None:
     own, x = states(i256="x", i300="x"), states(i256="x", i300="x")
-    assert found(own, {B: x, C: states(i256="z", i300="z")}, configuration("abc")).odd == {C: Odd(256, "x")}
-    assert found(own, {B: x, C: states(i256="x", i300="z")}, configuration("abc")).odd == {C: Odd(300, "x")}
+    assert found(own, {B: x, C: states(i256="z", i300="z")}, configuration("abc")).odd == {C: Outlier(256, "x")}
+    assert found(own, {B: x, C: states(i256="x", i300="z")}, configuration("abc")).odd == {C: Outlier(300, "x")}
 
 
 def test_an_alarm_ends_when_the_last_states_known_are_alike() -> None:
@@ -143,7 +147,7 @@ def test_an_alarm_does_not_end_because_nothing_can_be_compared_any_more() -> Non
     ],
 )
 def test_without_a_majority_there_is_an_alarm_and_nobody_is_judged(
-    voters: str, learners: str, outgoing: str, reports: dict[str, States]
+    voters: str, learners: str, outgoing: str, reports: dict[str, StateHashes]
 ) -> None:
     finding = found(states(i256="x"), reports, configuration(voters, learners, outgoing))
     assert finding.differing
@@ -157,17 +161,17 @@ def test_a_copied_state_is_no_second_opinion(copied_from_leader: bool) -> None:
     wrong = states(since=500, i500="z", i512="z")  # it installed a snapshot at 500, and applied the log since
     if copied_from_leader:
         finding = found(states(i256="x", i512="z"), {B: states(i256="x", i512="y"), C: wrong}, three)
-        assert finding == Finding({B: 512}, {})
+        assert finding == DivergenceFinding({B: 512}, {})
     else:
         finding = found(states(i256="x", i512="y"), {B: states(i256="x", i512="z"), C: wrong}, three)
-        assert finding == Finding({B: 512, C: 512}, {})
+        assert finding == DivergenceFinding({B: 512, C: 512}, {})
 
 
 def test_who_was_of_one_mind_with_it_since_sees_it_go_astray() -> None:
     """The same after a snapshot that was right: it has a state of its own again once both have told the same."""
     copied = states(since=500, i500="x", i512="x", i768="x")
     own, astray = states(i512="x", i768="x"), states(i512="x", i768="z")
-    assert found(own, {B: copied, C: astray}, configuration("abc")).odd == {C: Odd(768, "x")}
+    assert found(own, {B: copied, C: astray}, configuration("abc")).odd == {C: Outlier(768, "x")}
     later = states(since=600, i600="x", i768="x")  # no index where it was alike: c may have been wrong before
     assert found(own, {B: later, C: astray}, configuration("abc")).odd == {}
     assert found(own, {B: later, C: astray}, configuration("abc")).differing == {C: 768}
@@ -176,7 +180,7 @@ def test_who_was_of_one_mind_with_it_since_sees_it_go_astray() -> None:
 def test_nobody_is_judged_by_those_who_may_be_gone() -> None:
     """Without the odd one those who judge it must be a quorum."""
     own, x, z = states(i256="x"), states(i256="x"), states(i256="z")
-    assert found(own, {B: x, C: z}, configuration("abc"), present="c") == Finding({C: 256}, {})
+    assert found(own, {B: x, C: z}, configuration("abc"), present="c") == DivergenceFinding({C: 256}, {})
     assert found(own, {B: x, C: z}, configuration("abc"), present="b").odd.keys() == {C}
 
 
@@ -231,7 +235,7 @@ def test_a_member_begins_anew_with_the_snapshot_that_it_installs() -> None:
     cluster.run(1.5)
     report = next(m for m in reversed(cluster.sent) if isinstance(m, Report) and m.sender == node_id(one))
     assert (report.since, report.states) == (meta.index, ((meta.index, "y"),))
-    assert cluster[leader].reports.finding == Finding()
+    assert cluster[leader].reports.finding == DivergenceFinding()
 
 
 def test_a_voter_that_is_long_silent_does_not_judge() -> None:
@@ -245,7 +249,7 @@ def test_a_voter_that_is_long_silent_does_not_judge() -> None:
 
     tell(silent, "x", now)
     tell(odd, "z", now + WITNESS_SECONDS + 1)
-    assert member.reports.finding == Finding({node_id(odd): index}, {})
+    assert member.reports.finding == DivergenceFinding({node_id(odd): index}, {})
     tell(silent, "x", now + WITNESS_SECONDS + 1)
     assert member.reports.finding.odd.keys() == {node_id(odd)}
 
@@ -273,7 +277,7 @@ def test_what_was_found_is_of_one_term_and_of_members() -> None:
     member.receive(report, cluster.now)
     assert member.reports.finding.differing.keys() == {node_id(one)}
     member.reports._found = (member.core.term - 1, member.reports._found[1])  # of when it led before
-    assert member.reports.finding == Finding()
+    assert member.reports.finding == DivergenceFinding()
 
 
 def test_only_the_leader_of_this_term_is_believed_and_only_about_what_was_had() -> None:
@@ -296,7 +300,7 @@ def test_a_report_of_an_older_member_says_nothing_of_states() -> None:
     cluster, leader, (one, _) = at_rest()
     note(cluster, leader, "x")
     cluster[leader].receive(Report(node_id(one), node_id(leader), False), cluster.now)
-    assert cluster[leader].reports.finding == Finding()
+    assert cluster[leader].reports.finding == DivergenceFinding()
 
 
 def test_members_know_whether_there_ever_was_an_alarm() -> None:
@@ -329,6 +333,6 @@ def test_who_is_told_nothing_knows_nothing() -> None:
     leading = cluster[leader]
     del leading.reports._tell_compared
     leading.receive(Report(node_id(one), node_id(leader), False, report.states, report.since), cluster.now)
-    assert not any(isinstance(m, Compared) for m in leading.answers.outbox), (
+    assert not any(isinstance(m, Compared) for m in leading.outputs.outbox), (
         "an older member does not know such a message"
     )

@@ -10,7 +10,7 @@ from oarlock.api.http.errors import to_problem
 from oarlock.raft.messages import ReadIndex, ReadIndexReply
 from oarlock.raft.state import Role
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.replica.types import Limits
+from oarlock.runtime.replica.types import ReplicaLimits
 
 
 def others(cluster: Cluster, name: str) -> str:
@@ -114,7 +114,7 @@ def test_pending_reads_failed_on_stepdown() -> None:
     if b"read" in cluster.readable:
         assert cluster.readable[b"read"] >= cluster.results[b"x"].revision
     else:
-        assert cluster.refusals[b"read"].code == "no_leader"
+        assert cluster.rejections[b"read"].code == "no_leader"
     assert not cluster[old]._reads
 
 
@@ -125,22 +125,22 @@ def test_a_read_without_a_leader_is_refused_in_time() -> None:
     cluster.until(lambda: cluster[leader].core.leader == "")
     cluster.read(leader, b"read")
     cluster.run(2.5)
-    assert not cluster.refusals
+    assert not cluster.rejections
     cluster.run(1.0)
-    assert (cluster.refusals[b"read"].code, cluster.refusals[b"read"].outcome) == ("no_leader", "not_applied")
+    assert (cluster.rejections[b"read"].code, cluster.rejections[b"read"].outcome) == ("no_leader", "not_applied")
     assert not cluster[leader]._reads
 
 
 def test_a_read_whose_leader_never_answers_is_refused_in_time() -> None:
     """F4, rule 33: heartbeats come in, nothing goes out. Such reads must not pile up until the bound refuses all."""
-    cluster = Cluster("abc", limits=Limits(undecided_seconds=5.0))
+    cluster = Cluster("abc", limits=ReplicaLimits(undecided_seconds=5.0))
     name = cluster.follower(cluster.elect())
     cluster.eat = lambda m: isinstance(m, ReadIndex)
     cluster.read(name, b"read")
     cluster.run(4.0)
-    assert not cluster.refusals
+    assert not cluster.rejections
     cluster.run(3.0)
-    assert cluster.refusals[b"read"].code == "no_leader"
+    assert cluster.rejections[b"read"].code == "no_leader"
     assert not cluster[name]._reads
 
 
@@ -150,14 +150,14 @@ def test_a_leader_that_refuses_a_read_is_not_asked_in_a_loop() -> None:
     leader = cluster.elect()
     name = cluster.follower(leader)
 
-    def refuse(message: object) -> bool:
+    def reject(message: object) -> bool:
         if isinstance(message, ReadIndex):
             no = ReadIndexReply(message.to, message.sender, message.term, message.context, -1)
             cluster[name].receive(no, cluster.now)
             return True
         return False
 
-    cluster.eat = refuse
+    cluster.eat = reject
     cluster.read(name, b"read")
     cluster.run(1.0)
     assert 2 <= sum(isinstance(m, ReadIndex) for m in cluster.sent) <= 10
@@ -183,18 +183,18 @@ def test_a_core_that_can_take_no_more_questions_makes_nobody_spin() -> None:
 
 def test_waiting_reads_are_bounded() -> None:
     """Rule 33."""
-    cluster = Cluster("abc", limits=Limits(waiting_reads=10))
+    cluster = Cluster("abc", limits=ReplicaLimits(waiting_reads=10))
     leader = cluster.elect()
     cluster.split(*"abc")
     for number in range(10):
         cluster.read(leader, b"%d" % number)
-    with pytest.raises(RequestError) as refusal:
+    with pytest.raises(RequestError) as rejection:
         cluster.read(leader, b"too many")
-    assert (refusal.value.code, to_problem(refusal.value).status) == ("overloaded", 429)
+    assert (rejection.value.code, to_problem(rejection.value).status) == ("overloaded", 429)
     assert cluster[leader].waiting_reads == 10
     cluster.heal()
     cluster.run(5.0)
-    assert len(cluster.readable) + len(cluster.refusals) == 10
+    assert len(cluster.readable) + len(cluster.rejections) == 10
     assert cluster[leader].waiting_reads == 0
     cluster.read(leader, b"room again")
 

@@ -16,15 +16,15 @@ from oarlock.raft.types import EntryKind
 from oarlock.runtime.errors import RequestError, leader_changed
 from oarlock.runtime.replica.divergence import WITNESS_SECONDS
 from oarlock.runtime.replica.forwarding import to_wire, unpack
-from oarlock.runtime.replica.reads import Asked
-from oarlock.runtime.replica.types import Limits
+from oarlock.runtime.replica.reads import PendingLeaderRequest
+from oarlock.runtime.replica.types import ReplicaLimits
 
-UNDECIDED = Limits().undecided_seconds
+UNDECIDED = ReplicaLimits().undecided_seconds
 
 
 def refused(cluster: Cluster, payload: bytes) -> tuple[str, str, int]:
-    refusal = cluster.refusals[payload]
-    return refusal.code, refusal.outcome, to_problem(refusal).status
+    rejection = cluster.rejections[payload]
+    return rejection.code, rejection.outcome, to_problem(rejection).status
 
 
 def lone_leader(cluster: Cluster) -> tuple[str, str]:
@@ -49,16 +49,16 @@ def test_overwritten_proposal_notified() -> None:
     index = cluster[old].core.last_index - 1
     new = cluster.elect(rest)
     cluster.until(lambda: not cluster.leads(old))
-    assert not cluster.refusals  # stepped down
+    assert not cluster.rejections  # stepped down
     cluster.site(old).apply_waits = True
     cluster.split("abc")
     assert cluster.until(lambda: cluster[old].core.term_at(index) == cluster[new].core.term, 3.0)
-    assert not cluster.refusals  # truncated
+    assert not cluster.rejections  # truncated
     cluster.heal()
     cluster.settle()
     assert refused(cluster, b"lost-1") == ("superseded", "not_applied", 503)
-    assert cluster.refusals[b"lost-1"].retryable
-    assert b"lost-2" not in cluster.refusals  # the log has not grown over its place yet
+    assert cluster.rejections[b"lost-1"].retryable
+    assert b"lost-2" not in cluster.rejections  # the log has not grown over its place yet
     cluster.submit(cluster.elect(), b"more")
     cluster.settle()
     assert refused(cluster, b"lost-2") == ("superseded", "not_applied", 503)
@@ -82,7 +82,7 @@ def test_truncation_alone_decides_nothing() -> None:
     )
     cluster._turns()
     assert member.core.term_at(index) == noop.term
-    assert not cluster.refusals
+    assert not cluster.rejections
     cluster.heal()
     cluster.settle()
     assert refused(cluster, b"lost-1")[:2] == ("superseded", "not_applied")
@@ -99,7 +99,7 @@ def test_a_proposal_that_survives_its_leader_is_answered_with_its_result() -> No
     cluster.split(old, "".join(n for n in "abc" if n != old))
     cluster.elect("".join(n for n in "abc" if n != old))
     assert not cluster.results
-    assert not cluster.refusals
+    assert not cluster.rejections
     cluster.heal()
     cluster.settle()
     assert cluster.results[b"survivor"].body == b"survivor"
@@ -109,7 +109,7 @@ def test_a_proposal_that_survives_its_leader_is_answered_with_its_result() -> No
 def test_timeout_reported_as_unknown() -> None:
     """X1, rule 8: what a former leader cannot decide for long is unknown, and its room is given back. Without that it
     would refuse everybody with 429 until the log of the others happens to grow over it."""
-    cluster = Cluster("abc", limits=Limits(in_flight_bytes=1000))
+    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
     old = cluster.elect()
     cluster.split(old, "".join(n for n in "abc" if n != old))
     for number in range(3):
@@ -121,7 +121,7 @@ def test_timeout_reported_as_unknown() -> None:
     cluster.heal()
     cluster.settle()
     cluster.run(UNDECIDED + 2.0)
-    outcomes = {p[:1]: refused(cluster, p)[:2] for p in cluster.refusals}
+    outcomes = {p[:1]: refused(cluster, p)[:2] for p in cluster.rejections}
     assert set(outcomes) == {b"0", b"1", b"2"}
     assert ("leadership_lost", "unknown") in outcomes.values()  # beyond the end of the others' log
     assert cluster[old].writes.in_flight_bytes == 0
@@ -134,7 +134,7 @@ def test_timeout_reported_as_unknown() -> None:
 def test_apply_lag_backpressure() -> None:
     """F3: while a leader's machine stands still, what is committed and not applied holds back what comes. Nothing is
     given up meanwhile: the leader has it in its log."""
-    cluster = Cluster("abc", limits=Limits(in_flight_bytes=1000))
+    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
     leader = cluster.elect()
     cluster.site(leader).apply_waits = True
     for number in range(7):
@@ -144,7 +144,7 @@ def test_apply_lag_backpressure() -> None:
         cluster.submit(leader, b"too much")
     cluster.run(UNDECIDED + 5.0)
     assert cluster.leads(leader)
-    assert not cluster.refusals
+    assert not cluster.rejections
     with pytest.raises(RequestError):
         cluster.submit(leader, b"too much")
     cluster.heal()
@@ -212,14 +212,14 @@ def test_a_write_without_a_leader_waits_as_long_as_most_elections_take() -> None
     cluster.until(lambda: not cluster.leads(leader))
     cluster.submit(leader, b"early")
     cluster.run(2.5)
-    assert not cluster.refusals
+    assert not cluster.rejections
     cluster.run(1.0)
     assert refused(cluster, b"early") == ("no_leader", "not_applied", 503)
     assert cluster[leader].writes.in_flight_bytes == 0
     cluster.submit(leader, b"soon")
     cluster.heal()
     cluster.run(5.0)
-    assert (b"soon" in cluster.results) != (b"soon" in cluster.refusals)
+    assert (b"soon" in cluster.results) != (b"soon" in cluster.rejections)
     cluster.settle()
     cluster.judge()
 
@@ -253,7 +253,7 @@ def test_forwarding_never_retries_without_session() -> None:
     assert cluster.payloads() == [b"once"]
     cluster.split(name, "".join(n for n in "abc" if n != name))
     assert refused(cluster, b"once") == ("forward_broken", "unknown", 504)
-    assert not cluster.refusals[b"once"].retryable
+    assert not cluster.rejections[b"once"].retryable
     cluster.heal()
     cluster.settle()
     assert sum(isinstance(m, Forward) for m in cluster.sent) == 1
@@ -285,7 +285,7 @@ def test_what_waits_for_a_way_to_the_leader_leaves_when_a_hello_opens_one() -> N
     (forward,) = [m for m in member.turn(cluster.now, lambda: 0).messages if isinstance(m, Forward)]
     member.not_sent(forward)
     assert not member.has_work()
-    member.heard_version(node_id(leader), 1)
+    member.note_version(node_id(leader), 1)
     assert member.has_work()
     assert [m.commands for m in member.turn(cluster.now, lambda: 0).messages if isinstance(m, Forward)] == [
         forward.commands
@@ -320,7 +320,7 @@ def test_a_forward_that_is_never_answered_is_unknown_in_time() -> None:
     cluster.eat = lambda m: isinstance(m, Forward)
     cluster.submit(name, b"swallowed")
     cluster.run(UNDECIDED - 1.0)
-    assert not cluster.refusals
+    assert not cluster.rejections
     cluster.run(3.0)
     assert refused(cluster, b"swallowed") == ("timeout", "unknown", 504)
     assert cluster[name].writes.in_flight_bytes == 0
@@ -332,16 +332,16 @@ def test_a_forward_for_which_there_was_no_room_is_put_back_in_order() -> None:
     leader = cluster.elect()
     name = cluster.follower(leader)
     member = cluster[name]
-    cluster.refuse = lambda m: isinstance(m, Forward)
+    cluster.reject = lambda m: isinstance(m, Forward)
     cluster.submit(name, b"1")
     size = member.writes.in_flight_bytes
     cluster.submit(name, b"2")
     assert member.writes.in_flight_bytes == 2 * size
     cluster.run(0.1)
-    assert not cluster.refusals
+    assert not cluster.rejections
     assert not cluster.results
     assert member.writes.commands_forwarded == 0
-    cluster.refuse = lambda m: False
+    cluster.reject = lambda m: False
     cluster.run(1.0)
     assert cluster.payloads() == [b"1", b"2"]
     assert set(cluster.results) == {b"1", b"2"}
@@ -351,7 +351,7 @@ def test_a_forward_for_which_there_was_no_room_is_put_back_in_order() -> None:
 def test_a_forward_that_never_finds_room_is_given_up() -> None:
     cluster = Cluster("abc")
     name = cluster.follower(cluster.elect())
-    cluster.refuse = lambda m: isinstance(m, Forward)
+    cluster.reject = lambda m: isinstance(m, Forward)
     cluster.submit(name, b"1")
     cluster.run(4.0)
     assert refused(cluster, b"1") == ("no_leader", "not_applied", 503)
@@ -432,7 +432,7 @@ def test_a_forward_that_is_given_back_again_and_again_is_refused_in_time() -> No
     cluster.eat = lambda m: isinstance(m, Forward)
     cluster.submit(name, b"x")
     before = cluster.now
-    while b"x" not in cluster.refusals:
+    while b"x" not in cluster.rejections:
         asked = [m for m in cluster.sent if isinstance(m, Forward)]
         if len(asked) > replies:
             replies += 1
@@ -580,31 +580,31 @@ def until_refused(cluster: Cluster, name: str, payload_bytes: int) -> tuple[int,
     for accepted in range(10_000):
         try:
             cluster.submit(name, b"%05d" % accepted + bytes(payload_bytes))
-        except RequestError as refusal:
-            return accepted, refusal
+        except RequestError as rejection:
+            return accepted, rejection
     raise AssertionError("nothing was ever refused")
 
 
 def test_in_flight_bound_refuses_with_429() -> None:
     """Rules 32 and 33: what is beyond the bound is refused at once, nothing of it is queued; answers make room."""
-    cluster = Cluster("abc", limits=Limits(in_flight_bytes=1 << 20))
+    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=1 << 20))
     leader = cluster.elect()
     cluster.split(*"abc")
-    accepted, refusal = until_refused(cluster, leader, 10_000)
+    accepted, rejection = until_refused(cluster, leader, 10_000)
     assert 90 < accepted < 110
-    assert (refusal.code, to_problem(refusal).status, refusal.outcome) == ("overloaded", 429, "not_applied")
-    assert refusal.retry_after_seconds > 0
+    assert (rejection.code, to_problem(rejection).status, rejection.outcome) == ("overloaded", 429, "not_applied")
+    assert rejection.retry_after_seconds > 0
     assert cluster[leader].writes.in_flight_bytes <= 1 << 20
     cluster.heal()
     cluster.run(40.0)
-    assert len(cluster.results) + len(cluster.refusals) == accepted
+    assert len(cluster.results) + len(cluster.rejections) == accepted
     assert cluster[leader].writes.in_flight_bytes == 0
     cluster.submit(leader, b"room again")
 
 
 def test_small_commands_cost_more_than_their_payload() -> None:
     """Rule 33: many tiny commands must not get around a bound in bytes."""
-    cluster = Cluster("abc", limits=Limits(in_flight_bytes=10_000))
+    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=10_000))
     leader = cluster.elect()
     cluster.split(*"abc")
     accepted, _ = until_refused(cluster, leader, 0)
@@ -619,8 +619,8 @@ def test_uncommitted_bound_without_quorum() -> None:
     for number in range(5):
         cluster.submit(leader, b"%d" % number * 400)
         cluster.run(2 * cluster[leader].limits.gather_seconds)  # an entry each
-    assert cluster.refusals
-    assert {(r.code, to_problem(r).status, r.outcome) for r in cluster.refusals.values()} == {
+    assert cluster.rejections
+    assert {(r.code, to_problem(r).status, r.outcome) for r in cluster.rejections.values()} == {
         ("overloaded", 429, "not_applied")
     }
     cluster.heal()
@@ -633,7 +633,7 @@ def test_the_table_of_peers_is_bounded() -> None:
     cluster = Cluster("abc")
     member = cluster[cluster.elect()]
     for number in range(2000):
-        member.heard_version(f"x-{number:016x}", 1)
+        member.note_version(f"x-{number:016x}", 1)
         member.receive(Report(f"x-{number:016x}", member.core.node_id, True), cluster.now)
     assert len(member.peer_versions) <= 256
     assert len(member.reports._space) <= 256
@@ -763,13 +763,13 @@ def test_version_is_raised_only_when_every_hello_allows_it() -> None:
     assert member.cluster_version == 0
     others = [n for n in "abcd" if n != leader]
     for name in others[:-1]:
-        member.heard_version(node_id(name), 3)
+        member.note_version(node_id(name), 3)
     cluster.run(2.0)
     assert member.cluster_version == 0
-    member.heard_version(node_id(others[-1]), 2)
+    member.note_version(node_id(others[-1]), 2)
     cluster.run(2.0)
     assert [cluster.site(n).machine.version for n in "abcd"] == [2, 2, 2, 2]
-    member.heard_version(node_id(others[-1]), 3)
+    member.note_version(node_id(others[-1]), 3)
     term = member.core.term
     cluster.run(2.0)
     assert [cluster.site(n).machine.version for n in "abcd"] == [3, 3, 3, 3]
@@ -784,20 +784,20 @@ def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
     leader = cluster[cluster.elect()]
     leader.class_version, leader.declaration = 2, msgspec.msgpack.encode
     first, second = (id for id in cluster.sites if id != leader.core.node_id)
-    leader.heard_version(first, 1, 2)
-    leader.heard_version(second, 1, 1)
+    leader.note_version(first, 1, 2)
+    leader.note_version(second, 1, 1)
 
     def raised() -> list[int]:
         return [msgspec.msgpack.decode(e.data) for e in cluster.truth.values() if e.kind == EntryKind.MACHINE]
 
     cluster.run(1.0)
     assert raised() == []
-    leader.heard_version(second, 1, 2)
+    leader.note_version(second, 1, 2)
     cluster.run(1.0)
     assert raised() == [2]
     leader.class_in_force, leader.class_version = 2, 3
-    leader.heard_version(first, 1, 3)
-    leader.heard_version(second, 1, 3)
+    leader.note_version(first, 1, 3)
+    leader.note_version(second, 1, 3)
     cluster.run(1.0)
     assert (raised(), leader.class_due) == ([2], 3)  # its migration has not been tried yet
     leader.class_rehearsed = 3
@@ -915,7 +915,7 @@ def test_a_question_to_the_leaders_memory_waits_for_a_round() -> None:
     def asked(waiter: str) -> int:
         cluster[leader].writes.submit(Command(b"?"), waiter, cluster.now, asks=True)
         cluster.run(0.3)
-        return sum(isinstance(one, Asked) for one in cluster.readable)
+        return sum(isinstance(one, PendingLeaderRequest) for one in cluster.readable)
 
     assert asked("in health") == 1
     assert cluster[leader].core.last_index == cluster[leader].core.commit_index, "it stands in no log"
@@ -929,9 +929,9 @@ def test_a_question_goes_to_the_leader_and_back() -> None:
     follower = cluster.follower(leader)
     cluster[follower].writes.submit(Command(b"?"), b"w", cluster.now, asks=True)
     cluster.run(0.5)
-    (question,) = [one for one in cluster.readable if isinstance(one, Asked)]
+    (question,) = [one for one in cluster.readable if isinstance(one, PendingLeaderRequest)]
     ((waiter, *_),) = unpack(question.asked)
-    cluster[leader].answers.answer(waiter, Result(0, 0, b"!"))
+    cluster[leader].outputs.resolve(waiter, Result(0, 0, b"!"))
     cluster.run(0.5)
     assert cluster.results[b"w"] == Result(0, 0, b"!")
 

@@ -21,7 +21,7 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.snapshots import snapshotter
-from oarlock.runtime.snapshots.snapshotter import MOST_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, due
+from oarlock.runtime.snapshots.snapshotter import MAX_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, due
 from oarlock.storage.files import RealFiles
 from oarlock.storage.snapshots import SnapshotStore
 
@@ -140,9 +140,9 @@ async def test_published_only_when_the_log_is_durable(bench: Bench, monkeypatch:
 
     monkeypatch.setattr(snapshotter, "DURABLE_SECONDS", 0.0)
     bench.move(5)
-    with pytest.raises(RequestError) as refusal:
+    with pytest.raises(RequestError) as rejection:
         await bench.snapshots.take()
-    assert refusal.value.code == "disk_slow"
+    assert rejection.value.code == "disk_slow"
     assert bench.snapshots.failure
     assert [m.index for m in bench.store.metas()] == [3]
     assert bench.driver.metrics.snapshot_failures == 1
@@ -225,11 +225,11 @@ async def test_readers_are_bounded(bench: Bench) -> None:
     """Rule 33. The place of one that has ended is free again, also if it ended without a snapshot."""
     await bench.take(3)
     async with AsyncExitStack() as stack:
-        for _ in range(MOST_READERS):
+        for _ in range(MAX_READERS):
             await stack.enter_async_context(bench.snapshots.opened_newest(fresh=True))
-        with pytest.raises(RequestError, match="copying snapshots") as refusal:
+        with pytest.raises(RequestError, match="copying snapshots") as rejection:
             await stack.enter_async_context(bench.snapshots.opened_newest(fresh=False))
-        assert (refusal.value.code, to_problem(refusal.value).status) == ("overloaded", 429)
+        assert (rejection.value.code, to_problem(rejection.value).status) == ("overloaded", 429)
     assert bench.snapshots.readers == 0
     bench.store.path(bench.snapshots.newest).unlink()
     with pytest.raises(FileNotFoundError):
@@ -297,9 +297,9 @@ async def test_one_that_has_no_room_is_not_begun(bench: Bench, monkeypatch: pyte
     """Rule 5: it would take the last page from the log before it fails."""
     monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 4096)
     monkeypatch.setattr(Environment, "copy_to", None)
-    with pytest.raises(RequestError, match="4096 are free") as refusal:
+    with pytest.raises(RequestError, match="4096 are free") as rejection:
         await bench.take(3)
-    assert (refusal.value.code, to_problem(refusal.value).status) == ("out_of_space", 507)
+    assert (rejection.value.code, to_problem(rejection.value).status) == ("out_of_space", 507)
 
 
 async def test_a_rotten_snapshot_is_set_aside_before_another_has_room(
@@ -407,6 +407,6 @@ async def test_a_stop_refuses_whoever_waits_for_a_snapshot(tmp_path: Path) -> No
     waiting = asyncio.ensure_future(bench.snapshots.take())
     await asyncio.sleep(0)
     await bench.end()
-    with pytest.raises(RequestError) as refusal:
+    with pytest.raises(RequestError) as rejection:
         await waiting
-    assert refusal.value.code == "stopping"
+    assert rejection.value.code == "stopping"

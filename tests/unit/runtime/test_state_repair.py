@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from tests.support.raft.single_node import snapshot_meta
 
 from oarlock.peers.messages import TakeState
-from oarlock.runtime.snapshots.state_repair import StateTransfer
+from oarlock.runtime.snapshots.state_repair import StateRepair
 
 
 def test_an_offer_no_later_than_its_own_snapshot_makes_it_take_none_for_a_while() -> None:
@@ -19,7 +19,7 @@ def test_an_offer_no_later_than_its_own_snapshot_makes_it_take_none_for_a_while(
     owner = SimpleNamespace(
         snapshots=snapshots, replica=SimpleNamespace(core=core), fetch=lambda source, meta: fetched.append(meta.index)
     )
-    transfer = StateTransfer(owner)  # type: ignore[arg-type]  # it has what is used here
+    transfer = StateRepair(owner)  # type: ignore[arg-type]  # it has what is used here
     transfer.offered(TakeState("a", "b", 3, snapshot_meta(7, 3)))
     assert (fetched, len(paused)) == ([], 1)
     transfer.offered(TakeState("a", "b", 3, snapshot_meta(8, 3)))

@@ -14,7 +14,7 @@ from oarlock.storage.frame import (
     ALIGNMENT_BYTES,
     ORIGIN,
     Frame,
-    Position,
+    LogPosition,
     decode_frame,
     decode_header,
     encode_header,
@@ -30,8 +30,8 @@ NONCE = bytes(range(16))
 
 def encoded(one: Frame, offset: int = 64, *, nonce: bytes = NONCE, keeps_tail: bool = False) -> bytes:
     payload = encode_payload(one)
-    place = Position(3, offset)
-    header, _ = encode_header(nonce, place, ORIGIN, Position(2, 640), 7, one, keeps_tail, payload)
+    place = LogPosition(3, offset)
+    header, _ = encode_header(nonce, place, ORIGIN, LogPosition(2, 640), 7, one, keeps_tail, payload)
     return (header + payload).ljust(frame_bytes(len(payload)), b"\0")
 
 
@@ -50,7 +50,7 @@ def test_a_frame_comes_back(term: int, vote: str, datas: list[bytes], marked: bo
     assert header is not None
     assert decode_frame(data, header) == one
     assert (header.end.offset, header.end.offset % ALIGNMENT_BYTES) == (len(data), 0)
-    assert (header.watermark, header.follows, header.previous_crc) == (Position(2, 640), ORIGIN, 7)
+    assert (header.watermark, header.follows, header.previous_crc) == (LogPosition(2, 640), ORIGIN, 7)
     assert (header.keeps_tail, header.entries) == (keeps, len(datas))
 
 

@@ -10,13 +10,17 @@ from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, 
 from tests.unit.storage.test_directory import PATH, open_directory, put
 
 from oarlock.storage.directory import DataDirectory
-from oarlock.storage.quarantine import Reason, Why
+from oarlock.storage.quarantine import QuarantineCause, QuarantineReason
 
 DATA = 1000
 
 
 def set_aside(
-    disk: SimulatedFiles, why: Why = Why.REMOVED, *, alike: bool | None = True, cluster_id: str | None = "c+1"
+    disk: SimulatedFiles,
+    why: QuarantineCause = QuarantineCause.REMOVED,
+    *,
+    alike: bool | None = True,
+    cluster_id: str | None = "c+1",
 ) -> DataDirectory:
     directory = open_directory(disk)
     put(disk, directory.wal / "file", bytes(DATA))
@@ -51,9 +55,9 @@ def test_the_data_of_a_removed_member_is_deleted(disk: SimulatedFiles) -> None:
 @pytest.mark.parametrize(
     "told",
     [
-        {"why": Why.CORRUPT},
-        {"why": Why.STALE},
-        {"why": Why.NOT_A_MEMBER},
+        {"why": QuarantineCause.CORRUPT},
+        {"why": QuarantineCause.STALE},
+        {"why": QuarantineCause.NOT_A_MEMBER},
         {"alike": False},
         {"alike": None},
         {"cluster_id": None},
@@ -88,7 +92,7 @@ def test_one_with_a_damaged_reason_or_a_newer_one_stays(disk: SimulatedFiles) ->
         assert not directory.quarantines()[0].expendable
         disk.flip(path, at, 0)
     assert directory.quarantines()[0].expendable
-    newer = Reason(format=2, why="removed", detail="", node_id="a-1", cluster_id="c", states_alike=True)
+    newer = QuarantineReason(format=2, why="removed", detail="", node_id="a-1", cluster_id="c", states_alike=True)
     assert not newer.expendable
 
 

@@ -13,7 +13,14 @@ from tests.support.models.wal_model import meta
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed
 from oarlock.storage.files import FileSystem, RealFiles
-from oarlock.storage.snapshots import SETTLING_BYTES, Settling, SnapshotStore, decode_meta, digest_file, encode_meta
+from oarlock.storage.snapshots import (
+    SETTLING_BYTES,
+    IncrementalSync,
+    SnapshotStore,
+    decode_meta,
+    digest_file,
+    encode_meta,
+)
 
 DIRECTORY = Path("/snapshots")
 
@@ -64,7 +71,7 @@ def test_publish_on_the_real_file_system(tmp_path: Path) -> None:
 def test_a_digest_in_steps_is_the_same(tmp_path: Path, size: int) -> None:
     files, path = RealFiles(), tmp_path / "copy"
     path.write_bytes(b"0123456789abcdef" * (size // 16) + b"x" * (size % 16))
-    settling, steps = Settling(path, files), 1
+    settling, steps = IncrementalSync(path, files), 1
     while settling.step():
         steps += 1
     assert (settling.digest, settling.size) == digest_file(path, files)

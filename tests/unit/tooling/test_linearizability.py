@@ -323,6 +323,6 @@ def test_many_lost_writes_that_ask_the_same_cost_little() -> None:
 
 
 def test_what_it_remembers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(linearizability, "MOST_REMEMBERED", 100)
+    monkeypatch.setattr(linearizability, "MAX_REMEMBERED", 100)
     hard = [Operation(0, 1, ("write", value, 0)) for value in range(1, 11)] + [Operation(2, 3, ("read", 0, 0))]
     assert linearizable(hard, register, 0) is Answer.UNKNOWN

@@ -249,7 +249,7 @@ class Odd(Machine):
         return self.count.get()
 
     @command
-    def refuse(self, how: int) -> None:
+    def reject(self, how: int) -> None:
         error = Rejected("no")
         error.message = ["\ud800", 5, "x" * 100_000][how]  # type: ignore[assignment]
         raise error
@@ -280,7 +280,7 @@ def test_no_exception_is_odd_enough_to_end_a_member() -> None:
     with LocalMember(Odd) as member:
         for how in range(3):
             with pytest.raises(Rejected):
-                member.do(Odd.refuse, how)
+                member.do(Odd.reject, how)
         for how in range(4):
             with pytest.raises(MachineError):
                 member.do(Odd.fail, how)

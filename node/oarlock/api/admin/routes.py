@@ -20,9 +20,9 @@ from oarlock.api.framework.app_factory import json_response, known_parameters, m
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
-from oarlock.peers.handshake import BadHello, split_url
+from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.raft.types import Member
-from oarlock.runtime.admin.restore import Backup
+from oarlock.runtime.admin.restore import RestoreSource
 from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, audit
 from oarlock.tls import names_of
@@ -80,7 +80,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
             cluster_id = await node.bootstrap(*wanted)
         else:
             asked = request.restore
-            cluster_id, made = await node.restore(*wanted, Backup(asked.digest, asked.prefix, asked.keep_tokens))
+            cluster_id, made = await node.restore(*wanted, RestoreSource(asked.digest, asked.prefix, asked.keep_tokens))
             restored = RestoredModel(revision=made.revision, keys=made.keys, content_hash=made.content_hash)
         return json_response(BootstrapResponse(cluster_id=cluster_id, node_id=node.node_id, restored=restored))
 
@@ -184,7 +184,7 @@ def _member(model: MemberModel) -> Member:
     try:
         split_url(model.peer_url)
         _ = urlsplit(model.client_url).port  # which looks at it
-    except BadHello as e:
+    except BadHandshake as e:
         raise bad_request(f"{model.id}: {e}") from None
     except ValueError as e:
         raise bad_request(f"{model.id}: client_url {model.client_url!r}: {e}") from None

@@ -13,7 +13,7 @@ from fastapi.responses import Response, StreamingResponse
 
 from oarlock.api.http.asgi import CACHE_CONTROL, Receive, Scope, Send
 from oarlock.api.http.limits import Limits
-from oarlock.machine.verify import head_of
+from oarlock.machine.verify import summary_of
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.node import Node
 from oarlock.service.auth import Caller, audit
@@ -31,7 +31,7 @@ async def snapshot_response(
     headers = dict(common)
 
     def add_revision(path: Path) -> None:
-        headers["oarlock-snapshot-revision"] = str(head_of(path, node.machine).revision)
+        headers["oarlock-snapshot-revision"] = str(summary_of(path, node.machine).revision)
 
     async with AsyncExitStack() as stack:
         opening = node.newest_snapshot(fresh=fresh, inspect=add_revision if revision else None)

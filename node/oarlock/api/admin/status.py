@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.types import Member, NodeId, PlacedConfiguration
-from oarlock.runtime.admin.freeze import Frozen
+from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.status import MemberStatus
+from oarlock.runtime.status import NodeStatus
 from oarlock.storage.quarantine import Quarantine
 from oarlock.tls import Credentials
 from oarlock.version import __version__
@@ -29,7 +29,7 @@ from oarlock.wire.token import token_id
 
 
 def status_response(
-    status: MemberStatus, settings: NodeSettings, tokens: Tokens, credentials: Credentials | None
+    status: NodeStatus, settings: NodeSettings, tokens: ClusterTokens, credentials: Credentials | None
 ) -> StatusResponse:
     """For the operator: everything. `settings` has the addresses that this member advertises."""
     storage = status.storage
@@ -90,7 +90,7 @@ def status_response(
     )
 
 
-def client_status_response(status: MemberStatus) -> ClientStatusResponse:
+def client_status_response(status: NodeStatus) -> ClientStatusResponse:
     """For anybody: nothing about disks or peers."""
     return ClientStatusResponse(
         state=State(status.state),
@@ -109,7 +109,7 @@ def client_status_response(status: MemberStatus) -> ClientStatusResponse:
     )
 
 
-def cluster_response(status: MemberStatus) -> ClusterResponse:
+def cluster_response(status: NodeStatus) -> ClusterResponse:
     placed = status.placed
     members: list[ClusterMember] = []
     if placed is not None:
@@ -162,7 +162,7 @@ def _certificate(credentials: Credentials | None) -> CertificateModel | None:
     )
 
 
-def frozen_response(node_id: NodeId, cluster_id: str | None, frozen: Frozen) -> FrozenResponse:
+def frozen_response(node_id: NodeId, cluster_id: str | None, frozen: FreezeResult) -> FrozenResponse:
     held = frozen.held
     return FrozenResponse(
         node_id=node_id,
@@ -177,7 +177,7 @@ def frozen_response(node_id: NodeId, cluster_id: str | None, frozen: Frozen) -> 
     )
 
 
-def _configuration(status: MemberStatus) -> ConfigurationModel | None:
+def _configuration(status: NodeStatus) -> ConfigurationModel | None:
     return None if status.placed is None else _placed(status.placed, committed=status.configuration_committed)
 
 
@@ -198,13 +198,13 @@ def _member(member: Member) -> MemberModel:
     return MemberModel(id=member.id, peer_url=member.peer_url, client_url=member.client_url, promote=member.promote)
 
 
-def _replay(status: MemberStatus) -> ReplayModel | None:
+def _replay(status: NodeStatus) -> ReplayModel | None:
     if status.replay_target is None:
         return None
     return ReplayModel(applied_index=status.applied_index, target_index=status.replay_target)
 
 
-def _snapshot(status: MemberStatus) -> SnapshotModel | None:
+def _snapshot(status: NodeStatus) -> SnapshotModel | None:
     meta = status.snapshot
     if meta is None:  # a first one that fails must be told too: nothing lets go of the log
         why = status.snapshot_failure

@@ -35,7 +35,7 @@ from oarlock.wire.auth import (
     TokenResponse,
     TokensResponse,
 )
-from oarlock.wire.token import draw_client_token
+from oarlock.wire.token import generate_client_token
 
 Common: TypeAlias = Callable[[], dict[str, str]]
 
@@ -82,7 +82,7 @@ class TokenAdmin:
         check_version(self._node)
         command = Command(encode_change(change), by=caller.number, of_access=True)
         seconds = self._limits.request_seconds
-        return await with_timeout(self._node.commanded(command, grows=False), seconds, "the change")
+        return await with_timeout(self._node.propose_command(command, grows=False), seconds, "the change")
 
 
 _RIGHTS = set(PermissionsModel.model_fields)
@@ -134,7 +134,7 @@ def _issue(
     """With the secret, unless the caller has it."""
     if sha256 is not None:
         return IssueToken(name, bytes.fromhex(sha256), rights, ttl_ms, replace), None
-    secret = draw_client_token(name)
+    secret = generate_client_token(name)
     return IssueToken(name, digest_of(secret.encode()), rights, ttl_ms, replace), secret
 
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from oarlock.api.http.asgi import App, Message, Receive, Scope, Send, body_too_large, reject_body, respond_problem
 from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, to_problem, too_large
-from oarlock.peers.tokens import Tokens
+from oarlock.peers.tokens import ClusterTokens
 
 UNAUTHORIZED = ApiError(
     "unauthorized",
@@ -30,7 +30,7 @@ class RouteName(NamedTuple):
 class RequireToken:
     """Answers 401 to every request without `Authorization: Bearer <token>`, whatever its path or method."""
 
-    def __init__(self, app: App, tokens: Tokens, counts: HttpCounts) -> None:
+    def __init__(self, app: App, tokens: ClusterTokens, counts: HttpCounts) -> None:
         self._app = app
         self._tokens = tokens
         self._counts = counts

@@ -23,11 +23,11 @@ from oarlock.logs import log
 from oarlock.tls import Mode
 
 HANDSHAKE: Final = 0x16  # the type of the first TLS record
-MOST_AT_THE_DOOR: Final = 1024
-MOST_AT_ONCE: Final = 128  # accepted in one turn of the loop
+MAX_AT_THE_DOOR: Final = 1024
+MAX_AT_ONCE: Final = 128  # accepted in one turn of the loop
 SILENT_SECONDS: Final = 60.0
-MOST_REASONS: Final = 100
-MOST_READ: Final = 64 * 1024
+MAX_REASONS: Final = 100
+MAX_READ: Final = 64 * 1024
 GOODBYE_SECONDS: Final = 1.0  # for the other side to close as well
 AGAIN_SECONDS: Final = 0.2  # after the machine refused a socket
 
@@ -79,8 +79,8 @@ class Acceptor:
 
     def _accept(self) -> None:
         """A full port accepts only one connection a turn. More could use up the descriptors that the log needs."""
-        room = min(self._room(), MOST_AT_THE_DOOR) - len(self._at_the_door)
-        for _ in range(max(1, min(room, MOST_AT_ONCE))):
+        room = min(self._room(), MAX_AT_THE_DOOR) - len(self._at_the_door)
+        for _ in range(max(1, min(room, MAX_AT_ONCE))):
             try:
                 connection, _ = self._listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
@@ -91,7 +91,7 @@ class Acceptor:
                 self._paused = self._loop.call_later(AGAIN_SECONDS, self._listen)
                 return
             connection.setblocking(False)
-            if len(self._at_the_door) >= MOST_AT_THE_DOOR:
+            if len(self._at_the_door) >= MAX_AT_THE_DOOR:
                 self._drop_oldest()
             task = self._loop.create_task(self._let_in(connection))
             self._at_the_door[task] = connection
@@ -131,14 +131,14 @@ class Acceptor:
             await self._loop.connect_accepted_socket(self._make, connection)
         else:
             if first is not None:
-                connection.recv(MOST_READ)  # what is unread at the close resets the connection
+                connection.recv(MAX_READ)  # what is unread at the close resets the connection
                 connection.send(NEEDS_TLS)
             raise ConnectionError
 
     def _tell(self, why: str) -> None:
         """Once a minute for each reason: anybody may try."""
         now = self._loop.time()
-        if now >= self._silent_until.get(why, 0.0) and len(self._silent_until) < MOST_REASONS:
+        if now >= self._silent_until.get(why, 0.0) and len(self._silent_until) < MAX_REASONS:
             self._silent_until[why] = now + SILENT_SECONDS
             log.warning("handshake_failed", why=why, port=self._listener.getsockname()[1])
 

@@ -217,7 +217,7 @@ class RawApp:
 
         `revision` is that of the response. For a forwarded write, it may be ahead of this member's state.
         """
-        position = self.node.standing
+        position = self.node.position
         if revision > position[0]:
             position = (revision, *position[1:])
         if position != self._position:  # All responses of a batch have the same one.

@@ -35,7 +35,7 @@ from oarlock.logs import log
 SWEEP_SECONDS = 1.0
 SETTLED_SECONDS = 1.0  # idle for less, a connection may have a request on its way to us
 PARTING_SECONDS = 0.25  # in which such a request is still answered when the port goes down
-MOST_UNLIKE = 16  # on a connection with so many new heads in a row, nothing is looked up any more
+MAX_UNLIKE = 16  # on a connection with so many new heads in a row, nothing is looked up any more
 
 REASONS = (
     "malformed",
@@ -131,7 +131,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def data_received(self, data: bytes) -> None:
         if self.ended:
             return
-        rested = self.idle_since is not None and self.unlike < MOST_UNLIKE and not self.parting
+        rested = self.idle_since is not None and self.unlike < MAX_UNLIKE and not self.parting
         if rested and self.answering is not None:
             known = self.heads.find(data)
             fits = not self.flow.write_paused and len(data) <= self.limits.max_head_bytes

@@ -19,8 +19,8 @@ from typing import Final, TypeAlias
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.fast_path import MAX_BODY_BYTES
 
-MOST_HEADS: Final = 256
-MOST_BYTES: Final = 2048  # of one
+MAX_HEADS: Final = 256
+MAX_BYTES: Final = 2048  # of one
 ALWAYS_NEW: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparent"})
 
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
@@ -68,7 +68,7 @@ class HeaderCache:
         found = cut(data)
         if found is None or not _is_plain(found[0], [name for name, _ in scope["headers"]]):
             return
-        if len(self._known) >= MOST_HEADS:
+        if len(self._known) >= MAX_HEADS:
             self._known.clear()
         self._known[found[0]] = dict(scope)
 
@@ -78,7 +78,7 @@ def _is_plain(shape: RequestShape, names: list[bytes]) -> bool:
     method, _, before, after = shape
     if method not in (b"GET", b"PUT", b"POST") or not before.startswith(b"HTTP/1.1\r\n"):
         return False
-    if len(before) + len(after or b"") > MOST_BYTES or not ALWAYS_NEW.isdisjoint(names):
+    if len(before) + len(after or b"") > MAX_BYTES or not ALWAYS_NEW.isdisjoint(names):
         return False
     if after is None:
         return b"content-length" not in names

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from oarlock.api.http.errors import bad_request
 
-MOST_PARTS: Final = 8192
+MAX_PARTS: Final = 8192
 """Objects and strings together. A batch of 1,000 operations has 7,000 at most, a transaction of 128 fewer."""
 
 
@@ -26,14 +26,14 @@ class DuplicateKey(ValueError):
 
 
 def check_size(body: bytes) -> None:
-    """Raises 400 for a body of more than MOST_PARTS."""
-    if body.count(b'"') // 2 + body.count(b"{") <= MOST_PARTS:
+    """Raises 400 for a body of more than MAX_PARTS."""
+    if body.count(b'"') // 2 + body.count(b"{") <= MAX_PARTS:
         return
     bare = body.replace(b"\\\\", b"").replace(b'\\"', b"")  # perhaps they stand within a value: that is one string
     parts = bare.count(b'"') // 2
-    if parts <= MOST_PARTS:
+    if parts <= MAX_PARTS:
         parts += sum(between.count(b"{") for between in bare.split(b'"')[::2])
-    if parts > MOST_PARTS:
+    if parts > MAX_PARTS:
         raise bad_request("the body has more objects and strings than any call takes: send it in several requests")
 
 

@@ -15,7 +15,7 @@ import typer
 from pydantic import TypeAdapter, ValidationError
 
 from oarlock.admin.client import AdminClient, after_change
-from oarlock.cli.command_base import Command
+from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect, connect_admin
 from oarlock.cli.formats import json_text, table, words
 from oarlock.cli.inputs import argument_text
@@ -29,10 +29,10 @@ from oarlock.cli.options import (
     TimeoutOption,
     TokenFileOption,
 )
-from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, say, show, show_change
+from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.client.diagnostics import call_error
 from oarlock.wire.auth import AuthResponse, TokenName, TokensResponse
-from oarlock.wire.token import draw_client_token
+from oarlock.wire.token import generate_client_token
 
 auth = typer.Typer(help="Access rights: off until you enable them.", no_args_is_help=True)
 token = typer.Typer(help="Tokens of clients, and what they may do.", no_args_is_help=True)
@@ -52,9 +52,9 @@ def checked_name(name: str) -> str:
         raise CommandError(f"{name!r} is not a valid token name: {rule}", USAGE) from None
 
 
-def drawn(name: str) -> tuple[str, str]:
+def new_token(name: str) -> tuple[str, str]:
     """A token, and its SHA-256. Raises CommandError for an invalid name."""
-    made = draw_client_token(checked_name(name))
+    made = generate_client_token(checked_name(name))
     return made, hashlib.sha256(made.encode()).hexdigest()
 
 
@@ -69,7 +69,7 @@ def seconds_of(text: str) -> int:
 # -- the switch -------------------------------------------------------------------------------------------------------
 
 
-@auth.command("enable", cls=Command)
+@auth.command("enable", cls=OutputCommand)
 def enable(
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
@@ -87,16 +87,16 @@ def enable(
 
       export OARLOCK_CLIENT_TOKEN=$(oarlock auth enable --token-file token)
     """
-    made, digest = drawn(name)
+    made, digest = new_token(name)
     admin = connect_admin(peer, token_file, timeout)
     _switch(admin, {"enabled": True, "name": name, "sha256": digest})
-    show_change(made, {"name": name, "token": made}, output)
+    print_change(made, {"name": name, "token": made}, output)
     with after_change("access rights have been enabled, and the token above is valid"):
         _wait(admin, on=True)
-    say("access rights are on: clients need a token from now on")
+    print_note("access rights are on: clients need a token from now on")
 
 
-@auth.command("disable", cls=Command)
+@auth.command("disable", cls=OutputCommand)
 def disable(
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
@@ -113,8 +113,8 @@ def disable(
     _switch(admin, {"enabled": False})
     with after_change("access rights have been disabled"):
         _wait(admin, on=False)
-    say("access rights are off: everybody who reaches a member may read and write")
-    show_change("", {"enabled": False}, output)
+    print_note("access rights are off: everybody who reaches a member may read and write")
+    print_change("", {"enabled": False}, output)
 
 
 def _switch(admin: AdminClient, body: dict[str, Any]) -> None:
@@ -141,7 +141,7 @@ def _wait(admin: AdminClient, *, on: bool) -> None:
 # -- tokens -----------------------------------------------------------------------------------------------------------
 
 
-@token.command("create", cls=Command)
+@token.command("create", cls=OutputCommand)
 def create(
     name: NameArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
@@ -164,7 +164,7 @@ def create(
     """
     if not (read or write or lock or call or admin):
         raise CommandError("this token could do nothing: give --read, --write, --lock, --call or --admin", USAGE)
-    made, digest = drawn(name)
+    made, digest = new_token(name)
     body: dict[str, Any] = {"name": name, "admin": admin, "sha256": digest}
     for right, names in {"read": read, "write": write, "lock": lock, "call": call}.items():
         body[right] = [argument_text(one, f"--{right}") for one in names]
@@ -175,10 +175,10 @@ def create(
     response = client.write("POST", "/v1/tokens", json.dumps(body).encode(), headers=headers, idempotent=True)
     if response.status_code != 201:
         raise call_error(response, write=True)
-    show_change(made, {"name": name, "token": made}, output)
+    print_change(made, {"name": name, "token": made}, output)
 
 
-@token.command("list", cls=Command)
+@token.command("list", cls=OutputCommand)
 def list_tokens(
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
@@ -194,16 +194,16 @@ def list_tokens(
     if response.status_code != 200:
         raise call_error(response, write=False)
     if output is Output.JSON:
-        show(json_text(response.content))
+        print_result(json_text(response.content))
         return
     rows = [("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES")]
     for one in TokensResponse.model_validate_json(response.content).tokens:
         read, write, lock, call = map(words, (one.read, one.write, one.lock, one.call))
         rows.append((one.name, read, write, lock, call, "yes" if one.admin else "", one.expires_at or "never"))
-    show(table(rows))
+    print_result(table(rows))
 
 
-@token.command("revoke", cls=Command)
+@token.command("revoke", cls=OutputCommand)
 def revoke(
     name: NameArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
@@ -220,4 +220,4 @@ def revoke(
     response = connect(endpoint, client_token).write("DELETE", path)
     if response.status_code != 204:
         raise call_error(response, write=True)
-    show_change("", {"name": name}, output)
+    print_change("", {"name": name}, output)

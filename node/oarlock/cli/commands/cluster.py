@@ -7,14 +7,14 @@ from typing import Annotated
 
 import typer
 
-from oarlock.cli.backup_file import checked
-from oarlock.cli.command_base import Command
+from oarlock.cli.backup_file import open_backup
+from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.commands.cluster_recover import recover_cluster
 from oarlock.cli.commands.cluster_restore import restore
 from oarlock.cli.connections import connect_admin, split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
-from oarlock.cli.output import USAGE, CommandError, Output, say, show_change
+from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note
 from oarlock.wire.admin import BootstrapResponse
 
 app = typer.Typer(help="Create a cluster, or recover one.", no_args_is_help=True)
@@ -25,10 +25,10 @@ def group() -> None:
     """Create a cluster, or recover one."""
 
 
-app.command("recover", cls=Command)(recover_cluster)
+app.command("recover", cls=OutputCommand)(recover_cluster)
 
 
-@app.command("bootstrap", cls=Command)
+@app.command("bootstrap", cls=OutputCommand)
 def bootstrap(
     token_file: TokenFileOption,
     peer: Annotated[
@@ -86,9 +86,9 @@ def bootstrap(
             url, "/admin/bootstrap", body, BootstrapResponse, what=f"bootstrap (--request-id {request})"
         )
     else:
-        with checked(backup, prefix) as source:
+        with open_backup(backup, prefix) as source:
             answer = restore(admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens)
-    say(f"{answer.node_id} is the first voter of cluster {answer.cluster_id}")
+    print_note(f"{answer.node_id} is the first voter of cluster {answer.cluster_id}")
     if min_voters > 1:
-        say(f"writes begin when {min_voters} voters have joined: oarlock member add PEER_URL")
-    show_change("", answer.model_dump(), output)
+        print_note(f"writes begin when {min_voters} voters have joined: oarlock member add PEER_URL")
+    print_change("", answer.model_dump(), output)

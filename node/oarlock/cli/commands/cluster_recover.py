@@ -20,17 +20,17 @@ from oarlock.cli.connections import connect_admin
 from oarlock.cli.formats import table
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
-from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, say, show_change
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_note
 from oarlock.client.diagnostics import connect_failed, foreign_server, no_response, problem_of
 from oarlock.errors import CallError
 from oarlock.wire.admin import MemberModel, RecoverResponse, State, StatusResponse
-from oarlock.wire.recovery_decision import Judgement, clusters_of, in_force, members_of
+from oarlock.wire.recovery_decision import RecoveryDecision, clusters_of, in_force, members_of
 from oarlock.wire.recovery_steps import (
-    Call,
-    Everybody,
-    Refusal,
-    Said,
-    Steps,
+    AdminCall,
+    AdminFailure,
+    AdminReply,
+    RecoverySteps,
+    StepResults,
     cancel,
     confirmed_leader,
     freeze,
@@ -41,7 +41,7 @@ from oarlock.wire.recovery_steps import (
 
 T = TypeVar("T")
 
-Found = Mapping[str, StatusResponse | Refusal]
+Found = Mapping[str, StatusResponse | AdminFailure]
 
 
 def recover_cluster(
@@ -107,12 +107,12 @@ def recover_cluster(
             raise CommandError(why, reason="has_quorum")
     with after_change(f"the cluster was recovered as {successor}: the same command goes on"):
         voters = _grow_back(admin, lost, successor)
-    show_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
+    print_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
 
 
-def drive(admin: AdminClient, steps: Steps[T]) -> T:
+def drive(admin: AdminClient, steps: RecoverySteps[T]) -> T:
     """Makes the calls of a step."""
-    said: Said = None
+    said: AdminReply = None
     while True:
         try:
             call = steps.send(said)
@@ -122,10 +122,10 @@ def drive(admin: AdminClient, steps: Steps[T]) -> T:
         try:
             said = _call(admin, call)
         except CallError as e:
-            said = Refusal("" if e.reason in ("unreachable", "no_answer") else e.reason, str(e))
+            said = AdminFailure("" if e.reason in ("unreachable", "no_answer") else e.reason, str(e))
 
 
-def _call(admin: AdminClient, call: Call) -> Said:
+def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     changes = call.body is not None
     body = call.body.model_dump() if call.body is not None else None
     try:
@@ -138,10 +138,10 @@ def _call(admin: AdminClient, call: Call) -> Said:
         raise no_response(call.url, e, write=changes) from None
     problem = problem_of(response) if response.status_code >= 400 else {}
     if problem.get("code") == "no_such_route":
-        return Refusal("too_old", "its version cannot be frozen: stop it for good, and name it with --gone")
+        return AdminFailure("too_old", "its version cannot be frozen: stop it for good, and name it with --gone")
     admin.check(call.url, response, write=changes)
     if problem:
-        return Refusal(problem["code"], str(problem.get("detail")))
+        return AdminFailure(problem["code"], str(problem.get("detail")))
     try:
         return None if call.answer is None else call.answer.model_validate_json(response.content)
     except ValidationError:
@@ -160,7 +160,7 @@ def _clusters(found: Found) -> tuple[str, str | None]:
     if len(lost) > 1:
         raise CommandError(f"these members are of several clusters, {' and '.join(sorted(lost))}: name one's", USAGE)
     if not lost:
-        refused = [one.why for one in found.values() if isinstance(one, Refusal)]
+        refused = [one.why for one in found.values() if isinstance(one, AdminFailure)]
         raise CommandError("; ".join(refused) or "these members are Idle, and hold nothing of a cluster")
     return lost[0], successors.get(lost[0])
 
@@ -190,8 +190,8 @@ def _cancel(
         raise CommandError(
             f"not all members were woken: {reasons}. Start them, or name those with --gone that are lost"
         )
-    say("no member is frozen any more")
-    show_change("", {"cluster_id": lost}, output)
+    print_note("no member is frozen any more")
+    print_change("", {"cluster_id": lost}, output)
 
 
 def _recover(admin: AdminClient, lost: str, gone: Collection[str], *, start_over: bool, ask: bool) -> RecoverResponse:
@@ -210,14 +210,14 @@ def _recover(admin: AdminClient, lost: str, gone: Collection[str], *, start_over
     if ask and not typer.confirm(question, err=True):
         raise CommandError(f"nothing was recovered. {cancelling}", reason="declined")
     done = drive(admin, recover(request_id, lost, everybody))
-    if isinstance(done, Refusal):
+    if isinstance(done, AdminFailure):
         code = FAILED if done.code else UNKNOWN
         raise CommandError(f"{judgement.survivor.node_id}: {done.why}. The same command tries again", code)
-    say(f"{done.node_id} is the first voter of cluster {done.cluster_id}")
+    print_note(f"{done.node_id} is the first voter of cluster {done.cluster_id}")
     return done
 
 
-def _show(everybody: Everybody, judgement: Judgement, gone: Collection[str]) -> None:
+def _show(everybody: StepResults, judgement: RecoveryDecision, gone: Collection[str]) -> None:
     """What was found, and what may be lost."""
     rows = [("ID", "STATE", "LAST ENTRY", "PEER URL")]
     for url, one in everybody.frozen.items():
@@ -229,14 +229,14 @@ def _show(everybody: Everybody, judgement: Judgement, gone: Collection[str]) -> 
         if member.id not in here:
             rows.append((member.id, "gone" if member.id in gone else "missing", "", member.peer_url))
     for line in table(rows).split("\n"):
-        say(line)
+        print_note(line)
     for one in judgement.unreadable:
-        say(f"the data of {one.node_id} cannot be read: {one.failure}")
+        print_note(f"the data of {one.node_id} cannot be read: {one.failure}")
     if lost := [*(node_id for node_id in known if node_id in gone), *(one.node_id for one in judgement.unreadable)]:
-        say(f"writes that nobody had but {', '.join(lost)} are lost")
+        print_note(f"writes that nobody had but {', '.join(lost)} are lost")
 
 
-def _obstacle(everybody: Everybody, judgement: Judgement) -> str:
+def _obstacle(everybody: StepResults, judgement: RecoveryDecision) -> str:
     if judgement.returned:
         return f"{', '.join(judgement.returned)} answers, and is not gone: leave out its --gone"
     if judgement.outdated:
@@ -260,7 +260,7 @@ def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
     of_lost = [one for one in here.values() if one.cluster_id == lost]
     known = {m.id: m for one in of_lost if one.configuration is not None for m in members_of(one.configuration)}
     accounted = {*gone, *(one.node_id for one in of_lost)}
-    why = {url: one.why if isinstance(one, Refusal) else f"{one.node_id} is there" for url, one in found.items()}
+    why = {url: one.why if isinstance(one, AdminFailure) else f"{one.node_id} is there" for url, one in found.items()}
     return "; ".join(_missing(m, why.get(m.peer_url)) for m in known.values() if m.id not in accounted)
 
 
@@ -278,8 +278,8 @@ def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
     frozen = {url: one.node_id for url, one in statuses.items() if one.cluster_id == lost and one.state is State.FROZEN}
     learners = {m.peer_url for one in statuses.values() if one.configuration for m in one.configuration.learners}
     for url, done in drive(admin, reset(frozen, successor)).items():
-        if isinstance(done, Refusal):
-            say(f"{frozen[url]} was not reset: {done.why}")
+        if isinstance(done, AdminFailure):
+            print_note(f"{frozen[url]} was not reset: {done.why}")
     admin.urls = [url for url, one in statuses.items() if one.cluster_id == successor]
     idle: dict[str, MemberModel] = {}  # by id, because --peer may name a member by another address than its own
     for url in statuses:
@@ -288,7 +288,7 @@ def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
         if now is not None and now.state is State.IDLE:
             idle[now.node_id] = member_of(now, promote=learners.isdisjoint((url, now.peer_url)))
     if newcomers := list(idle.values()):
-        say(f"adding {', '.join(m.id for m in newcomers)}")
+        print_note(f"adding {', '.join(m.id for m in newcomers)}")
         admin.change(adding(newcomers), wait_on=("member_unreachable",))  # They are busy right after their reset.
         voters = {m.id for m in newcomers if m.promote}
         admin.wait_until(lambda now: voters <= {m.id for m in now.voters}, "the return of the other members")

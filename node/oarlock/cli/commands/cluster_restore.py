@@ -11,18 +11,18 @@ from typing import Any
 import httpx
 
 from oarlock.admin.client import AdminClient
-from oarlock.cli.backup_file import Backup
-from oarlock.cli.output import UNKNOWN, CommandError, say
+from oarlock.cli.backup_file import BackupFile
+from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.wire.admin import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
 def restore(
-    admin: AdminClient, url: str, backup: Backup, body: dict[str, Any], *, prefix: str, keep_tokens: bool
+    admin: AdminClient, url: str, backup: BackupFile, body: dict[str, Any], *, prefix: str, keep_tokens: bool
 ) -> BootstrapResponse:
     """`body`: of a bootstrap without a backup. Raises CommandError, also where the new cluster holds something else."""
     found = backup.found
-    say(f"the backup is whole: {found.survey.keys} keys{f' that begin with {prefix!r}' if prefix else ''}")
+    print_note(f"the backup is whole: {found.survey.keys} keys{f' that begin with {prefix!r}' if prefix else ''}")
     _send(admin, url, backup)
     wanted = RestoreModel(digest=backup.sha256, prefix=prefix, keep_tokens=keep_tokens).model_dump()
     what = f"restoring (--request-id {body['request_id']})"
@@ -31,13 +31,15 @@ def restore(
     if restored is None or (restored.keys, restored.content_hash) != found.survey:
         text = f"{answer.node_id} has begun a cluster, but not with what the backup holds: reset it, and try again"
         raise CommandError(text, UNKNOWN, reason="content_differs")
-    say(f"{restored.keys} keys are restored, with the backup's content hash; the revision is {restored.revision}")
+    print_note(
+        f"{restored.keys} keys are restored, with the backup's content hash; the revision is {restored.revision}"
+    )
     if found.access.on and not keep_tokens:
-        say("access rights are on, and the old tokens void: `oarlock auth enable` issues an administrator's")
+        print_note("access rights are on, and the old tokens void: `oarlock auth enable` issues an administrator's")
     return answer
 
 
-def _send(admin: AdminClient, url: str, backup: Backup) -> None:
+def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
     """A member that is not Idle may have begun with it already: its answer to the bootstrap says so."""
     while (status := admin.status(url)).state is State.IDLE:
         try:

@@ -13,13 +13,13 @@ from typing import Annotated
 import msgspec
 import typer
 
-from oarlock.cli.command_base import Command
+from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.commands.kv import LIMITS, key_text
 from oarlock.cli.connections import connect
 from oarlock.cli.formats import json_field, number, text_field
 from oarlock.cli.inputs import read_body
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, show, show_change
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_result
 from oarlock.client import Change, Error
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import UNKNOWN_SENTENCE
@@ -65,7 +65,7 @@ def watch(
     with open_client(endpoint, client_token, write=False) as client:
         changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
         for change in changes:
-            show(_line(change, output))
+            print_result(_line(change, output))
 
 
 def _line(change: Change, output: Output) -> str:
@@ -95,7 +95,7 @@ def txn(
     """
     body = _transaction(read_body(None if file == Path("-") else file, "the transaction", LIMITS.max_body_bytes))
     with open_client(endpoint, client_token) as client:
-        show(json.dumps(client.transact(body)), changed=True)
+        print_result(json.dumps(client.transact(body)), changed=True)
 
 
 def _transaction(saved: bytes) -> bytes:
@@ -119,7 +119,7 @@ def _lease_id(argument: str) -> str:
     return argument
 
 
-@lease.command("grant", cls=Command)
+@lease.command("grant", cls=OutputCommand)
 def grant(
     ttl: Annotated[float, typer.Argument(help="Seconds until it ends, if it is not kept alive.", show_default=False)],
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
@@ -136,10 +136,10 @@ def grant(
     """
     with open_client(endpoint, client_token) as client:
         name = client.grant_lease(ttl)
-        show_change(name, {"lease": name, "ttl_seconds": ttl}, output)
+        print_change(name, {"lease": name, "ttl_seconds": ttl}, output)
 
 
-@lease.command("keepalive", cls=Command)
+@lease.command("keepalive", cls=OutputCommand)
 def keepalive(
     name: LeaseArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
@@ -156,7 +156,7 @@ def keepalive(
         client.renew_lease(_lease_id(name))
 
 
-@lease.command("list", cls=Command)
+@lease.command("list", cls=OutputCommand)
 def list_leases(
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
@@ -170,10 +170,10 @@ def list_leases(
     """
     with open_client(endpoint, client_token, write=False) as client:
         for one in client.list_leases():
-            show(json.dumps(one) if output is Output.JSON else f"{one['lease']}\t{number(one['ttl_seconds'])}")
+            print_result(json.dumps(one) if output is Output.JSON else f"{one['lease']}\t{number(one['ttl_seconds'])}")
 
 
-@lease.command("revoke", cls=Command)
+@lease.command("revoke", cls=OutputCommand)
 def revoke(
     name: LeaseArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,

@@ -29,7 +29,7 @@ import typer
 from oarlock.admin.client import AdminClient, http_client
 from oarlock.admin.membership_edits import adding, member_of, moving
 from oarlock.cli.commands import dev_hints
-from oarlock.cli.output import USAGE, CommandError, fail, say
+from oarlock.cli.output import USAGE, CommandError, fail, print_note
 from oarlock.cli.process.machine_loader import load
 from oarlock.cli.process.parent_death import Children
 from oarlock.cli.process.token_reload import read_token
@@ -50,7 +50,7 @@ LOOK_SECONDS = 0.25
 
 
 @dataclass(slots=True)
-class Process:
+class MemberProcess:
     """One member: where it is, and its process while it runs."""
 
     name: str
@@ -158,10 +158,10 @@ def _certificates(home: Path) -> TlsFiles:
     place = home / "tls"
     files = TlsFiles(place / "members.pem", place / "members.key", place / "ca.pem")
     if not all(file.exists() for file in files):
-        from oarlock.cli.commands.dev_ca import Authority
+        from oarlock.cli.commands.dev_ca import DevCa
 
         place.mkdir(mode=0o700, exist_ok=True)
-        files = Authority(place, datetime.now(UTC)).issue("members", [HOST, "localhost"])
+        files = DevCa(place, datetime.now(UTC)).issue("members", [HOST, "localhost"])
     os.environ[CA_VARIABLE] = str(files.authority)
     return files
 
@@ -199,7 +199,7 @@ class _Cluster:
         self._token_file = _token_file(home)
         self._children = Children()
         self._processes = [
-            Process(f"m{i + 1}", port + PORTS_APART * i, home / f"m{i + 1}", home / f"m{i + 1}.log", tls=tls)
+            MemberProcess(f"m{i + 1}", port + PORTS_APART * i, home / f"m{i + 1}", home / f"m{i + 1}.log", tls=tls)
             for i in range(count)
         ]
         self._client = http_client(read_token(self._token_file), timeout_seconds=1.0)
@@ -243,7 +243,7 @@ class _Cluster:
                 client,
                 START_SECONDS,
                 on_pause=self._keep_all_running,
-                on_waiting=say,
+                on_waiting=print_note,
             )
             statuses = [self._wait_for(admin, process) for process in self._processes]
             try:
@@ -269,7 +269,7 @@ class _Cluster:
         for status in statuses:  # which may be elsewhere than the last time
             admin.change(moving(member_of(status, promote=True)))
 
-    def _wait_for(self, admin: AdminClient, process: Process) -> StatusResponse:
+    def _wait_for(self, admin: AdminClient, process: MemberProcess) -> StatusResponse:
         """Until the member has read its log and says what it is. One that refuses to start is not started again."""
         while time.monotonic() < admin.deadline:
             code = process.child.poll() if process.child is not None else None
@@ -303,7 +303,7 @@ class _Cluster:
             ca = shlex.quote(str(first.tls.authority))
             typer.echo(f"  export CURL_CA_BUNDLE={ca} OARLOCK_CA_FILE={ca} OARLOCK_ENDPOINTS={first.client_url}")
         urls = first.client_url, last.client_url
-        for line in dev_hints.of_store(*urls) if self._runs is None else dev_hints.of_machine(*urls, self._runs):
+        for line in dev_hints.store_hints(*urls) if self._runs is None else dev_hints.machine_hints(*urls, self._runs):
             typer.echo(f"  {line}")
         typer.echo(f"  curl {first.client_url}/v1/cluster          # or {first.client_url}/docs in a browser")
         program = "oarlock" if shutil.which("oarlock") else Path(sys.executable).with_name("oarlock")
@@ -338,7 +338,7 @@ class _Cluster:
         pids = [p.child.pid for p in self._processes if p.name == name and p.child is not None]
         return f"{name} (pid {pids[0]})" if pids else name
 
-    def _ask(self, process: Process) -> dict[str, Any] | None:
+    def _ask(self, process: MemberProcess) -> dict[str, Any] | None:
         try:
             response = self._client.get(f"{process.peer_url}/admin/status")
             answer: dict[str, Any] = response.json()
@@ -350,7 +350,7 @@ class _Cluster:
         for process in self._processes:
             self._keep_running(process)
 
-    def _keep_running(self, process: Process) -> None:
+    def _keep_running(self, process: MemberProcess) -> None:
         """A member that was killed comes back a little later, so that both can be watched."""
         now = time.monotonic()
         if process.child is not None:

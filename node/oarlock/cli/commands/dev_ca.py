@@ -7,19 +7,19 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from oarlock.ca import issue, new_authority
+from oarlock.ca import issue, new_ca
 from oarlock.tls import TlsFiles
 
 DAYS = 365
 
 
-class Authority:
+class DevCa:
     """In a directory: `ca.pem`, and NAME.pem and NAME.key of each certificate."""
 
     def __init__(self, directory: Path, now: datetime.datetime, name: str = "Oarlock for trying out") -> None:
         self.file = directory / "ca.pem"
         self._directory, self._now = directory, now
-        self._pair = new_authority(name, now, DAYS)
+        self._pair = new_ca(name, now, DAYS)
         self.file.write_bytes(self._pair.certificate)
 
     def issue(self, name: str, hosts: Sequence[str], days: float = DAYS) -> TlsFiles:

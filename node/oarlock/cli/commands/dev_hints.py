@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 SAMPLES = {"string": "ann", "integer": 1, "number": 1.0, "boolean": True, "array": [], "object": {}}
 
 
-def of_store(first: str, last: str) -> list[str]:
+def store_hints(first: str, last: str) -> list[str]:
     """`first`, `last`: the client URLs of two members, or of one."""
     return [
         f"curl -X PUT {first}/v1/kv/greeting -d hello",
@@ -26,7 +26,7 @@ def of_store(first: str, last: str) -> list[str]:
     ]
 
 
-def of_machine(first: str, last: str, machine: type[Machine]) -> list[str]:
+def machine_hints(first: str, last: str, machine: type[Machine]) -> list[str]:
     commands = [f"curl {first}/v1/commands/{call.name}{_body(call)}" for call in _some(machine._commands.values())]
     return commands + [f"curl {shlex.quote(_asked(last, call))}" for call in _some(machine._queries.values())]
 

@@ -17,7 +17,7 @@ from oarlock.cli.connections import connect
 from oarlock.cli.formats import json_text, number, text_field
 from oarlock.cli.inputs import argument_bytes, read_body, too_large
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import USAGE, CommandError, Output, show, show_change, stdout_is_terminal
+from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_result, stdout_is_terminal
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import key_path, query_of
@@ -110,11 +110,11 @@ def get(
     if response.status_code != 200:
         raise call_error(response, write=False)
     if output is Output.JSON:
-        show(json_text(response.content))
+        print_result(json_text(response.content))
     elif stdout_is_terminal():
-        show(printable(response.content.decode("utf-8", "backslashreplace"), keep="\n\t"))
+        print_result(printable(response.content.decode("utf-8", "backslashreplace"), keep="\n\t"))
     else:
-        show(response.content)
+        print_result(response.content)
 
 
 def put(
@@ -166,7 +166,7 @@ def put(
     if response.status_code not in (200, 201):
         raise call_error(response, write=True)
     answer = response.json()
-    show_change(str(answer["revision"]), answer, output)
+    print_change(str(answer["revision"]), answer, output)
 
 
 def _value(value: str | None, file: Path | None) -> bytes:
@@ -239,11 +239,11 @@ def list_keys(
         response = client.read(path)
         if response.status_code != 200:
             raise call_error(response, write=False)
-        show(str(response.json()["count"]))
+        print_result(str(response.json()["count"]))
         return
     # All pages are fetched before the first line is printed, so that a slow reader cannot outlast their revision.
     for item in list(_items(client, path, limit)):
-        show(json_text(item) if output is Output.JSON else _line(msgspec.json.decode(item), keys_only))
+        print_result(json_text(item) if output is Output.JSON else _line(msgspec.json.decode(item), keys_only))
 
 
 def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[bytes]:

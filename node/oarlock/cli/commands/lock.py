@@ -8,14 +8,14 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
-from oarlock.cli.command_base import Command
+from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.commands.coordination import open_client
 from oarlock.cli.commands.kv import key_text
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, CommandError, Output
 from oarlock.cli.wrapper.launch import reserve_standard_descriptors
-from oarlock.cli.wrapper.signals import Interrupted, Signals, die_by
+from oarlock.cli.wrapper.signals import SignalReceived, Signals, die_by
 from oarlock.cli.wrapper.supervision import Supervisor, report
 from oarlock.client import Client, Error, Held, Lost
 from oarlock.client.sync import Lock
@@ -34,7 +34,7 @@ CommandArgument = Annotated[
 ]
 
 
-class WrapperCommand(Command):
+class WrapperCommand(OutputCommand):
     """Reads options only up to the first word of the argument `command`. All later words belong to that command."""
 
     def make_parser(self, ctx: Any) -> Any:
@@ -139,7 +139,7 @@ def _run(
                     raise CommandError(f"{holder}: --wait SECONDS waits for it", problem=problem) from None
                 report(f"{holder}: waiting")
                 code = _run_locked(make_lock(client, wait), signals, subject, ttl, command, waited=True)
-    except Interrupted as e:
+    except SignalReceived as e:
         code = -e.number
     if code < 0:
         die_by(-code)

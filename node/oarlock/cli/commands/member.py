@@ -11,11 +11,11 @@ import typer
 
 from oarlock.admin.client import AdminClient, after_change
 from oarlock.admin.membership_edits import adding, check_id, member_of, moving, promoting, removing, swapping
-from oarlock.cli.command_base import Command
+from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect_admin, single_endpoint
 from oarlock.cli.formats import json_text, table
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, TimeoutOption, TokenFileOption
-from oarlock.cli.output import USAGE, CommandError, Output, say, show, show_change
+from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.redaction import without_credentials
 from oarlock.errors import CallError
 from oarlock.wire.admin import (
@@ -34,7 +34,7 @@ IdArgument = Annotated[str, typer.Argument(help="Node id, as `member list` shows
 UrlArgument = Annotated[str, typer.Argument(help="Peer URL of the new member. It must be Idle.", show_default=False)]
 
 
-@app.command("list", cls=Command)
+@app.command("list", cls=OutputCommand)
 def list_members(
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
@@ -53,12 +53,12 @@ def list_members(
     configuration = status.configuration
     assert configuration is not None, "a leader has a configuration"
     if output is Output.JSON:
-        show(json_text(configuration.model_dump_json(indent=2).encode()))
+        print_result(json_text(configuration.model_dump_json(indent=2).encode()))
         return
     rows = [("ID", "KIND", "LEADER", "PEER URL", "CLIENT URL")]
     for kind, group in _groups(configuration):
         rows += [(m.id, kind, "yes" if m.id == status.leader else "", m.peer_url, m.client_url) for m in group]
-    show(table(rows))
+    print_result(table(rows))
 
 
 def _groups(configuration: ConfigurationModel) -> list[tuple[str, list[MemberModel]]]:
@@ -67,7 +67,7 @@ def _groups(configuration: ConfigurationModel) -> list[tuple[str, list[MemberMod
     return [("voter", [*configuration.voters]), ("leaving", [*leaving]), ("learner", [*configuration.learners])]
 
 
-@app.command("status", cls=Command)
+@app.command("status", cls=OutputCommand)
 def status(
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
@@ -88,16 +88,18 @@ def status(
             without_credentials(url): answer.model_dump(mode="json") if isinstance(answer, StatusResponse) else None
             for url, answer in answers.items()
         }
-        show(json.dumps(statuses, separators=(",", ":")))
+        print_result(json.dumps(statuses, separators=(",", ":")))
         return
     header = ("PEER URL", "ID", "STATE", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION")
-    show(table([header, *((without_credentials(url), *_status_cells(answer)) for url, answer in answers.items())]))
+    print_result(
+        table([header, *((without_credentials(url), *_status_cells(answer)) for url, answer in answers.items())])
+    )
     for url, answer in answers.items():
         if isinstance(answer, CallError):
-            say(str(answer))
+            print_note(str(answer))
         else:
             for remark in _remarks(answer):
-                say(f"{url}: {remark}")
+                print_note(f"{url}: {remark}")
 
 
 def _remarks(status: StatusResponse) -> list[str]:
@@ -146,7 +148,7 @@ def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
     return answers
 
 
-@app.command("add", cls=Command)
+@app.command("add", cls=OutputCommand)
 def add(
     url: UrlArgument,
     token_file: TokenFileOption,
@@ -167,13 +169,13 @@ def add(
     newcomer = _newcomer(admin, url)
     member = member_of(newcomer, promote=not learner)
     admin.change(adding([member]))
-    say(f"{member.id} is a learner")
+    print_note(f"{member.id} is a learner")
     if not learner:
         with after_change(f"{member.id} became a learner: `oarlock member promote {member.id}` goes on"):
             admin.change(promoting(member.id))
             admin.wait_until(lambda now: any(m.id == member.id for m in now.voters), f"the promotion of {member.id}")
-        say(f"{member.id} is a voter")
-    show_change(member.id, {"node_id": member.id}, output)
+        print_note(f"{member.id} is a voter")
+    print_change(member.id, {"node_id": member.id}, output)
 
 
 def _newcomer(admin: AdminClient, url: str) -> StatusResponse:
@@ -190,11 +192,11 @@ def _newcomer(admin: AdminClient, url: str) -> StatusResponse:
         if leading.cluster_id != status.cluster_id:
             raise CommandError(f"{status.node_id} belongs to another cluster, {status.cluster_id}")
     for problem in status.certificate.problems if status.certificate is not None else ():
-        say(f"warning: {status.node_id} may be unable to join: {problem}")
+        print_note(f"warning: {status.node_id} may be unable to join: {problem}")
     return status
 
 
-@app.command("promote", cls=Command)
+@app.command("promote", cls=OutputCommand)
 def promote(
     node_id: IdArgument,
     token_file: TokenFileOption,
@@ -211,11 +213,11 @@ def promote(
     admin = connect_admin(peer, token_file, timeout)
     admin.change(promoting(node_id))
     admin.wait_until(lambda now: any(m.id == node_id for m in now.voters), f"the promotion of {node_id}")
-    say(f"{node_id} is a voter")
-    show_change("", {"node_id": node_id}, output)
+    print_note(f"{node_id} is a voter")
+    print_change("", {"node_id": node_id}, output)
 
 
-@app.command("remove", cls=Command)
+@app.command("remove", cls=OutputCommand)
 def remove(
     node_id: IdArgument,
     token_file: TokenFileOption,
@@ -230,11 +232,11 @@ def remove(
       oarlock member remove m4-0123456789abcdef --token-file token
     """
     changed = connect_admin(peer, token_file, timeout).change(removing(node_id))
-    say(f"{node_id} is removed" if changed else f"{node_id} was removed before")
-    show_change("", {"node_id": node_id}, output)
+    print_note(f"{node_id} is removed" if changed else f"{node_id} was removed before")
+    print_change("", {"node_id": node_id}, output)
 
 
-@app.command("replace", cls=Command)
+@app.command("replace", cls=OutputCommand)
 def replace(
     node_id: IdArgument,
     url: UrlArgument,
@@ -258,14 +260,14 @@ def replace(
     if {node_id, new.id} <= {m.id for m in now.voters}:  # one voter less would be all that came of it
         raise CommandError(f"{new.id} at {url} votes already: give the peer URL of a new, Idle member")
     admin.change(adding([new]))
-    say(f"{new.id} is a learner, and catches up")
+    print_note(f"{new.id} is a learner, and catches up")
     with after_change(f"{new.id} became a learner: the same command goes on"):
         admin.change(swapping(node_id, new), wait_on=("not_caught_up",))
-    say(f"{new.id} is a voter in the place of {node_id}")
-    show_change(new.id, {"node_id": new.id}, output)
+    print_note(f"{new.id} is a voter in the place of {node_id}")
+    print_change(new.id, {"node_id": new.id}, output)
 
 
-@app.command("move", cls=Command)
+@app.command("move", cls=OutputCommand)
 def move(
     url: Annotated[str, typer.Argument(help="New peer URL of the member.", show_default=False)],
     token_file: TokenFileOption,
@@ -283,11 +285,11 @@ def move(
     admin = connect_admin([*peer, there], token_file, timeout)
     member = member_of(admin.status(there), promote=False)
     changed = admin.change(moving(member))
-    say(f"{member.id} is at {member.peer_url}" if changed else f"{member.id} was at {member.peer_url} already")
-    show_change("", {"node_id": member.id, "peer_url": member.peer_url, "client_url": member.client_url}, output)
+    print_note(f"{member.id} is at {member.peer_url}" if changed else f"{member.id} was at {member.peer_url} already")
+    print_change("", {"node_id": member.id, "peer_url": member.peer_url, "client_url": member.client_url}, output)
 
 
-@app.command("transfer", cls=Command)
+@app.command("transfer", cls=OutputCommand)
 def transfer(
     node_id: IdArgument,
     token_file: TokenFileOption,
@@ -305,11 +307,11 @@ def transfer(
     check_id(admin.configuration(), node_id)
     url, _ = admin.leader()
     answer = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the transfer")
-    say(f"{answer.leader} leads in term {answer.term}")
-    show_change("", answer.model_dump(), output)
+    print_note(f"{answer.leader} leads in term {answer.term}")
+    print_change("", answer.model_dump(), output)
 
 
-@app.command("reset", cls=Command)
+@app.command("reset", cls=OutputCommand)
 def reset(
     node_id: IdArgument,
     url: Annotated[str, typer.Argument(help="Peer URL of the member.", show_default=False)],
@@ -334,5 +336,5 @@ def reset(
     # The same request for the same id: a repeat of one that was done gets its answer.
     body = {"request_id": f"cli.{node_id}", "node_id": node_id}
     answer = admin.post(target, "/admin/reset", body, ResetResponse, what="the reset")
-    say(f"{node_id} is set aside in {answer.quarantine}")
-    show_change(answer.node_id, answer.model_dump(), output)
+    print_note(f"{node_id} is set aside in {answer.quarantine}")
+    print_change(answer.node_id, answer.model_dump(), output)

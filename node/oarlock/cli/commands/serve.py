@@ -22,18 +22,18 @@ import typer
 from oarlock import stdio
 from oarlock.cli.inputs import argument_text, ip_argument
 from oarlock.cli.output import USAGE, CommandError, fail
-from oarlock.cli.process.cert_reload import Certificates
+from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.cli.process.log_setup import LogFormat, LogLevel, configure
-from oarlock.cli.process.machine_loader import machine_of, watch_commands
+from oarlock.cli.process.machine_loader import load_machine, watch_commands
 from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
-from oarlock.cli.process.token_reload import follow, read_tokens
+from oarlock.cli.process.token_reload import read_tokens, reload_tokens
 from oarlock.scopes import check_scope
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin import NODE_ID
 
 if TYPE_CHECKING:
     from oarlock.api.http.limits import Limits
-    from oarlock.machine.protocol import Machine
+    from oarlock.machine.protocol import StateMachine
     from oarlock.runtime.settings import NodeSettings
 
 NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,98}[a-z0-9])?")
@@ -45,12 +45,12 @@ STOP_SECONDS = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class Address:
+class ListenAddress:
     host: str
     port: int
 
     @classmethod
-    def parse(cls, text: str, option: str) -> Address:
+    def parse(cls, text: str, option: str) -> ListenAddress:
         """`host:port`, `[v6]:port`, or `:port` and `*:port` for every address. Raises CommandError."""
         host, colon, port = text.strip().rpartition(":")
         if not colon or "/" in host or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
@@ -260,9 +260,9 @@ def serve(
     chosen = log_format or (LogFormat.CONSOLE if sys.stderr.isatty() else LogFormat.JSON)
     try:
         listen = [
-            Address.parse(listen_client, "--listen-client"),
-            Address.parse(listen_peer, "--listen-peer"),
-            Address.parse(listen_ops, "--listen-ops"),
+            ListenAddress.parse(listen_client, "--listen-client"),
+            ListenAddress.parse(listen_peer, "--listen-peer"),
+            ListenAddress.parse(listen_ops, "--listen-ops"),
         ]
         own_name = _checked_name(name if name is not None else socket.gethostname().split(".")[0].lower(), data_dir)
         if heartbeat_ms * 3 > election_timeout_ms:
@@ -290,7 +290,7 @@ def serve(
             scope=_checked_scope(scope),
             further_peers=_further(peers),
         )
-        runs = machine_of(machine, frozenset(skip or ()))
+        runs = load_machine(machine, frozenset(skip or ()))
         from oarlock.api.http.limits import Limits
 
         configure(chosen, log_level, member=own_name)
@@ -327,12 +327,12 @@ def _further(peers: str) -> tuple[str, ...]:
 
 async def _run(
     settings: NodeSettings,
-    machine: Machine,
-    listen: list[Address],
+    machine: StateMachine,
+    listen: list[ListenAddress],
     limits: Limits,
     token_files: tuple[Path, list[Path]],
     modes: list[Mode],
-    certificates: Certificates | None,
+    certificates: CertificateReloader | None,
 ) -> int:
     from oarlock.api.http.acceptor import TlsPolicy
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
@@ -378,7 +378,7 @@ async def _run(
         client_url=settings.client_url,
         peer_url=settings.peer_url,
     )
-    following = [asyncio.create_task(follow(node.tokens, *token_files))]
+    following = [asyncio.create_task(reload_tokens(node.tokens, *token_files))]
     if certificates is not None:
 
         def changed(found: Credentials) -> None:
@@ -421,7 +421,7 @@ def _modes(cert: Path | None, client: Mode | None, peer: Mode | None, ops: Mode)
     return [client or usual, peer or usual, ops]
 
 
-def _certificates(modes: list[Mode], client_url: str, peer_url: str, *files: Path | None) -> Certificates | None:
+def _certificates(modes: list[Mode], client_url: str, peer_url: str, *files: Path | None) -> CertificateReloader | None:
     """Raises CommandError."""
     if all(mode is Mode.OFF for mode in modes) and not any(files):
         return None
@@ -430,7 +430,7 @@ def _certificates(modes: list[Mode], client_url: str, peer_url: str, *files: Pat
         raise CommandError("TLS takes --tls-cert, --tls-key and --tls-ca together", USAGE)
     try:
         files_used = TlsFiles(certificate, key, authority)
-        return Certificates(files_used, _tls_host(peer_url, modes[1]), _tls_host(client_url, modes[0]))
+        return CertificateReloader(files_used, _tls_host(peer_url, modes[1]), _tls_host(client_url, modes[0]))
     except TlsError as e:
         raise CommandError(str(e), reason="file_error") from None
 

@@ -11,14 +11,14 @@ from typing import Annotated, BinaryIO
 import httpx
 import typer
 
-from oarlock.cli.backup_file import checked
-from oarlock.cli.command_base import Command
+from oarlock.cli.backup_file import open_backup
+from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect
-from oarlock.cli.download_target import opened
+from oarlock.cli.download_target import open_target
 from oarlock.cli.formats import table
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import CommandError, Output, say, show
+from oarlock.cli.output import CommandError, Output, print_note, print_result
 from oarlock.client.command_client import TEMPORARY
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response
 from oarlock.errors import WrongEndpoint
@@ -33,7 +33,7 @@ def group() -> None:
     """Backups."""
 
 
-@app.command("save", cls=Command)
+@app.command("save", cls=OutputCommand)
 def save(
     file: Annotated[str, typer.Argument(help="File to write; '-' is stdout.", show_default=False)],
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
@@ -53,14 +53,14 @@ def save(
 
       oarlock snapshot save - | gzip > backup.snapshot.gz     # bash: set -o pipefail
     """
-    with connect(endpoint, client_token) as client, opened(file) as out:
+    with connect(endpoint, client_token) as client, open_target(file) as out:
         urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
         with client.connection(TAKING_SECONDS) as http:
             size, index = _fetch(http, urls, path, out)
-    say(f"saved {size} bytes, the state after log index {index}, to {file}")
+    print_note(f"saved {size} bytes, the state after log index {index}, to {file}")
 
 
-@app.command("inspect", cls=Command)
+@app.command("inspect", cls=OutputCommand)
 def inspect(
     file: Annotated[str, typer.Argument(help="File to read; '-' is stdin.", show_default=False)],
     prefix: Annotated[str, typer.Option(help="Count only keys that begin with this.")] = "",
@@ -77,7 +77,7 @@ def inspect(
 
       gunzip -c backup.snapshot.gz | oarlock snapshot inspect - --json
     """
-    with checked(file, argument_text(prefix, "--prefix")) as backup:
+    with open_backup(file, argument_text(prefix, "--prefix")) as backup:
         found = backup.found
     written = datetime.fromtimestamp(found.written_ms // 1000, UTC) if found.written_ms else None
     facts = {
@@ -93,14 +93,14 @@ def inspect(
         "content_hash": found.survey.content_hash,
     }
     if output is Output.JSON:
-        show(json.dumps(facts, indent=2))
+        print_result(json.dumps(facts, indent=2))
         return
     rows = []
     for name, fact in facts.items():
         if fact is not None:
             shown = {True: "on", False: "off"}[fact] if isinstance(fact, bool) else str(fact)
             rows.append((name.replace("_", " "), shown))
-    show(table(rows))
+    print_result(table(rows))
 
 
 def _fetch(client: httpx.Client, urls: list[str], path: str, out: BinaryIO) -> tuple[int, str]:

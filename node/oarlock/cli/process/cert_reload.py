@@ -19,7 +19,7 @@ EVERY_SECONDS: Final = 5.0
 SOON: Final = datetime.timedelta(days=14)
 
 
-class Certificates:
+class CertificateReloader:
     """`now` holds the credentials in use. `changed` is called with new credentials."""
 
     def __init__(self, files: TlsFiles, peer_host: str | None = "", client_host: str | None = "") -> None:

@@ -19,7 +19,7 @@ USUAL_FILES = 65_536  # asked for in any case
 
 
 @dataclass(frozen=True, slots=True)
-class Connections:
+class ConnectionLimits:
     """The most that each port may have."""
 
     client: int
@@ -27,13 +27,13 @@ class Connections:
     ops: int
 
 
-def share(files: int, wanted: int) -> Connections:
+def divide_descriptors(files: int, wanted: int) -> ConnectionLimits:
     """Of `files` that may be open, at most `wanted` connections a port. Raises ValueError where they are too few."""
     if files < LEAST_FILES:
         raise ValueError(f"this process may have {files} files open, and a member needs {LEAST_FILES}")
     peer = max(LEAST_PEER_CONNECTIONS, min(wanted, files // 8))
     ops = max(LEAST_OPS_CONNECTIONS, min(wanted, files // 16))
-    return Connections(min(wanted, files - OWN_FILES - peer - ops), peer, ops)
+    return ConnectionLimits(min(wanted, files - OWN_FILES - peer - ops), peer, ops)
 
 
 def raise_limit(wanted: int) -> int:

@@ -15,11 +15,11 @@ from oarlock.cli.output import USAGE, CommandError
 if TYPE_CHECKING:
     from types import ModuleType
 
-    from oarlock.machine.protocol import Machine
+    from oarlock.machine.protocol import StateMachine
     from oarlock.typed import Machine as UserMachine
 
 
-def machine_of(given: str | None, skip: frozenset[int] = frozenset()) -> Machine:
+def load_machine(given: str | None, skip: frozenset[int] = frozenset()) -> StateMachine:
     """Raises CommandError."""
     if given is None:
         from oarlock.kv import KvMachine
@@ -30,7 +30,7 @@ def machine_of(given: str | None, skip: frozenset[int] = frozenset()) -> Machine
     return TypedMachine(load(given), skip)
 
 
-def watch_commands(machine: Machine, data_dir: Path) -> None:
+def watch_commands(machine: StateMachine, data_dir: Path) -> None:
     """For those of a user's machine that do not end."""
     from oarlock.typed import TypedMachine
     from oarlock.typed.watchdog import start_watching

@@ -15,18 +15,18 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from oarlock.cli.output import CommandError
-from oarlock.cli.process.fd_limits import Connections, raise_limit, share
+from oarlock.cli.process.fd_limits import ConnectionLimits, divide_descriptors, raise_limit
 
 WORKERS = min(32, (os.cpu_count() or 1) + 4)  # as many as asyncio would start by and by
 
 
-def share_files(wanted: int) -> Connections:
+def share_files(wanted: int) -> ConnectionLimits:
     """How many connections each port may have of the `wanted` ones."""
     from oarlock.logs import log
 
     files = raise_limit(wanted)
     try:
-        connections = share(files, wanted)
+        connections = divide_descriptors(files, wanted)
     except ValueError as e:
         raise CommandError(f"{e}: raise the limit (ulimit -n, or LimitNOFILE= of a systemd unit)") from None
     if connections.client < wanted:
@@ -43,13 +43,13 @@ def share_files(wanted: int) -> Connections:
 def check_addresses() -> None:
     """Are there enough for the state?"""
     from oarlock.logs import log
-    from oarlock.machine.address_space import MOST_BYTES, map_bytes
+    from oarlock.machine.address_space import MAX_BYTES, map_bytes
 
     try:
         size = map_bytes()
     except MemoryError as e:
         raise CommandError(str(e)) from None
-    if size < MOST_BYTES:
+    if size < MAX_BYTES:
         log.warning("address_space_small", bytes=size, effect="the state cannot outgrow it")
 
 

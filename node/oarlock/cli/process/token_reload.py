@@ -17,19 +17,19 @@ from oarlock.cli.redaction import resembles_token
 from oarlock.wire.token import decode_token
 
 if TYPE_CHECKING:
-    from oarlock.peers.tokens import Tokens
+    from oarlock.peers.tokens import ClusterTokens
 
 EVERY_SECONDS = 5.0
-MOST_FILE_BYTES = 64 * 1024  # Twice the limit for the headers of a request, because UTF-16 has two bytes a character.
+MAX_FILE_BYTES = 64 * 1024  # Twice the limit for the headers of a request, because UTF-16 has two bytes a character.
 
 
 def read_token(path: Path) -> str:
     """The token in a file, however it was saved. Raises CommandError."""
     try:
         with path.open("rb") as file:
-            data = read_up_to(file, MOST_FILE_BYTES + 1)
-        if len(data) > MOST_FILE_BYTES:
-            raise ValueError(f"it is larger than {MOST_FILE_BYTES // 1024} KiB")
+            data = read_up_to(file, MAX_FILE_BYTES + 1)
+        if len(data) > MAX_FILE_BYTES:
+            raise ValueError(f"it is larger than {MAX_FILE_BYTES // 1024} KiB")
         return decode_token(data)
     except OSError as e:
         if resembles_token(str(path)):
@@ -55,7 +55,7 @@ def read_tokens(sent: Path, accepted: Sequence[Path]) -> tuple[str, ...]:
     return tuple(dict.fromkeys((read_token(sent), *(read_token(file) for file in accepted if not _is_absent(file)))))
 
 
-async def follow(tokens: Tokens, sent: Path, accepted: Sequence[Path]) -> None:
+async def reload_tokens(tokens: ClusterTokens, sent: Path, accepted: Sequence[Path]) -> None:
     """For ever."""
     from oarlock.logs import log
 

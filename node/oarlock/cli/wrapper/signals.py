@@ -1,7 +1,7 @@
 """The wrapper's own signals.
 
-While the wrapper waits for the lock, a fatal signal raises `Interrupted`, so that the client leaves the queue. Once the
-lock is held, every signal is queued for the command instead.
+While the wrapper waits for the lock, a fatal signal raises `SignalReceived`, so that the client leaves the queue. Once
+the lock is held, every signal is queued for the command instead.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ MERGE_SECONDS = 0.05
 CLEANUP_SECONDS = 1.0
 
 
-class Interrupted(BaseException):
+class SignalReceived(BaseException):
     """A fatal signal arrived before the command was started."""
 
     def __init__(self, number: int) -> None:
@@ -52,14 +52,14 @@ class Signals:
         self._wakeup.setblocking(False)
 
     def interrupt_on_fatal(self) -> None:
-        """Makes every signal that would kill this process raise `Interrupted` instead."""
+        """Makes every signal that would kill this process raise `SignalReceived` instead."""
         for number in CAUGHT - _NOT_FATAL - self.ignored:
             signal.signal(number, self._interrupt)
 
     def _interrupt(self, number: int, frame: object) -> None:
         if time.monotonic() >= self._quiet_until:
             self._interrupted_by, self._quiet_until = number, time.monotonic() + CLEANUP_SECONDS
-            raise Interrupted(number)
+            raise SignalReceived(number)
 
     def start_queueing(self) -> None:
         """Queues all signals for `receive`, also ignored and blocked ones: the command may choose to handle them."""
@@ -67,7 +67,7 @@ class Signals:
         for number in CAUGHT:
             signal.signal(number, lambda *_: None)
         if self._interrupted_by is not None:  # Python discards an exception that is raised inside a finalizer
-            raise Interrupted(self._interrupted_by)
+            raise SignalReceived(self._interrupted_by)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, CAUGHT)
 
     def receive(self, seconds: float) -> list[int]:

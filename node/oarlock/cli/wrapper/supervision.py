@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from signal import SIGCHLD, SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH
 
 from oarlock import system
-from oarlock.cli.output import CommandError, say
+from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.wrapper.helper_program import signal_groups
 from oarlock.cli.wrapper.helpers import Canary, Guardian, Listener
 from oarlock.cli.wrapper.launch import CANNOT_EXECUTE, close_inherited_descriptors, launch
@@ -36,7 +36,7 @@ _FOR_GROUP = TERMINATING | _NEEDS_TERMINAL | {SIGTSTP, SIGCONT, SIGWINCH}
 def report(text: str) -> None:
     """Writes to stderr, even if `stty tostop` would stop a background process for that."""
     with blocking([SIGTTOU]):
-        say(text)
+        print_note(text)
 
 
 class Supervisor:

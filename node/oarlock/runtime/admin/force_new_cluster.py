@@ -13,18 +13,18 @@ from typing import NamedTuple
 
 from oarlock.logs import log
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import CannotRestore, OutOfSpace, WrongState
-from oarlock.machine.protocol import Machine
+from oarlock.machine.errors import CannotRestore, StateOutOfSpace, WrongState
+from oarlock.machine.protocol import StateMachine
 from oarlock.machine.restore import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
-from oarlock.runtime.admin.reset import Life, begin_again, cease
+from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.divergence import job_length
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.startup.crash_recovery import Opened, copy_snapshot, open_log
+from oarlock.runtime.startup.crash_recovery import OpenedLog, copy_snapshot, open_log
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -33,19 +33,21 @@ from oarlock.storage.snapshots import SnapshotStore, digest_file
 from oarlock.storage.wal import Wal
 
 
-class Recovered(NamedTuple):
+class NewCluster(NamedTuple):
     cluster_id: str  # effective
     node_id: NodeId
     quarantine: str
 
 
-async def recover_cluster(node: NodeState, life: Life, request_id: str, cluster_id: str, min_voters: int) -> Recovered:
+async def recover_cluster(
+    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int
+) -> NewCluster:
     """Refused unless this very request froze the member, and its data can be read whole. The same request gets the same
     answer. Whether this is the right member, and the only one, `oarlock.wire.recovery_decision` says."""
     async with node.admin.lifecycle:
         identity = node.directory.identity
         if (done := identity.succession) is not None and done.request_id == request_id:
-            return Recovered(identity.cluster_id or "", identity.node_id, done.quarantine)
+            return NewCluster(identity.cluster_id or "", identity.node_id, done.quarantine)
         if node.stopping:
             raise stopping()
         if identity.frozen is None or identity.frozen.request_id != request_id:
@@ -63,20 +65,20 @@ async def recover_cluster(node: NodeState, life: Life, request_id: str, cluster_
         effective = f"{cluster_id}+{node.host.token()}"
         me = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
         configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
-        await cease(node, life)
+        await stop_participating(node, life)
         try:
             access_at = await _prepared(node, configuration)
         except BaseException:
             with contextlib.suppress(OSError):  # else the next try, or the next start, does it
                 await asyncio.to_thread(node.directory.discard_successor)
-            begin_again(node, life)
+            restart_participating(node, life)
             raise
         await _succeed(node, life, request_id, me.id, effective, access_at)
-        begin_again(node, life)
+        restart_participating(node, life)
         done = node.directory.identity.succession
         assert done is not None, "it was written by `succeed`"
         log.warning("cluster_recovered", cluster_id=effective, node_id=me.id, quarantine=done.quarantine)
-        return Recovered(effective, me.id, done.quarantine)
+        return NewCluster(effective, me.id, done.quarantine)
 
 
 async def _prepared(node: NodeState, configuration: Configuration) -> int:
@@ -87,14 +89,14 @@ async def _prepared(node: NodeState, configuration: Configuration) -> int:
         raise RequestError("cannot_recover", str(e), retryable=False) from e
     except (WrongState, Corrupt, *OUTDATED) as e:
         raise RequestError("cannot_recover", disabled_by(e).why, retryable=False) from e
-    except (OutOfSpace, storage_errors.OutOfSpace) as e:
+    except (StateOutOfSpace, storage_errors.OutOfSpace) as e:
         raise RequestError("out_of_space", f"there is no room for the new cluster's state: {e}") from e
     except OSError as e:
         raise disk_error("the new cluster could not be written", e) from e
 
 
 async def _succeed(
-    node: NodeState, life: Life, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
+    node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
 ) -> None:
     """Where the disk refuses in the middle, the process ends: how much of it is done, the next start finds out. Raises
     RequestError."""
@@ -108,12 +110,12 @@ async def _succeed(
             if refused.code != "out_of_space" or node.directory.identity is not before:
                 node.fatal(f"{refused.message}; the next start goes on with it")
             else:
-                begin_again(node, life)
+                restart_participating(node, life)
             raise refused from e
 
 
 def prepare(
-    directory: DataDirectory, machine: Machine, configuration: Configuration, settings: NodeSettings, host: Host
+    directory: DataDirectory, machine: StateMachine, configuration: Configuration, settings: NodeSettings, host: Host
 ) -> int:
     """The first snapshot and the log of a new cluster, durable in `directory.successor`; the entry that turned access
     rights on or off last. Blocks.
@@ -149,7 +151,7 @@ def prepare(
     return done.access_at
 
 
-def _apply_all(environment: Environment, opened: Opened) -> None:
+def _apply_all(environment: Environment, opened: OpenedLog) -> None:
     """Uncommitted entries, too: one may have been acknowledged by a leader that is lost."""
     entries = opened.entries
     while (index := environment.applied.index) < opened.last_index:

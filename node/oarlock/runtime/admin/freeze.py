@@ -14,22 +14,22 @@ from typing import NamedTuple
 from oarlock.logs import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime import copy_detection
-from oarlock.runtime.admin.reset import Life, begin_again, cease
+from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
 from oarlock.runtime.errors import FROZEN, OUTDATED, AdminConflict, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup.crash_recovery import drop_states
-from oarlock.runtime.startup.frozen_log import Held, read_held
+from oarlock.runtime.startup.frozen_log import LogSummary, read_log_summary
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.identity import FreezeRecord
 
 
-class Frozen(NamedTuple):
+class FreezeResult(NamedTuple):
     before: bool  # by this very request
     survivor: NodeId  # whose data was chosen to go on, by any request; "": nobody's
-    held: Held
+    held: LogSummary
 
 
-async def freeze(node: NodeState, life: Life, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
+async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
     """Ends all of this member's work until `unfreeze`, or until its cluster is recovered. Another request takes the
     latch over. Whether this one had it before; only then is it noted who the `survivor` shall be, which no later
     request makes undone. Raises RequestError, for a member of another cluster in particular."""
@@ -49,13 +49,13 @@ async def freeze(node: NodeState, life: Life, request_id: str, cluster_id: str, 
         before = record.request_id == request_id
         await _latch(node, FreezeRecord(request_id, (survivor if before else None) or record.survivor))
         if node.participation.disabled is not FROZEN:
-            await cease(node, life)
+            await stop_participating(node, life)
             log.warning("member_frozen", request_id=request_id)
-            begin_again(node, life)
+            restart_participating(node, life)
         return before
 
 
-async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Frozen:
+async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> FreezeResult:
     """What this member holds, once it has read its log. Raises RequestError."""
     while True:
         record = node.directory.identity.frozen
@@ -63,7 +63,7 @@ async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Frozen
             why = "this request froze the member, but the member is stopping or another request followed: ask again"
             raise RequestError("not_frozen", why, outcome="unknown")
         if node.participation.log_summary is not None:
-            return Frozen(before, record.survivor, node.participation.log_summary)
+            return FreezeResult(before, record.survivor, node.participation.log_summary)
         await node.changed.wait()
 
 
@@ -76,27 +76,29 @@ async def _latch(node: NodeState, record: FreezeRecord) -> None:
         await node.identity_writer.update(frozen=record)
 
 
-async def hold(node: NodeState, with_space: Callable[[Callable[[], Awaitable[Held]]], Awaitable[Held]]) -> None:
+async def start_frozen(
+    node: NodeState, with_space: Callable[[Callable[[], Awaitable[LogSummary]]], Awaitable[LogSummary]]
+) -> None:
     """What a frozen member does when it starts: it reads its log, and that is all."""
     node.participation.disabled = FROZEN
 
-    async def read() -> Held:
-        return await asyncio.to_thread(read_held, node.directory, node.settings.segment_bytes, node.host.nonce)
+    async def read() -> LogSummary:
+        return await asyncio.to_thread(read_log_summary, node.directory, node.settings.segment_bytes, node.host.nonce)
 
     if (diverged := node.directory.identity.diverged) is not None:
-        held = Held(failure=diverged)
+        held = LogSummary(failure=diverged)
     else:
         try:
             held = await with_space(read)
         except (Corrupt, *OUTDATED) as e:
             found = disabled_by(e)
-            held = Held(failure=found.why, outdated=found.state == "Outdated")
-    await copy_detection.examine(node, held.configurations)
-    node.participation.log_summary = copy_detection.presented(node, held)
+            held = LogSummary(failure=found.why, outdated=found.state == "Outdated")
+    await copy_detection.detect_copy(node, held.configurations)
+    node.participation.log_summary = copy_detection.as_reported(node, held)
     node.announce()
 
 
-async def unfreeze(node: NodeState, life: Life, request_id: str) -> None:
+async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
     """Back to work, as what it was. Raises RequestError once its cluster was recovered here, and for a request that
     does not hold the latch."""
     async with node.admin.lifecycle:
@@ -112,7 +114,7 @@ async def unfreeze(node: NodeState, life: Life, request_id: str) -> None:
         if frozen.request_id != request_id:
             why = f"this member was frozen by the request {frozen.request_id}, not by {request_id}"
             raise RequestError("frozen_by_another", why, retryable=False)
-        await cease(node, life)
+        await stop_participating(node, life)
         try:
             # The state is a cache: of one that was not marked as whole nobody knows (rule 21).
             await asyncio.to_thread(drop_states, node.directory)
@@ -122,4 +124,4 @@ async def unfreeze(node: NodeState, life: Life, request_id: str) -> None:
         else:
             log.warning("member_unfrozen", request_id=request_id)
         finally:
-            begin_again(node, life)
+            restart_participating(node, life)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from oarlock.logs import log
-from oarlock.peers.client import OpeningRefused, PeerDisconnected, PeerUnreachable
+from oarlock.peers.client import HandshakeRejected, PeerDisconnected, PeerUnreachable
 from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, ConfigurationRefused, NotLeader, TransferRefused
 from oarlock.raft.state import Role
@@ -31,7 +31,7 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
     The request is durable before the log begins, so that a crash between the two is finished at the next start.
     """
     if node.participation.disabled is not None:
-        raise node.participation.disabled.refusal
+        raise node.participation.disabled.rejection
     identity = node.directory.identity
     if identity.bootstrap is not None:
         plan = identity.bootstrap
@@ -185,7 +185,7 @@ async def _dial(node: NodeState, newcomer: Member) -> None:
     """A new learner must answer under its id before it is written into the log (rule 13's spirit: no blind members)."""
     try:
         await node.transport.dial(newcomer)
-    except OpeningRefused as e:
+    except HandshakeRejected as e:
         why = f"{newcomer.id} at {newcomer.peer_url} refused: {e}"
         # With 503 the newcomer is starting or busy, and its message asks for a retry.
         raise RequestError("member_refused", why, retryable=e.status == 503) from None

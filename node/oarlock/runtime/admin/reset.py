@@ -14,10 +14,10 @@ from oarlock.logs import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime.errors import FROZEN, AdminConflict, Disabled, RequestError, disk_error, stopping
 from oarlock.runtime.node_state import NodeState
-from oarlock.storage.quarantine import Why
+from oarlock.storage.quarantine import QuarantineCause
 
 
-class Life(Protocol):
+class Lifecycle(Protocol):
     """Of the member's work: how it ends, and begins again."""
 
     async def end_work(self) -> bool: ...
@@ -25,7 +25,7 @@ class Life(Protocol):
 
 
 async def reset(
-    node: NodeState, life: Life, request_id: str, node_id: NodeId, recovered_as: str | None = None
+    node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, recovered_as: str | None = None
 ) -> tuple[NodeId, str]:
     """(new node id, quarantine). Sets this member's data aside, and starts as another incarnation, Idle.
 
@@ -44,7 +44,7 @@ async def reset(
         return await _begin_anew(node, life, request_id, *_why_unneeded(node, recovered_as))
 
 
-def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[Why, str]:
+def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[QuarantineCause, str]:
     """Where several are true, one that keeps the data comes first. Raises RequestError if its cluster may need it."""
     if node.participation.disabled is FROZEN:
         if recovered_as is None:
@@ -55,20 +55,20 @@ def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[Why, str]:
                 "this member is frozen, and still one of that very cluster: `oarlock cluster recover --cancel` wakes it"
             )
             raise AdminConflict("frozen", why, retryable=False)
-        return Why.RECOVERED, f"its cluster lost its quorum, and was recovered as {recovered_as}"
+        return QuarantineCause.RECOVERED, f"its cluster lost its quorum, and was recovered as {recovered_as}"
     if node.participation.disabled is not None and node.participation.disabled.state == "Corrupt":
-        return Why.CORRUPT, node.participation.disabled.why
+        return QuarantineCause.CORRUPT, node.participation.disabled.why
     if node.participation.stale is not None:
-        return Why.STALE, node.participation.stale
+        return QuarantineCause.STALE, node.participation.stale
     if node.participation.removed and node.participation.disabled is None:
-        return Why.REMOVED, "its cluster removed this member"
+        return QuarantineCause.REMOVED, "its cluster removed this member"
     if node.participation.removed:
-        return Why.NOT_A_MEMBER, "its cluster removed this member, and a newer version wrote its data"
+        return QuarantineCause.NOT_A_MEMBER, "its cluster removed this member, and a newer version wrote its data"
     if node.driver is None:  # and so nobody knows yet what configuration it is in
         if (
             node.participation.disabled is not None
         ):  # its data is sound: only a newer version may say that it is not needed
-            raise node.participation.disabled.refusal
+            raise node.participation.disabled.rejection
         raise RequestError("replaying", "this member is still reading its log: try again shortly")
     if node.driver.participant(node.node_id) is not None:
         why = (
@@ -83,11 +83,13 @@ def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[Why, str]:
             " If the cluster has removed it, and nobody whom it knows is left to tell it, delete its data instead"
         )
         raise RequestError("still_a_member", why, retry_after_seconds=1.0)
-    return Why.NOT_A_MEMBER, "the latest configuration that this member knew does not have it"
+    return QuarantineCause.NOT_A_MEMBER, "the latest configuration that this member knew does not have it"
 
 
-async def _begin_anew(node: NodeState, life: Life, request_id: str, why: Why, detail: str) -> tuple[NodeId, str]:
-    await cease(node, life)
+async def _begin_anew(
+    node: NodeState, life: Lifecycle, request_id: str, why: QuarantineCause, detail: str
+) -> tuple[NodeId, str]:
+    await stop_participating(node, life)
     before = node.directory.identity
     async with node.identity_writer.lock:  # or a note that is being saved would bring the old id back
         try:
@@ -102,21 +104,21 @@ async def _begin_anew(node: NodeState, life: Life, request_id: str, why: Why, de
                 if node.participation.disabled is not None and node.participation.disabled.lasting
                 else None
             )
-            begin_again(node, life, verdict)  # as what it was
+            restart_participating(node, life, verdict)  # as what it was
             raise refused from e
     log.warning("member_reset", quarantine=quarantine.name, why=why, node_id=node.node_id)
-    begin_again(node, life)
+    restart_participating(node, life)
     return node.node_id, quarantine.name
 
 
-async def cease(node: NodeState, life: Life) -> None:
-    """The end of its work, until `begin_again`. Holding `life`."""
+async def stop_participating(node: NodeState, life: Lifecycle) -> None:
+    """The end of its work, until `restart_participating`. Holding `life`."""
     await life.end_work()
     node.transport.drop_all()
     node.driver = None
 
 
-def begin_again(node: NodeState, life: Life, broken: Disabled | None = None) -> None:
+def restart_participating(node: NodeState, life: Lifecycle, broken: Disabled | None = None) -> None:
     """With what the directory holds now."""
     node.participation.log_summary, node.participation.stale, node.admin.received_digest = None, None, ""
     if node.participation.examined_id != node.node_id:  # The copied data is in a quarantine now.

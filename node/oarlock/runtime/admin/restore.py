@@ -13,10 +13,10 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from oarlock.logs import log
-from oarlock.machine.errors import CannotApply, CannotRestore, OutOfSpace, WrongState
-from oarlock.machine.restore import Restored
+from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
+from oarlock.machine.restore import RestoredState
 from oarlock.raft.types import Configuration, Member
-from oarlock.runtime.admin.reset import Life
+from oarlock.runtime.admin.reset import Lifecycle
 from oarlock.runtime.errors import RequestError, disk_error, overloaded, stopping
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup import restore_staging
@@ -27,7 +27,7 @@ from oarlock.storage.identity import BootstrapRecord, RestoreRecord
 POLL_SECONDS = 0.25
 
 
-class Backup(NamedTuple):
+class RestoreSource(NamedTuple):
     """`digest`: hexadecimal SHA-256 of the file. See machine.restoring for the others."""
 
     digest: str
@@ -35,7 +35,7 @@ class Backup(NamedTuple):
     keep_tokens: bool = False
 
 
-async def receive(node: NodeState, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
+async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
     """Keeps the file for `bootstrap`, in the place of one that came before. Raises RequestError, and what `parts`
     does."""
     if node.admin.restoring.locked():
@@ -60,7 +60,7 @@ async def receive(node: NodeState, digest: str, size_bytes: int, parts: AsyncIte
     log.info("backup_received", bytes=size_bytes, digest=digest)
 
 
-async def let_go(node: NodeState) -> None:
+async def discard_unused_backup(node: NodeState) -> None:
     """Of a backup that is of no use any more, as the member belongs to a cluster. Raises OSError."""
     if node.admin.received_digest and node.cluster_id is not None and not node.admin.restoring.locked():
         async with node.admin.restoring:
@@ -93,8 +93,8 @@ async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int
         files.close(handle)
 
 
-async def bootstrap(
-    node: NodeState, life: Life, request_id: str, cluster_id: str, min_voters: int, backup: Backup
+async def restore_cluster(
+    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
 ) -> tuple[str, RestoreRecord]:
     """Makes this Idle member the only voter of a new cluster that begins with the backup: its effective id, and what
     was restored. The same request gets the same answer. Raises RequestError."""
@@ -112,7 +112,7 @@ async def bootstrap(
             raise RequestError("already_bootstrapped", why, retryable=False)
         while not plan.done and node.directory.identity.bootstrap == plan:
             if node.participation.disabled is not None or node.stopping:
-                refused = stopping() if node.participation.disabled is None else node.participation.disabled.refusal
+                refused = stopping() if node.participation.disabled is None else node.participation.disabled.rejection
                 refused.outcome = "unknown"  # the identity already names the new cluster
                 raise refused
             with suppress(TimeoutError):
@@ -121,7 +121,7 @@ async def bootstrap(
 
 
 async def _bootstrap(
-    node: NodeState, life: Life, request_id: str, cluster_id: str, min_voters: int, backup: Backup
+    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
 ) -> None:
     """Until the member's identity says so, and its new start has begun."""
     _check_idle(node)
@@ -158,12 +158,14 @@ async def _bootstrap(
     log.info("cluster_restored", cluster_id=node.cluster_id, revision=made.revision, keys=made.keys)
 
 
-async def _prepare(node: NodeState, configuration: Configuration, backup: Backup) -> Restored:
+async def _prepare(node: NodeState, configuration: Configuration, backup: RestoreSource) -> RestoredState:
     """Raises RequestError; where the backup itself is at fault, it can be used for another try."""
 
-    def prepare() -> Restored:
+    def prepare() -> RestoredState:
         return restore_staging.prepare(
-            *(node.directory, node.machine, configuration),
+            directory=node.directory,
+            machine=node.machine,
+            configuration=configuration,
             wall_seconds=node.host.wall_ms() / 1000,
             keep_tokens=backup.keep_tokens,
             prefix=backup.prefix.encode(),
@@ -176,7 +178,7 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Backup
     except BaseException as e:
         node.admin.received_digest = ""
         await _discard(node)
-        if isinstance(e, OutOfSpace):
+        if isinstance(e, StateOutOfSpace):
             why = f"there was no room for the restored state: {e}. Send the backup again when there is"
             raise RequestError("out_of_space", why) from e
         if isinstance(e, OSError):
@@ -189,7 +191,7 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Backup
 def _check_idle(node: NodeState) -> None:
     """Raises RequestError."""
     if node.participation.disabled is not None:
-        raise node.participation.disabled.refusal
+        raise node.participation.disabled.rejection
     if node.cluster_id is not None:
         why = f"this member belongs to cluster {node.cluster_id} already: only an Idle member takes a backup"
         raise RequestError("not_idle", why, retryable=False)

@@ -35,7 +35,7 @@ def job_length(first: int) -> int:
     return CHECKPOINT_ENTRIES - (first - 1) % CHECKPOINT_ENTRIES
 
 
-class States:
+class StateHashes:
     """A member's state hashes, since it began to apply the log by itself: at its start, or at a snapshot it installed.
 
     Those at the last checkpoints are kept, and those at the last ends of jobs. A leader has such a table of each peer,
@@ -74,36 +74,36 @@ class States:
         return (*checkpoints[-CHECKPOINTS_TOLD:], *recent[-RECENT_TOLD:])
 
 
-def heard(before: States | None, since: int | None, told: Sequence[tuple[int, str]]) -> States:
+def heard(before: StateHashes | None, since: int | None, told: Sequence[tuple[int, str]]) -> StateHashes:
     """What is known of a peer after its report. What it told before it began anew says nothing of the state it has."""
     same = before is not None and before.since == since
     if before is None or not same or any(before.at(index) not in (None, state_hash) for index, state_hash in told):
-        before = States(since)  # another life, also where that began at the same place
+        before = StateHashes(since)  # another life, also where that began at the same place
     for index, state_hash in told[-STATES_TAKEN:]:
         before.note(index, state_hash)
     return before
 
 
-class Odd(NamedTuple):
+class Outlier(NamedTuple):
     """What a member that is not of the majority's mind should have had."""
 
     at: int  # an index
     state_hash: str
 
 
-class Finding(NamedTuple):
+class DivergenceFinding(NamedTuple):
     differing: Mapping[NodeId, int] = {}  # whose state is not the leader's, and the last index where that was seen
-    odd: Mapping[NodeId, Odd] = {}  # who is wrong, as far as a majority of the voters shows; the leader may be
+    odd: Mapping[NodeId, Outlier] = {}  # who is wrong, as far as a majority of the voters shows; the leader may be
 
 
 def compare(
     leader: NodeId,
-    own: States,
-    reports: Mapping[NodeId, States],
+    own: StateHashes,
+    reports: Mapping[NodeId, StateHashes],
     present: Container[NodeId],
     configuration: Configuration,
     before: Mapping[NodeId, int],
-) -> Finding:
+) -> DivergenceFinding:
     """What the tables of the members of `configuration` show. Only those who are `present`, heard lately, are
     witnesses. In a joint configuration nobody is judged: it ends soon. `before` is who differed at the last look, and
     where: that stays while no later index shows more, and the member has not begun anew."""
@@ -119,9 +119,9 @@ def compare(
         elif table[last] != mine[last]:
             differing[peer] = last
     if not any(mine.get(index, hash_) != hash_ for table in known.values() for index, hash_ in table.items()):
-        return Finding(differing)
+        return DivergenceFinding(differing)
     if configuration.outgoing:
-        return Finding(differing)
+        return DivergenceFinding(differing)
     voters = [m.id for m in configuration.voters]
     witnesses = {v: reports[v] for v in voters if v in known and v in present} | {leader: own}
     if leader not in voters:
@@ -131,21 +131,21 @@ def compare(
         others = {v: states for v, states in witnesses.items() if v != member}
         if (found := _contradicted(table, others.values(), max(2, majority(len(voters))))) is not None:
             odd[member] = found
-    return Finding(differing, odd)
+    return DivergenceFinding(differing, odd)
 
 
-def _contradicted(table: Mapping[int, str], witnesses: Iterable[States], needed: int) -> Odd | None:
+def _contradicted(table: Mapping[int, str], witnesses: Iterable[StateHashes], needed: int) -> Outlier | None:
     """By `needed` witnesses who say the same, at the last checkpoint where that is so, or else at the last index."""
     seen = [(states.known, _alike_at(states, table)) for states in witnesses]
     for index in sorted(table, key=lambda i: (i % CHECKPOINT_ENTRIES == 0, i), reverse=True):
         said = Counter(t[index] for t, alike in seen if alike < index and t.get(index, table[index]) != table[index])
         for state_hash, times in said.most_common(1):
             if times >= needed:
-                return Odd(index, state_hash)
+                return Outlier(index, state_hash)
     return None
 
 
-def _alike_at(witness: States, table: Mapping[int, str]) -> float:
+def _alike_at(witness: StateHashes, table: Mapping[int, str]) -> float:
     """The first index from which on this witness can have seen a state like `table`'s go astray; infinite for none."""
     if witness.since == 0:
         return -1

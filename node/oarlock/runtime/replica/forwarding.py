@@ -21,7 +21,7 @@ from oarlock.runtime.replica.types import Waiter
 COMMAND_OVERHEAD_BYTES = 128  # what a queued command costs beside its payload
 
 
-class Pending(Struct):
+class PendingWrite(Struct):
     """One write that has no answer yet."""
 
     command: Command
@@ -32,15 +32,15 @@ class Pending(Struct):
     asks: bool = False  # it is a question to the leader's memory, and stands in no log
 
 
-class Handed(Struct):
+class ProposedBatch(Struct):
     """Commands in one entry (or one forward), in order, and where they went."""
 
     term: int
     leader: NodeId
-    pending: list[Pending]
+    pending: list[PendingWrite]
     size: int
     at: float
-    older: Handed | None = None  # an earlier proposal of ours at the same index, truncated but not yet decided
+    older: ProposedBatch | None = None  # an earlier proposal of ours at the same index, truncated but not yet decided
 
 
 class Forwards:
@@ -49,12 +49,12 @@ class Forwards:
     def __init__(self, first_number: int) -> None:
         self.commands = 0  # that were ever sent
         self._next = first_number
-        self._sent: dict[int, Handed] = {}  # oldest first
+        self._sent: dict[int, ProposedBatch] = {}  # oldest first
 
     def __len__(self) -> int:
         return len(self._sent)
 
-    def send(self, sender: NodeId, handed: Handed) -> Forward:
+    def send(self, sender: NodeId, handed: ProposedBatch) -> Forward:
         self._next += 1
         self.commands += len(handed.pending)
         self._sent[self._next] = handed
@@ -64,25 +64,25 @@ class Forwards:
         ]
         return Forward(sender, handed.leader, self._next, tuple(commands))
 
-    def not_sent(self, message: Forward) -> Handed | None:
+    def not_sent(self, message: Forward) -> ProposedBatch | None:
         """It never left: its writes may be tried again."""
         handed = self._sent.pop(message.request, None)
         if handed is not None:
             self.commands -= len(handed.pending)
         return handed
 
-    def answered(self, reply: ForwardReply) -> Handed | None:
+    def answered(self, reply: ForwardReply) -> ProposedBatch | None:
         """None: given up before, its waiters have been told `unknown`; or not from whom it was sent to."""
         handed = self._sent.get(reply.request)
         if handed is None or handed.leader != reply.sender:
             return None
         return self._sent.pop(reply.request)
 
-    def broken(self, leader: NodeId) -> list[Handed]:
+    def broken(self, leader: NodeId) -> list[ProposedBatch]:
         """All that were sent to `leader`."""
         return [self._sent.pop(r) for r in [r for r, handed in self._sent.items() if handed.leader == leader]]
 
-    def overdue(self, before: float) -> list[Handed]:
+    def overdue(self, before: float) -> list[ProposedBatch]:
         """All that were sent before then."""
         found = []
         while self._sent:
@@ -92,7 +92,7 @@ class Forwards:
             found.append(self._sent.pop(request))
         return found
 
-    def drain(self) -> list[Handed]:
+    def drain(self) -> list[ProposedBatch]:
         found = list(self._sent.values())
         self._sent.clear()
         return found
@@ -110,7 +110,7 @@ class _Gathering:
 
 
 @dataclass(slots=True)
-class Slot:
+class ForwardSlot:
     """The waiter of one write of a forward that is served here."""
 
     _gathering: _Gathering
@@ -127,7 +127,7 @@ class Slot:
         return ForwardReply(gathering.server, gathering.sender, gathering.request, done)
 
 
-Own: TypeAlias = tuple[Slot, Command, bool, bool]  # waiter, command, whether it grows, whether it asks
+Own: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, whether it grows, whether it asks
 
 
 def unpack(message: Forward) -> list[Own]:
@@ -135,14 +135,14 @@ def unpack(message: Forward) -> list[Own]:
     count = len(message.commands)
     gathering = _Gathering(message.to, message.sender, message.request, count, [None] * count)
     return [
-        (Slot(gathering, position), Command(c.payload, c.key, c.fingerprint, c.by, c.of_access), c.grows, c.asks)
+        (ForwardSlot(gathering, position), Command(c.payload, c.key, c.fingerprint, c.by, c.of_access), c.grows, c.asks)
         for position, c in enumerate(message.commands)
     ]
 
 
-def questions_of(message: Forward) -> list[Pending]:
+def leader_requests_of(message: Forward) -> list[PendingWrite]:
     """Each by itself, where they are not answered together."""
-    return [Pending(command, slot, grows, 0.0, asks) for slot, command, grows, asks in unpack(message)]
+    return [PendingWrite(command, slot, grows, 0.0, asks) for slot, command, grows, asks in unpack(message)]
 
 
 def to_wire(error: RequestError) -> ForwardResult:

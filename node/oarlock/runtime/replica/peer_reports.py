@@ -14,28 +14,28 @@ from oarlock.raft.quorum import majority
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import StateDiverged
-from oarlock.runtime.replica.divergence import WITNESS_SECONDS, Finding, States, compare, heard
-from oarlock.runtime.replica.outputs import Answers
+from oarlock.runtime.replica.divergence import WITNESS_SECONDS, DivergenceFinding, StateHashes, compare, heard
+from oarlock.runtime.replica.outputs import Outputs
 
 PEERS_REMEMBERED = 256
 
 T = TypeVar("T")
 
 
-class Reports:
-    def __init__(self, core: Core, answers: Answers, report_seconds: float, now: float) -> None:
+class PeerReports:
+    def __init__(self, core: Core, outputs: Outputs, report_seconds: float, now: float) -> None:
         self.low_on_space = False  # this member's own disk
         self.outgrown = False  # its machine has no addresses for a larger state
-        self.states = States()  # its own
+        self.states = StateHashes()  # its own
         self.origin = (0, "")  # of its own state: see Report
         self.states_alike: bool | None = None  # False for good once there was an alarm; None: no leader says
-        self._core, self._answers, self._report_seconds = core, answers, report_seconds
+        self._core, self._outputs, self._report_seconds = core, outputs, report_seconds
         self._space: dict[NodeId, bool] = {}
         self._outgrown: dict[NodeId, bool] = {}
-        self._states: dict[NodeId, States] = {}
+        self._states: dict[NodeId, StateHashes] = {}
         self._origins: dict[NodeId, tuple[int, str]] = {}
         self._heard_at: dict[NodeId, float] = {}
-        self._found = (0, Finding())  # as leader of a term: whose state is another
+        self._found = (0, DivergenceFinding())  # as leader of a term: whose state is another
         self._ticked_at = self._reported_at = self._compared_at = now
 
     def tick(self, now: float) -> None:
@@ -47,7 +47,7 @@ class Reports:
         self._reported_at = now
         states = self.states
         mine = (self.low_on_space, states.told(), states.since, self.outgrown)
-        self._answers.send(Report(core.node_id, core.leader, *mine, asks=True, origin=self.origin))
+        self._outputs.send(Report(core.node_id, core.leader, *mine, asks=True, origin=self.origin))
         if self.states_alike and now - self._compared_at > WITNESS_SECONDS:
             self.states_alike = None  # an older version leads, which would not say either if there were an alarm
 
@@ -64,7 +64,7 @@ class Reports:
 
     def installed(self) -> None:
         """A snapshot replaced the state: what was known of the state before says nothing of this one."""
-        self.states = States()
+        self.states = StateHashes()
 
     # -- space ------------------------------------------------------------------------------------------------------
 
@@ -91,14 +91,14 @@ class Reports:
     # -- states -----------------------------------------------------------------------------------------------------
 
     @property
-    def finding(self) -> Finding:
+    def finding(self) -> DivergenceFinding:
         """What this leader found out in its term; nothing of who is no member any more."""
         term, found = self._found
         if self._core.role is not Role.LEADER or term != self._core.term:
-            return Finding()
+            return DivergenceFinding()
         placed = self._core.placed.configuration
         ids = {m.id for m in (*placed.voters, *placed.learners, *placed.outgoing)}
-        return Finding(
+        return DivergenceFinding(
             {peer: at for peer, at in found.differing.items() if peer in ids},
             {peer: odd for peer, odd in found.odd.items() if peer in ids},
         )
@@ -121,7 +121,7 @@ class Reports:
         self._found = (core.term, found)
         for member, (index, state_hash) in found.odd.items():
             if member != core.node_id:
-                self._answers.send(Diverged(core.node_id, member, core.term, index, state_hash))
+                self._outputs.send(Diverged(core.node_id, member, core.term, index, state_hash))
             else:
                 raise StateDiverged(index, self.states.at(index) or "", state_hash)
 
@@ -137,7 +137,7 @@ class Reports:
         self._note_compared(alike, now)
         if report.asks:
             known = self.states_alike is True  # False as well where an alarm is over
-            self._answers.send(Compared(core.node_id, report.sender, core.term, known))
+            self._outputs.send(Compared(core.node_id, report.sender, core.term, known))
 
     def compared(self, message: Compared, now: float) -> None:
         if self._is_of_leader(message):

@@ -28,40 +28,40 @@ from oarlock.runtime.errors import (
 from oarlock.runtime.replica.forwarding import (
     COMMAND_OVERHEAD_BYTES,
     Forwards,
-    Handed,
-    Pending,
-    Slot,
+    ForwardSlot,
+    PendingWrite,
+    ProposedBatch,
     from_wire,
     unpack,
 )
-from oarlock.runtime.replica.outputs import Answers
-from oarlock.runtime.replica.peer_reports import Reports
-from oarlock.runtime.replica.types import Limits, Waiter
+from oarlock.runtime.replica.outputs import Outputs
+from oarlock.runtime.replica.peer_reports import PeerReports
+from oarlock.runtime.replica.types import ReplicaLimits, Waiter
 
 NEVER = float("inf")
 
 
-class Writes:
+class Proposals:
     def __init__(
         self,
         core: Core,
-        limits: Limits,
-        answers: Answers,
-        reports: Reports,
+        limits: ReplicaLimits,
+        outputs: Outputs,
+        reports: PeerReports,
         first_number: int,
-        ask: Callable[[Pending | Forward, float], None],
+        ask: Callable[[PendingWrite | Forward, float], None],
     ) -> None:
         """`ask` takes a question that this member, as leader, has to answer."""
         self.draining = False  # nothing more is taken
         self.in_flight_bytes = 0
-        self._core, self._limits, self._answers, self._reports = core, limits, answers, reports
+        self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
         self._ask = ask
-        self.queue: deque[Pending] = deque()
-        self.questions: deque[Pending] = deque()
+        self.queue: deque[PendingWrite] = deque()
+        self.questions: deque[PendingWrite] = deque()
         self._asks = False  # the questions have gathered long enough
         self._asked_at = -NEVER  # when the last ones went
         self._gathered = False  # the first in the queue has waited long enough for others
-        self._proposed: dict[int, Handed] = {}  # by index
+        self._proposed: dict[int, ProposedBatch] = {}  # by index
         self._forwards = Forwards(first_number)
         self._unreached: NodeId = NOBODY  # a leader that no stream leads to, or that leads no more: its writes wait
 
@@ -76,7 +76,7 @@ class Writes:
         if self.in_flight_bytes + size > self._limits.in_flight_bytes + (self._limits.question_bytes if asks else 0):
             raise overloaded(f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member: slow down")
         self.in_flight_bytes += size
-        (self.questions if asks else self.queue).append(Pending(command, waiter, grows, now, size, asks))
+        (self.questions if asks else self.queue).append(PendingWrite(command, waiter, grows, now, size, asks))
 
     # -- what a turn does -------------------------------------------------------------------------------------------
 
@@ -164,7 +164,7 @@ class Writes:
         few = 0 < len(self.queue) < self._limits.gather_commands
         return few and self._core.role is Role.LEADER and not self._core.transferring
 
-    def _next_batch(self, queue: deque[Pending]) -> list[Pending]:
+    def _next_batch(self, queue: deque[PendingWrite]) -> list[PendingWrite]:
         """At most 512 commands and 1 MiB; one larger command goes alone."""
         limits = self._limits
         if len(queue) <= limits.batch_commands and self.in_flight_bytes <= limits.batch_bytes:  # queued ones count too
@@ -191,11 +191,11 @@ class Writes:
             for pending in batch:
                 self._refuse(pending, overloaded(str(e)))
             return
-        handed = Handed(term, self._core.node_id, batch, sum([pending.size for pending in batch]), now)
+        handed = ProposedBatch(term, self._core.node_id, batch, sum([pending.size for pending in batch]), now)
         handed.older = self._proposed.get(index)
         self._proposed[index] = handed
 
-    def _admitted(self, batch: list[Pending]) -> list[Pending]:
+    def _admitted(self, batch: list[PendingWrite]) -> list[PendingWrite]:
         """Drops what a leader must refuse: before `min_voters` everything, and without space what grows (rule 5)."""
         missing = self._core.committed_placed.configuration.min_voters
         outgrown = self._reports.first_outgrown()
@@ -214,17 +214,17 @@ class Writes:
 
     # -- forwarding -------------------------------------------------------------------------------------------------
 
-    def _forward(self, queue: deque[Pending], now: float) -> None:
+    def _forward(self, queue: deque[PendingWrite], now: float) -> None:
         batch = [pending for pending in self._next_batch(queue) if not self._given_back(pending)]
         if not batch:
             return
         core = self._core
-        handed = Handed(core.term, core.leader, batch, sum([pending.size for pending in batch]), now)
-        self._answers.send(self._forwards.send(core.node_id, handed))
+        handed = ProposedBatch(core.term, core.leader, batch, sum([pending.size for pending in batch]), now)
+        self._outputs.send(self._forwards.send(core.node_id, handed))
 
-    def _given_back(self, pending: Pending) -> bool:
+    def _given_back(self, pending: PendingWrite) -> bool:
         """Was it forwarded to this member, when it led? One hop (rule 8): whoever was asked for it tries the next."""
-        if not isinstance(pending.waiter, Slot):
+        if not isinstance(pending.waiter, ForwardSlot):
             return False
         self._refuse(pending, leader_changed())
         return True
@@ -237,12 +237,12 @@ class Writes:
             return
         for slot, command, grows, asks in unpack(message):
             if not leads:
-                self._answers.refuse(slot, leader_changed())
+                self._outputs.reject(slot, leader_changed())
                 continue
             try:
                 self.submit(command, slot, now, grows=grows, asks=asks)
             except RequestError as e:
-                self._answers.refuse(slot, e)
+                self._outputs.reject(slot, e)
 
     def answered(self, message: ForwardReply) -> None:
         """The leader has answered for a forward of ours."""
@@ -253,19 +253,19 @@ class Writes:
         unproposed = []
         for pending, result in zip(handed.pending, message.results, strict=False):
             if result.kind == RESULT:
-                self._answers.answer(pending.waiter, Result(result.status, result.revision, result.body))
+                self._outputs.resolve(pending.waiter, Result(result.status, result.revision, result.body))
                 continue
             refused = from_wire(result)
             if (refused.code, refused.outcome) == ("no_leader", "not_applied"):
                 self.in_flight_bytes += pending.size
                 unproposed.append(pending)
             else:
-                self._answers.refuse(pending.waiter, refused)
+                self._outputs.reject(pending.waiter, refused)
         if unproposed:
             self._put_back(unproposed, message.sender)
         why = "the leader answered for fewer writes than it was sent; this one may have been applied"
         for pending in handed.pending[len(message.results) :]:
-            self._answers.refuse(pending.waiter, unknown_outcome("forward_broken", why))
+            self._outputs.reject(pending.waiter, unknown_outcome("forward_broken", why))
 
     def not_sent(self, message: Forward) -> None:
         """The transport had no room or no stream for it. It never left, so it may be tried again later."""
@@ -273,7 +273,7 @@ class Writes:
         if handed is not None:
             self._put_back(handed.pending, message.to)
 
-    def _put_back(self, pending: list[Pending], leader: NodeId) -> None:
+    def _put_back(self, pending: list[PendingWrite], leader: NodeId) -> None:
         """They were proposed by nobody. They go to another leader, or after the next tick to the same."""
         queue = self.questions if pending[0].asks else self.queue  # they were forwarded together
         queue.extendleft(reversed(pending))
@@ -299,7 +299,7 @@ class Writes:
             if handed.term == entry.term:
                 self.in_flight_bytes -= handed.size
                 for pending, result in zip(handed.pending, results, strict=True):
-                    self._answers.answer(pending.waiter, result)
+                    self._outputs.resolve(pending.waiter, result)
             else:
                 why = "another leader's entry took this write's place in the log: it was not applied, try again"
                 self._refuse_all(handed, RequestError("superseded", why))
@@ -347,18 +347,18 @@ class Writes:
             self._refuse_chain(first, unknown_outcome("stopping", why))
         self._proposed.clear()
 
-    def _refuse(self, pending: Pending, refused: RequestError) -> None:
+    def _refuse(self, pending: PendingWrite, refused: RequestError) -> None:
         self.in_flight_bytes -= pending.size
-        self._answers.refuse(pending.waiter, refused)
+        self._outputs.reject(pending.waiter, refused)
 
-    def _refuse_all(self, handed: Handed, refused: RequestError) -> None:
+    def _refuse_all(self, handed: ProposedBatch, refused: RequestError) -> None:
         self.in_flight_bytes -= handed.size
         for pending in handed.pending:
-            self._answers.refuse(pending.waiter, refused)
+            self._outputs.reject(pending.waiter, refused)
 
-    def _refuse_chain(self, first: Handed, refused: RequestError) -> None:
+    def _refuse_chain(self, first: ProposedBatch, refused: RequestError) -> None:
         """`first`, and what was proposed at its index before."""
-        handed: Handed | None = first
+        handed: ProposedBatch | None = first
         while handed is not None:
             self._refuse_all(handed, refused)
             handed = handed.older

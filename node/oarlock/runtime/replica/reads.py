@@ -16,22 +16,24 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import LocalError
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import RequestError, overloaded
-from oarlock.runtime.replica.forwarding import Pending
+from oarlock.runtime.replica.forwarding import PendingWrite
 
 Group = list[tuple[Any, float]]  # (waiter, when it came)
 NO_ONE_YET = "\0"  # no member has this id
 RESERVED_QUESTIONS = 8192  # beyond the limit, so that reads that wait for the machine cannot crowd out keepalives
 
 
-class Asked:
+class PendingLeaderRequest:
     """A question to the leader's memory, which waits for a read round like a read (rule 29). The driver answers those
     of a turn together. It does not wait here for the machine: `leader_requests.py` decides whether it has to."""
 
     __slots__ = ("_refuse", "asked")
 
-    def __init__(self, asked: Pending | Forward, refuse: Callable[[Pending | Forward, RequestError], None]) -> None:
+    def __init__(
+        self, asked: PendingWrite | Forward, reject: Callable[[PendingWrite | Forward, RequestError], None]
+    ) -> None:
         """`asked`: one of a client of this member, or all that another member has sent at once."""
-        self.asked, self._refuse = asked, refuse
+        self.asked, self._refuse = asked, reject
 
     def done(self) -> bool:
         return False
@@ -63,7 +65,7 @@ class Reads:
 
     def add(self, waiter: Any, now: float) -> None:
         """Raises RequestError (`overloaded`) when too many wait already (rule 33)."""
-        if self._count >= self._most + (RESERVED_QUESTIONS if waiter.__class__ is Asked else 0):
+        if self._count >= self._most + (RESERVED_QUESTIONS if waiter.__class__ is PendingLeaderRequest else 0):
             raise overloaded("too many reads wait for confirmation at this member: slow down")
         self._count += 1
         self.queued.append((waiter, now))
@@ -90,9 +92,9 @@ class Reads:
             self.queued.extendleft(reversed(asked))
             return []
         if index > applied_index:
-            if reads := [one for one in asked if one[0].__class__ is not Asked]:
+            if reads := [one for one in asked if one[0].__class__ is not PendingLeaderRequest]:
                 heapq.heappush(self._waiting, (index, context, reads))
-            return self._done([one for one in asked if one[0].__class__ is Asked])
+            return self._done([one for one in asked if one[0].__class__ is PendingLeaderRequest])
         return self._done(asked)
 
     def applied(self, applied_index: int) -> list[Any]:

@@ -1,7 +1,7 @@
 """A member without its input and output: commands, reads and peer messages in; what to write, send and apply out.
 
 Two rules: nothing here waits, reads a clock or touches a file, so that the driver and the tests' clusters use the same
-class; a waiter is an opaque object that comes back exactly once, in `Turn.answers`, `refusals` or `readable`.
+class; a waiter is an opaque object that comes back exactly once, in `IterationWork.results`, `refusals` or `readable`.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from oarlock.raft.errors import Busy, NotLeader
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, NodeId, SnapshotMeta
 from oarlock.runtime.errors import RequestError, no_leader, stopping
-from oarlock.runtime.replica.forwarding import Pending, unpack
-from oarlock.runtime.replica.outputs import Answers
-from oarlock.runtime.replica.peer_reports import Reports, remember
-from oarlock.runtime.replica.proposals import Writes
-from oarlock.runtime.replica.reads import Asked, Reads
-from oarlock.runtime.replica.types import Limits, Turn, Waiter
+from oarlock.runtime.replica.forwarding import PendingWrite, unpack
+from oarlock.runtime.replica.outputs import Outputs
+from oarlock.runtime.replica.peer_reports import PeerReports, remember
+from oarlock.runtime.replica.proposals import Proposals
+from oarlock.runtime.replica.reads import PendingLeaderRequest, Reads
+from oarlock.runtime.replica.types import IterationWork, ReplicaLimits, Waiter
 
 _OURS = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState})
 
 
 class Replica:
-    def __init__(self, core: Core, now: float, limits: Limits | None = None, first_number: int = 0) -> None:
+    def __init__(self, core: Core, now: float, limits: ReplicaLimits | None = None, first_number: int = 0) -> None:
         """`first_number`: forwards and reads count from here. No earlier process of this member may have used what
         follows: a leader may still answer what that one asked, and the answer must not be taken for another's."""
         self.core = core
-        self.limits = limits or Limits()
+        self.limits = limits or ReplicaLimits()
         self.applied_index = core.applied_index
         self.cluster_version = 0
         self.speaks_version = 1
@@ -42,10 +42,10 @@ class Replica:
         self.class_rehearsed = 0  # the version to which the state could be migrated here, in a trial
         self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # of a class version
         self.peer_versions: dict[NodeId, tuple[int, int]] = {}  # cluster version, class version
-        self.answers = Answers()
-        self.reports = Reports(core, self.answers, self.limits.report_seconds, now)
-        self.writes = Writes(core, self.limits, self.answers, self.reports, first_number, self._ask)
-        self.refuse_question: Callable[[Pending | Forward, RequestError], None] = lambda asked, refused: None
+        self.outputs = Outputs()
+        self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
+        self.writes = Proposals(core, self.limits, self.outputs, self.reports, first_number, self._ask)
+        self.reject_leader_request: Callable[[PendingWrite | Forward, RequestError], None] = lambda asked, refused: None
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
         self._ticked_at = now
         self._short_pause = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
@@ -83,14 +83,14 @@ class Replica:
         if isinstance(message, Forward):
             self.writes.not_sent(message)
 
-    def _ask(self, asked: Pending | Forward, now: float) -> None:
+    def _ask(self, asked: PendingWrite | Forward, now: float) -> None:
         try:
-            self._reads.add(Asked(asked, self.refuse_question), now)
+            self._reads.add(PendingLeaderRequest(asked, self.reject_leader_request), now)
         except RequestError as e:
-            for waiter in [asked.waiter] if isinstance(asked, Pending) else [slot for slot, *_ in unpack(asked)]:
-                self.answers.refuse(waiter, e)
+            for waiter in [asked.waiter] if isinstance(asked, PendingWrite) else [slot for slot, *_ in unpack(asked)]:
+                self.outputs.reject(waiter, e)
 
-    def heard_version(self, peer: NodeId, version: int, class_version: int = 0) -> None:
+    def note_version(self, peer: NodeId, version: int, class_version: int = 0) -> None:
         """The hello of `peer` says that it can speak up to `version` (rule 34), and runs that class version."""
         remember(self.peer_versions, peer, (version, class_version))
         self.writes.reachable(peer)
@@ -127,7 +127,7 @@ class Replica:
 
     def _give_up_reads(self, now: float, patience_seconds: float, refused: RequestError) -> None:
         for waiter in self._reads.give_up(now, patience_seconds):
-            self.answers.refuse(waiter, refused)
+            self.outputs.reject(waiter, refused)
 
     def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
         """The machine has applied `entries`, with one sequence of results for each (empty where it is no batch)."""
@@ -144,13 +144,13 @@ class Replica:
     def _moved(self, applied_index: int) -> None:
         self.applied_index = applied_index
         self.core.applied(applied_index)
-        self.answers.read(self._reads.applied(applied_index))
+        self.outputs.read(self._reads.applied(applied_index))
 
     def stop(self) -> None:
         """Every waiter gets its answer now."""
         self.writes.stop()
         for waiter in self._reads.drain():
-            self.answers.refuse(waiter, stopping())
+            self.outputs.reject(waiter, stopping())
 
     # -- output -----------------------------------------------------------------------------------------------------
 
@@ -173,13 +173,13 @@ class Replica:
 
     def has_work(self) -> bool:
         """Is another turn due at once? True while a queue is longer than one turn takes."""
-        answers = self.answers
-        waits = answers.outbox or answers.results or answers.refusals or answers.readable
+        outputs = self.outputs
+        waits = outputs.outbox or outputs.results or outputs.rejections or outputs.readable
         queued = (self.writes.queue or self.writes.questions) and self.writes.has_work
         asks = self._reads.queued and self._reads.askable
         return bool(waits or queued or asks) or self.core.has_ready()
 
-    def turn(self, now: float, wall_ms: Callable[[], int]) -> Turn:
+    def turn(self, now: float, wall_ms: Callable[[], int]) -> IterationWork:
         """One turn: everything queued becomes one entry (rule 32) or one forward, and the core's effects come out."""
         if self._reads.queued:
             self._reads.ask(now)
@@ -187,8 +187,8 @@ class Replica:
             self.writes.flush(now, wall_ms)
         ready = self.core.ready(now)
         for read in ready.reads:
-            self.answers.read(self._reads.confirmed(read.context, read.index, self.applied_index))
-        return self.answers.take_all(ready)
+            self.outputs.read(self._reads.confirmed(read.context, read.index, self.applied_index))
+        return self.outputs.take_all(ready)
 
     # -- versions ---------------------------------------------------------------------------------------------------
 

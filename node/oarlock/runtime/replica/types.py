@@ -33,7 +33,7 @@ class ReadWaiter(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class ReplicaLimits:
     """Bounds of one member (rules 32 and 33)."""
 
     batch_commands: int = 512
@@ -52,11 +52,11 @@ class Limits:
     undecided_seconds: float = 30.0  # a read or write is not waited for any longer
 
 
-class Turn(Struct):
+class IterationWork(Struct):
     """What one turn of the loop has to do. `ready` is the core's; everything else is the runtime's own."""
 
     ready: Ready
     messages: list[PeerMessage] = []
-    answers: list[tuple[Waiter, Result]] = []
-    refusals: list[tuple[Waiter, RequestError]] = []
+    results: list[tuple[Waiter, Result]] = []
+    rejections: list[tuple[Waiter, RequestError]] = []
     readable: list[Waiter] = []

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, Protocol, TypeVar, TypeVarTuple, Unpack
 
 from oarlock.logs import log
-from oarlock.machine.environment import Content, Environment
-from oarlock.machine.errors import Closed, out_of_space
+from oarlock.machine.environment import Environment, StateContent
+from oarlock.machine.errors import EnvironmentClosed, out_of_space
 from oarlock.raft.core import Core
 from oarlock.raft.types import Configuration, NodeId, PlacedConfiguration, SnapshotMeta
-from oarlock.runtime.disk_space import SLACK_BYTES, Room, Step, next_step
+from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, next_step
 from oarlock.runtime.errors import RequestError, overloaded, starting_a_thread, stopping
 from oarlock.runtime.host import Host
 from oarlock.runtime.metrics import Counters
@@ -27,12 +27,12 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.compressor import SINCE_VERSION, Compressor
 from oarlock.runtime.snapshots.write_back import BYTES_PER_SECOND, write_back
 from oarlock.runtime.startup.crash_recovery import copy_snapshot
-from oarlock.storage.snapshots import SETTLING_BYTES, Settling, SnapshotStore
+from oarlock.storage.snapshots import SETTLING_BYTES, IncrementalSync, SnapshotStore
 from oarlock.storage.wal import Wal
 
 PIN_SECONDS = 60.0  # without progress (rule 19)
 PIN_CAP_BYTES = 1 << 30  # of log held back for slow peers; beyond it they start again from a newer snapshot
-MOST_READERS = 4  # clients that copy a snapshot at a time: each may keep a file on the disk that is deleted already
+MAX_READERS = 4  # clients that copy a snapshot at a time: each may keep a file on the disk that is deleted already
 SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # of a step, at least
 DURABLE_SECONDS = 30.0  # how long a finished copy waits for the log to catch up with it
 RETRY_SECONDS = 10.0  # after a failure
@@ -65,7 +65,7 @@ def due(wal_bytes: int, entries: int, last: SnapshotMeta | None, min_bytes: int,
     return entries > 0 and (wal_bytes > max(min_bytes, quarter) or entries >= max_entries)
 
 
-class Owner(Protocol):
+class SnapshotterOwner(Protocol):
     """What a Snapshotter needs of the owner that it belongs to."""
 
     settings: NodeSettings
@@ -86,7 +86,7 @@ class Owner(Protocol):
 
 
 class Snapshotter:
-    def __init__(self, owner: Owner, store: SnapshotStore, newest: SnapshotMeta | None) -> None:
+    def __init__(self, owner: SnapshotterOwner, store: SnapshotStore, newest: SnapshotMeta | None) -> None:
         self._owner = owner
         self._store = store
         self.newest = newest
@@ -110,7 +110,7 @@ class Snapshotter:
 
     # -- taking -----------------------------------------------------------------------------------------------------
 
-    def keep_house(self, log: LogBytes, free_bytes: int, *, puts_go_on: bool) -> None:
+    def keep_house(self, log: LogBytes, free_bytes: int, *, accepts_puts: bool) -> None:
         """Takes a snapshot if one is due (rule 20), or if a disk that is short of space gains by it; lets go of the
         older ones where that one needs their room. Never of the newest."""
         owner, settings, newest = self._owner, self._owner.settings, self.newest
@@ -118,7 +118,7 @@ class Snapshotter:
         if self._taking is not None or self._checking is not None or owner.host.monotonic() < self._not_before:
             return
         self._blocked_rounds = self._blocked_rounds + 1 if owner.maintenance_blocked else 0
-        if pages.sweeping and not puts_go_on:
+        if pages.sweeping and not accepts_puts:
             if self._blocked_rounds > BALLAST_ROUNDS and len(self._metas) > 1 and not self._pins:
                 self._checking = asyncio.get_running_loop().create_task(self._keep_newest_alone(and_take=False))
             return  # a smaller one is to be had in a moment, and there is only one at an index
@@ -131,15 +131,15 @@ class Snapshotter:
                 return
         older = 0 if newest is None or self._pins else log.before + sum(m.size_bytes for m in self._metas[:-1])
         replaced = log.after + (newest.size_bytes if newest is not None else 0) if entries else 0
-        room = Room(free_bytes, pages.copy, replaced, older)
+        room = SpaceFigures(free_bytes, pages.copy, replaced, older)
         bound, worth = settings.low_space_bytes, settings.segment_bytes
-        match next_step(room, due=is_due, puts_go_on=puts_go_on, worth_bytes=worth, bound_bytes=bound):
-            case Step.TAKE:
+        match next_step(room, due=is_due, accepts_puts=accepts_puts, worth_bytes=worth, bound_bytes=bound):
+            case SpaceAction.TAKE:
                 self._start().add_done_callback(_retrieve)
-            case Step.LET_GO | Step.LET_GO_AND_TAKE as step:
-                work = self._keep_newest_alone(and_take=step is Step.LET_GO_AND_TAKE)
+            case SpaceAction.LET_GO | SpaceAction.LET_GO_AND_TAKE as step:
+                work = self._keep_newest_alone(and_take=step is SpaceAction.LET_GO_AND_TAKE)
                 self._checking = asyncio.get_running_loop().create_task(work)
-            case Step.NOTHING if self._metas and owner.environment.cluster_version >= SINCE_VERSION:
+            case SpaceAction.NOTHING if self._metas and owner.environment.cluster_version >= SINCE_VERSION:
                 oldest = self._metas[0]
                 if worth <= oldest.size_bytes <= free_bytes - pages.copy - 2 * bound:
                     self.compressor.begin(oldest)
@@ -265,19 +265,19 @@ class Snapshotter:
         if free < need:
             raise RequestError("out_of_space", f"a snapshot takes {need} bytes, and {free} are free")
 
-    async def _copy_state(self, path: Path) -> Content:
+    async def _copy_state(self, path: Path) -> StateContent:
         """Of the state that is there when the thread gets to it: a snapshot may be installed until then."""
         while True:
             environment = self._owner.environment
             try:
                 return await self._in_thread(environment.copy_to, path)
-            except Closed:
+            except EnvironmentClosed:
                 if environment is self._owner.environment:
                     raise
 
     async def _settle(self, path: Path) -> tuple[str, int]:
         """Digest and size of a fresh copy, which goes to the disk meanwhile: slowly, as long as nobody waits for it."""
-        settling = Settling(path, self._owner.host.files)
+        settling = IncrementalSync(path, self._owner.host.files)
         now = self._owner.host.monotonic
         while True:
             next_at = now() + (SETTLING_SECONDS / 2 if self._hurried else SETTLING_SECONDS)
@@ -403,9 +403,9 @@ class Snapshotter:
 
         Nothing is pinned: whoever has a file open reads it to its end, though it is deleted meanwhile, and no log.
         `inspect` is called in a thread with the file's path, at a time when the file cannot be deleted.
-        Raises RequestError also if MOST_READERS read already (rule 33)."""
-        if self.readers >= MOST_READERS:
-            raise overloaded(f"{MOST_READERS} clients are copying snapshots from this member: try again later")
+        Raises RequestError also if MAX_READERS read already (rule 33)."""
+        if self.readers >= MAX_READERS:
+            raise overloaded(f"{MAX_READERS} clients are copying snapshots from this member: try again later")
         self.readers += 1
         try:
             await self.finished(fresh=fresh)

@@ -26,8 +26,8 @@ from oarlock.runtime.snapshots.snapshotter import Snapshotter
 PAUSE_SECONDS = 10.0  # between two offers: a member may be busy with something else
 
 
-class Owner(Protocol):
-    """What a StateTransfer needs of the driver that it belongs to."""
+class StateRepairOwner(Protocol):
+    """What a StateRepair needs of the driver that it belongs to."""
 
     host: Host
     replica: Replica
@@ -40,8 +40,8 @@ class Owner(Protocol):
     def replace_state(self, meta: SnapshotMeta) -> None: ...
 
 
-class StateTransfer:
-    def __init__(self, owner: Owner) -> None:
+class StateRepair:
+    def __init__(self, owner: StateRepairOwner) -> None:
         self._owner = owner
         self._wanted: SnapshotMeta | None = None  # what this member takes
         self._is_here = False
@@ -63,7 +63,7 @@ class StateTransfer:
         elif newest is not None and newest.index >= self._offered_from:
             self._offered_from, self._not_before = None, now + PAUSE_SECONDS
             for peer in peers:
-                owner.replica.answers.send(TakeState(core.node_id, peer, core.term, newest))
+                owner.replica.outputs.send(TakeState(core.node_id, peer, core.term, newest))
             owner.wake()
         elif owner.environment.applied.index >= self._offered_from:
             owner.snapshots.begin()

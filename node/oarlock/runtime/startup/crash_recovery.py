@@ -18,15 +18,15 @@ from oarlock import system
 from oarlock.logs import log
 from oarlock.machine.address_space import map_bytes
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import OutOfSpace, out_of_space
-from oarlock.machine.protocol import Machine
+from oarlock.machine.errors import StateOutOfSpace, out_of_space
+from oarlock.machine.protocol import StateMachine
 from oarlock.raft.types import NOBODY, Entry, HardState, SnapshotMeta
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
-from oarlock.storage.recovery import Recovered as LogRecovered
+from oarlock.storage.recovery import RecoveredLog as LogRecovered
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal, random_nonce
 
@@ -34,7 +34,7 @@ PLAIN_CHUNK_BYTES = 1 << 20
 
 
 @dataclass(slots=True)
-class Recovered:
+class StartupState:
     wal: Wal
     store: SnapshotStore
     snapshot: SnapshotMeta | None
@@ -50,7 +50,7 @@ class Recovered:
         self.wal.close()
 
 
-class Opened(NamedTuple):
+class OpenedLog(NamedTuple):
     """Log and snapshots, as far as they are the truth: the sound snapshot that the log continues, and what follows."""
 
     wal: Wal
@@ -69,7 +69,7 @@ class Opened(NamedTuple):
         return self.entries[-1].index if self.entries else self.base_index
 
 
-def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce) -> Opened:
+def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce) -> OpenedLog:
     """Raises as `recover` does."""
     files = directory.files
     store = SnapshotStore(directory.snapshots, files)
@@ -91,14 +91,14 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
         wal.close()
         raise
     begins_restored = begins_restored and log.marker is None and not log.entries
-    return Opened(wal, log, store, snapshot, entries_after(snapshot, log.entries), begins_restored)
+    return OpenedLog(wal, log, store, snapshot, entries_after(snapshot, log.entries), begins_restored)
 
 
 def recover(
-    directory: DataDirectory, machine: Machine, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce
-) -> Recovered:
+    directory: DataDirectory, machine: StateMachine, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce
+) -> StartupState:
     """Opens log, snapshots and state. Raises storage.errors.Corrupt where the log or every snapshot is damaged,
-    or the log gone; OutOfSpace (of the storage, or the machine) and OSError where nothing is wrong with them."""
+    or the log gone; StateOutOfSpace (of the storage, or the machine) and OSError where nothing is wrong with them."""
     opened = open_log(directory, segment_bytes, new_nonce)
     wal, log, store, snapshot, entries, _ = opened
     base_index, last_index = opened.base_index, opened.last_index
@@ -116,7 +116,7 @@ def recover(
             # leave a gap in the log, or stand behind entries that the snapshot contradicts.
             wal.append([Frame(hard_state, (), snapshot)])
         unless_whole.pop_all()
-    return Recovered(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
+    return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
 
 
 def _base(store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entry, ...]) -> SnapshotMeta | None:
@@ -162,7 +162,7 @@ def _connected(snapshot: SnapshotMeta, log: LogRecovered) -> bool:
 
 def _open_state(
     directory: DataDirectory,
-    machine: Machine,
+    machine: StateMachine,
     store: SnapshotStore,
     snapshot: SnapshotMeta | None,
     entries: tuple[Entry, ...],
@@ -252,7 +252,7 @@ def copy_state(source: Path, destination: Path) -> None:
     """Copies in the kernel: a reflink where the file system has it. Where it cannot, plainly; the GIL is free
     meanwhile either way. Not synced.
 
-    Raises OutOfSpace (nothing is left of the copy), OSError.
+    Raises StateOutOfSpace (nothing is left of the copy), OSError.
     """
     with _copy_of(source, destination) as dst, source.open("rb") as src:
         size = os.fstat(src.fileno()).st_size
@@ -275,5 +275,5 @@ def _copy_of(source: Path, destination: Path) -> Iterator[BinaryIO]:
     except OSError as error:
         partial.unlink(missing_ok=True)
         if out_of_space(error):
-            raise OutOfSpace(f"no room for a copy of {source}: {error}") from error
+            raise StateOutOfSpace(f"no room for a copy of {source}: {error}") from error
         raise

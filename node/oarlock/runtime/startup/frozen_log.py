@@ -1,6 +1,6 @@
 """What the log of a frozen or copied member holds, read while nothing of the member is at work (rules 37 and 38).
 
-What `read_held` returns is durable, and nobody changes it afterwards. `peek_held` writes nothing.
+What `read_log_summary` returns is durable, and nobody changes it afterwards. `peek_log_summary` writes nothing.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from oarlock.storage.snapshots import readable_metas
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class LogSummary:
     term: int = 0
     last_term: int = 0
     last_index: int = 0
@@ -34,14 +34,14 @@ class Held:
     outdated: bool = False  # a newer version can read it
 
 
-def read_held(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes]) -> Held:
+def read_log_summary(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes]) -> LogSummary:
     """Raises as `recovery.recover` does."""
     opened = open_log(directory, segment_bytes, new_nonce)
     opened.wal.close()
-    return held_in(opened.snapshot, opened.log.hard_state, opened.entries)
+    return summarize_log(opened.snapshot, opened.log.hard_state, opened.entries)
 
 
-def peek_held(directory: DataDirectory) -> Held:
+def peek_log_summary(directory: DataDirectory) -> LogSummary:
     """Reads the log without modifying any file, and without verifying the snapshot's digest.
 
     If the log cannot be read, the result has the failure and the latest configuration that is still readable. Raises
@@ -58,11 +58,11 @@ def peek_held(directory: DataDirectory) -> Held:
     except (Corrupt, NewerFormat) as e:
         broken = disabled_by(e)
         salvaged = _salvaged(directory, snapshot)
-        return Held(configurations=salvaged, failure=broken.why, outdated=broken.state == "Outdated")
+        return LogSummary(configurations=salvaged, failure=broken.why, outdated=broken.state == "Outdated")
     log = found.recovered
     if log.marker is not None and (snapshot is None or snapshot.index < log.marker.index):
         snapshot = log.marker
-    return held_in(snapshot, log.hard_state, entries_after(snapshot, log.entries))
+    return summarize_log(snapshot, log.hard_state, entries_after(snapshot, log.entries))
 
 
 def _salvaged(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[PlacedConfiguration, ...]:
@@ -73,7 +73,7 @@ def _salvaged(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[
     return (max(found, key=lambda placed: (placed.term, placed.index)),) if found else ()
 
 
-def held_in(snapshot: SnapshotMeta | None, hard_state: HardState, entries: Sequence[Entry]) -> Held:
+def summarize_log(snapshot: SnapshotMeta | None, hard_state: HardState, entries: Sequence[Entry]) -> LogSummary:
     """`entries` are those after the snapshot."""
     base_index = snapshot.index if snapshot is not None else 0
     last_index = entries[-1].index if entries else base_index
@@ -83,7 +83,7 @@ def held_in(snapshot: SnapshotMeta | None, hard_state: HardState, entries: Seque
     later = placed_in(entries)
     committed = Configurations(base, later).at(commit)
     in_force = [one for one in (base, *later) if one.index >= committed.index]
-    return Held(
+    return LogSummary(
         term=max(hard_state.term, last_term),
         last_term=last_term,
         last_index=last_index,

@@ -12,8 +12,8 @@ snapshot. There is no other way into the new cluster than a start: so one after 
 
 from __future__ import annotations
 
-from oarlock.machine.protocol import Machine
-from oarlock.machine.restore import Restored, restore
+from oarlock.machine.protocol import StateMachine
+from oarlock.machine.restore import RestoredState, restore
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
@@ -46,13 +46,13 @@ def discard(directory: DataDirectory) -> None:
 
 def prepare(
     directory: DataDirectory,
-    machine: Machine,
+    machine: StateMachine,
     configuration: Configuration,
     *,
     wall_seconds: float,
     keep_tokens: bool,
     prefix: bytes,
-) -> Restored:
+) -> RestoredState:
     """Makes the backup that was received the first state of a new cluster, durably. Raises what `restore` does; where
     the backup is at fault, it is as it was."""
     files, home = directory.files, directory.path / _HOME

@@ -7,22 +7,22 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from ..catalog import Entry
+from ..catalog import CatalogEntry
 from ..job_protocol import MANIFEST
 from .stored_backups import CONCURRENT_READS, read_manifest
-from .stores import PARTIAL, Store, StoreError
+from .stores import PARTIAL, BackupStore, StoreError
 
 _SNAPSHOT = (".snapshot", f".snapshot{PARTIAL}")
 
 
-async def entries(store: Store) -> list[Entry]:
+async def entries(store: BackupStore) -> list[CatalogEntry]:
     """Returns the entries sorted by directory. Raises StoreError if the location itself cannot be listed."""
     directories: dict[str, dict[str, int]] = defaultdict(dict)
     found = []
     async for path, size in store.walk():
         directory, _, name = path.rpartition("/")
         if size is None:
-            found.append(Entry(directory=path, state="Unreadable", problem="the directory cannot be listed"))
+            found.append(CatalogEntry(directory=path, state="Unreadable", problem="the directory cannot be listed"))
         elif name == MANIFEST or name.endswith(_SNAPSHOT):
             directories[directory][name] = size
     waiting = iter(directories.items())
@@ -38,7 +38,7 @@ async def entries(store: Store) -> list[Entry]:
     return sorted(found, key=lambda one: one.directory)
 
 
-def _sharing_spec(entry: Entry, specs: dict[str, Any]) -> Entry:
+def _sharing_spec(entry: CatalogEntry, specs: dict[str, Any]) -> CatalogEntry:
     """Most backups record the same spec. Thousands of separate copies of it would exceed the pod's memory limit."""
     if entry.taken is None or entry.taken.spec is None:
         return entry
@@ -46,20 +46,22 @@ def _sharing_spec(entry: Entry, specs: dict[str, Any]) -> Entry:
     return entry.model_copy(update={"taken": entry.taken.model_copy(update={"spec": spec})})
 
 
-async def _entry(store: Store, directory: str, files: Mapping[str, int]) -> Entry | None:
+async def _entry(store: BackupStore, directory: str, files: Mapping[str, int]) -> CatalogEntry | None:
     """Returns None for a directory in which another program has stored a manifest.json."""
     if MANIFEST not in files:
-        return Entry(directory=directory, state="Incomplete", problem="it has no manifest")
+        return CatalogEntry(directory=directory, state="Incomplete", problem="it has no manifest")
     try:
         taken = await read_manifest(store.below(directory) if directory else store, files[MANIFEST])
         if taken is not None and not directory:
             # This one backup is about to be restored. An archived snapshot is listed, but cannot be read.
             await store.size(taken.file)
     except StoreError as error:
-        return Entry(directory=directory, state="Unreadable", problem=str(error))
+        return CatalogEntry(directory=directory, state="Unreadable", problem=str(error))
     if taken is None:
-        invalid = Entry(directory=directory, state="Damaged", problem="its manifest is not valid")
+        invalid = CatalogEntry(directory=directory, state="Damaged", problem="its manifest is not valid")
         return invalid if len(files) > 1 else None
     if files.get(taken.file) != taken.size_bytes:
-        return Entry(directory=directory, state="Damaged", problem="its snapshot is missing or truncated", taken=taken)
-    return Entry(directory=directory, state="Complete", taken=taken)
+        return CatalogEntry(
+            directory=directory, state="Damaged", problem="its snapshot is missing or truncated", taken=taken
+        )
+    return CatalogEntry(directory=directory, state="Complete", taken=taken)

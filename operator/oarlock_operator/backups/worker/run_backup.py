@@ -20,13 +20,13 @@ import structlog
 
 from oarlock.wire.admin import Role, State, StatusResponse
 
-from ...admin_client import MemberError, Members
+from ...admin_client import MemberClient, MemberError
 from ...state.observed import Endpoint
-from ..job_protocol import MANIFEST, Order, Taken
-from .stored_backups import Failed, check_owner, manifest, own_files, snapshot_name
-from .stores import ChecksumsRejected, Exists, Store, StoreError
+from ..job_protocol import MANIFEST, BackupManifest, JobOrder
+from .stored_backups import AttemptFailed, check_owner, manifest, own_files, snapshot_name
+from .stores import BackupStore, ChecksumsRejected, ObjectExists, StoreError
 
-__all__ = ["Failed", "Source", "choose", "take"]
+__all__ = ["AttemptFailed", "Source", "choose", "take"]
 
 log = structlog.get_logger(__name__)
 
@@ -42,14 +42,14 @@ class Source:
 
 
 async def take(
-    order: Order,
+    order: JobOrder,
     endpoints: Sequence[Endpoint],
-    members: Members,
-    store: Store,
+    members: MemberClient,
+    store: BackupStore,
     now: Callable[[], datetime],
     progress: Callable[[int, int], None],
-) -> Taken:
-    """Raises Failed, MemberError, StoreError."""
+) -> BackupManifest:
+    """Raises AttemptFailed, MemberError, StoreError."""
     if (there := await _stored(order, store)) is not None:
         return there
     for name in await own_files(order, store):
@@ -60,7 +60,7 @@ async def take(
     source = await choose(members, endpoints)
     if order.cluster_id not in ("", source.status.cluster_id):
         why = f"the backup was started for the cluster {order.cluster_id}, but {source.status.cluster_id} answers now"
-        raise Failed("ClusterChanged", why)
+        raise AttemptFailed("ClusterChanged", why)
     try:
         taken = await _copy(order, source, members, store, now, progress)
     except ChecksumsRejected as error:
@@ -68,17 +68,17 @@ async def take(
         taken = await _copy(order, source, members, store, now, progress)
     await _verify(store, taken)
     _agree(await _leader(members, endpoints))  # or they began to differ meanwhile
-    with suppress(Exists):  # by another pod of this Job, that was thought dead
+    with suppress(ObjectExists):  # by another pod of this Job, that was thought dead
         await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
     if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
         return taken
     if (there := await _stored(order, store)) is None:
-        raise Failed("NotVerified", f"{store.location} does not hold what was written there")
+        raise AttemptFailed("NotVerified", f"{store.location} does not hold what was written there")
     return there
 
 
-async def choose(members: Members, endpoints: Sequence[Endpoint]) -> Source:
-    """A member that has all that was committed by now. Raises Failed, MemberError."""
+async def choose(members: MemberClient, endpoints: Sequence[Endpoint]) -> Source:
+    """A member that has all that was committed by now. Raises AttemptFailed, MemberError."""
     answers = await _ask(members, endpoints)
     leader, status = _leading(answers)
     _agree(status)
@@ -95,19 +95,19 @@ async def choose(members: Members, endpoints: Sequence[Endpoint]) -> Source:
 
 
 async def _copy(
-    order: Order,
+    order: JobOrder,
     source: Source,
-    members: Members,
-    store: Store,
+    members: MemberClient,
+    store: BackupStore,
     now: Callable[[], datetime],
     progress: Callable[[int, int], None],
-) -> Taken:
+) -> BackupManifest:
     digest, sent, broken = hashlib.sha256(), 0, None
     async with members.snapshot_file(source.endpoint) as response:
         headers = response.headers
         size, index = int(headers["content-length"]), int(headers["oarlock-snapshot-index"])
         if index < source.least_index:
-            raise Failed("Outdated", f"{source.status.node_id} gave a snapshot that is older than this backup")
+            raise AttemptFailed("Outdated", f"{source.status.node_id} gave a snapshot that is older than this backup")
 
         async def chunks() -> AsyncIterator[bytes]:
             nonlocal sent, broken
@@ -130,8 +130,8 @@ async def _copy(
             raise
         wanted = headers["repr-digest"].removeprefix("sha-256=:").removesuffix(":")
         if sent != size or base64.b64encode(digest.digest()).decode() != wanted:
-            raise Failed("Damaged", f"what {source.status.node_id} sent does not match its digest")
-        return Taken(
+            raise AttemptFailed("Damaged", f"what {source.status.node_id} sent does not match its digest")
+        return BackupManifest(
             backup=order.backup,
             uid=order.uid,
             cluster=order.cluster,
@@ -152,17 +152,17 @@ async def _copy(
         )
 
 
-async def _stored(order: Order, store: Store) -> Taken | None:
+async def _stored(order: JobOrder, store: BackupStore) -> BackupManifest | None:
     """Returns the intact backup that is already there. A damaged one is deleted only if this RaftBackup wrote it."""
     taken = await manifest(store)
     if taken is not None:
         check_owner(order, store, taken)
         earlier = bool(order.uid) and taken.uid != order.uid
         if earlier and order.owner is None:
-            raise Failed("Exists", f"{store.location} holds another backup: {taken.backup}")
+            raise AttemptFailed("Exists", f"{store.location} holds another backup: {taken.backup}")
         try:
             await _verify(store, taken)
-        except Failed:
+        except AttemptFailed:
             if earlier:  # the cluster's data may be different by now, so it is not taken again
                 raise
         else:
@@ -172,35 +172,35 @@ async def _stored(order: Order, store: Store) -> Taken | None:
     return None
 
 
-async def _verify(store: Store, taken: Taken) -> None:
-    """Reads it back. Raises Failed, StoreError."""
+async def _verify(store: BackupStore, taken: BackupManifest) -> None:
+    """Reads it back. Raises AttemptFailed, StoreError."""
     if await store.size(taken.file) != taken.size_bytes:
-        raise Failed("NotVerified", f"{store.location}/{taken.file} is not there as it was written")
+        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} is not there as it was written")
     digest = hashlib.sha256()
     async for part in store.read(taken.file, taken.size_bytes):
         digest.update(part)
     if digest.hexdigest() != taken.sha256:
-        raise Failed("NotVerified", f"{store.location}/{taken.file} holds something else than was written")
+        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} holds something else than was written")
 
 
-async def _ask(members: Members, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusResponse]]:
-    """Of those that answer. Raises Failed where none does."""
+async def _ask(members: MemberClient, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusResponse]]:
+    """Of those that answer. Raises AttemptFailed where none does."""
     found = await asyncio.gather(*(members.status(one) for one in endpoints), return_exceptions=True)
     answers = [(one, said) for one, said in zip(endpoints, found, strict=True) if isinstance(said, StatusResponse)]
     if not answers:
         why = "; ".join(f"{one.ip}: {said}" for one, said in zip(endpoints, found, strict=True))
-        raise Failed("NoMember", f"no member answers: {why or 'there is none'}")
+        raise AttemptFailed("NoMember", f"no member answers: {why or 'there is none'}")
     return answers
 
 
-async def _leader(members: Members, endpoints: Sequence[Endpoint]) -> StatusResponse:
+async def _leader(members: MemberClient, endpoints: Sequence[Endpoint]) -> StatusResponse:
     return _leading(await _ask(members, endpoints))[1]
 
 
 def _leading(answers: list[tuple[Endpoint, StatusResponse]]) -> tuple[Endpoint, StatusResponse]:
     leading = [pair for pair in answers if pair[1].role is Role.LEADER]
     if not leading:
-        raise Failed("NoLeader", "no member that answers leads the cluster: it has no quorum, or is electing")
+        raise AttemptFailed("NoLeader", "no member that answers leads the cluster: it has no quorum, or is electing")
     return max(leading, key=lambda pair: pair[1].term)
 
 
@@ -208,14 +208,14 @@ def _agree(leader: StatusResponse) -> None:
     """While nobody knows which state is right, none is a backup."""
     others = sorted(node_id for node_id, peer in leader.peers.items() if peer.diverged)
     if others:
-        raise Failed(
+        raise AttemptFailed(
             "StatesDiffer",
             f"{', '.join(others)} applied the same log to another state than the leader: see the RaftCluster's "
             "conditions",
         )
 
 
-async def _reaches(members: Members, endpoint: Endpoint, index: int) -> bool:
+async def _reaches(members: MemberClient, endpoint: Endpoint, index: int) -> bool:
     """Within a bounded time: has it applied so much?"""
     try:
         async with asyncio.timeout(CATCH_UP_SECONDS):

@@ -16,25 +16,27 @@ from pathlib import Path
 from oarlock.wire.admin import BootstrapResponse
 
 from ... import names
-from ...admin_client import Members, url_of
+from ...admin_client import MemberClient, url_of
 from ...state.observed import Endpoint
-from ..job_protocol import SECRETS, Order, Restored
-from .stored_backups import Failed, manifest
-from .stores import Store, StoreError
+from ..job_protocol import SECRETS, JobOrder, RestoreResult
+from .stored_backups import AttemptFailed, manifest
+from .stores import BackupStore, StoreError
 
 PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 
 
-async def restore(order: Order, seed: Endpoint, members: Members, store: Store, secrets: str = SECRETS) -> Restored:
-    """Raises Failed, MemberError, StoreError."""
+async def restore(
+    order: JobOrder, seed: Endpoint, members: MemberClient, store: BackupStore, secrets: str = SECRETS
+) -> RestoreResult:
+    """Raises AttemptFailed, MemberError, StoreError."""
     beginning = order.beginning
     assert beginning is not None
     status = await members.status(seed)
     if status.node_id != beginning.node_id:
-        raise Failed("SeedChanged", f"{seed.ip} has another disk than the one that was chosen: {status.node_id}")
+        raise AttemptFailed("SeedChanged", f"{seed.ip} has another disk than the one that was chosen: {status.node_id}")
     taken = await manifest(store)
     if taken is None:
-        raise Failed(
+        raise AttemptFailed(
             "NoBackup", f"{store.location} holds no manifest.json of a backup: name the backup's own directory"
         )
     with tempfile.TemporaryDirectory() as directory:
@@ -48,7 +50,9 @@ async def restore(order: Order, seed: Endpoint, members: Members, store: Store, 
         except OSError as error:
             raise StoreError(f"there is no room for the backup in the Job's pod: {error.strerror}") from error
         if (size, digest.hexdigest()) != (taken.size_bytes, taken.sha256):
-            raise Failed("Damaged", f"{store.location}/{taken.file} is not what its manifest says: use another backup")
+            raise AttemptFailed(
+                "Damaged", f"{store.location}/{taken.file} is not what its manifest says: use another backup"
+            )
         command = [
             *PROGRAM,
             "cluster",
@@ -75,11 +79,11 @@ async def restore(order: Order, seed: Endpoint, members: Members, store: Store, 
             if process.returncode is None:
                 process.kill()
     if process.returncode:
-        raise Failed("Refused", _why(said).replace(str(file), f"{store.location}/{taken.file}"))
+        raise AttemptFailed("Refused", _why(said).replace(str(file), f"{store.location}/{taken.file}"))
     answer = BootstrapResponse.model_validate(json.loads(told))
     if answer.restored is None:
-        raise Failed("Refused", f"{answer.node_id} began a cluster without the backup")
-    return Restored.model_validate(answer.restored.model_dump())
+        raise AttemptFailed("Refused", f"{answer.node_id} began a cluster without the backup")
+    return RestoreResult.model_validate(answer.restored.model_dump())
 
 
 def _why(said: bytes) -> str:

@@ -13,15 +13,15 @@ import secrets
 
 from pydantic import ValidationError
 
-from ..job_protocol import MANIFEST, NOT_OWNER, Order, Outcome, Owner, Taken
-from .stores import Store, StoreError
+from ..job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
+from .stores import BackupStore, StoreError
 
 CONCURRENT_READS = 16
 MAX_MANIFEST_BYTES = 1 << 20
 _TAGGED = re.compile(r"[0-9a-f]{16}-([0-9a-f]{12})\.snapshot")
 
 
-class Failed(Exception):
+class AttemptFailed(Exception):
     """This attempt has failed. `reason` is one word."""
 
     def __init__(self, reason: str, why: str):
@@ -29,29 +29,29 @@ class Failed(Exception):
         self.reason = reason
 
 
-async def manifest(store: Store) -> Taken | None:
+async def manifest(store: BackupStore) -> BackupManifest | None:
     """Returns None if the directory has no valid manifest. Raises StoreError."""
     size = await store.size(MANIFEST)
     return None if size is None else await read_manifest(store, size)
 
 
-async def read_manifest(store: Store, size: int) -> Taken | None:
+async def read_manifest(store: BackupStore, size: int) -> BackupManifest | None:
     """Like `manifest`, for a caller that knows the file's size."""
     if size > MAX_MANIFEST_BYTES:
         return None
     try:
-        return Taken.model_validate_json(b"".join([part async for part in store.read(MANIFEST, size)]))
+        return BackupManifest.model_validate_json(b"".join([part async for part in store.read(MANIFEST, size)]))
     except ValidationError:
         return None
 
 
-def snapshot_name(order: Order) -> str:
+def snapshot_name(order: JobOrder) -> str:
     """Returns a new, unique file name that carries the tag of the order's owner."""
     owner = order.owned_by
     return f"{secrets.token_hex(8)}{f'-{_tag(owner)}' if owner else ''}.snapshot"
 
 
-def _tag(owner: Owner) -> str:
+def _tag(owner: BackupOwner) -> str:
     return hashlib.sha256(f"{owner.namespace}/{owner.cluster}/{owner.backup}".encode()).hexdigest()[:12]
 
 
@@ -59,25 +59,26 @@ def _snapshots(names: list[str]) -> list[str]:
     return [name for name in names if name.endswith(".snapshot")]
 
 
-def check_owner(order: Order, store: Store, taken: Taken) -> None:
-    """Raises Failed if the manifest names a different owner than the order."""
+def check_owner(order: JobOrder, store: BackupStore, taken: BackupManifest) -> None:
+    """Raises AttemptFailed if the manifest names a different owner than the order."""
     if taken.owned_by not in (None, order.owned_by):
-        raise Failed(NOT_OWNER, f"{store.location} belongs to {taken.owned_by}, so it was left unchanged")
+        raise AttemptFailed(NOT_OWNER, f"{store.location} belongs to {taken.owned_by}, so it was left unchanged")
 
 
-async def own_files(order: Order, store: Store) -> list[str]:
-    """Lists the directory. Raises Failed if a different owner has written, or is writing, a snapshot there."""
+async def own_files(order: JobOrder, store: BackupStore) -> list[str]:
+    """Lists the directory. Raises AttemptFailed if a different owner has written, or is writing, a snapshot there."""
     names, owner = await store.names(), order.owned_by
     for name in names:
         if (tagged := _TAGGED.match(name)) and (owner is None or tagged[1] != _tag(owner)):
-            raise Failed(
+            raise AttemptFailed(
                 NOT_OWNER, f"{store.location} holds a different RaftBackup's snapshot, so it was left unchanged"
             )
     return names
 
 
-async def delete(order: Order, store: Store) -> None:
-    """Deletes the manifest first, so that an interrupted deletion leaves no backup. Raises Failed, StoreError."""
+async def delete(order: JobOrder, store: BackupStore) -> None:
+    """Deletes the manifest first, so that an interrupted deletion leaves no backup. Raises AttemptFailed,
+    StoreError."""
     try:
         if (taken := await manifest(store)) is not None:
             check_owner(order, store, taken)
@@ -88,8 +89,9 @@ async def delete(order: Order, store: Store) -> None:
         await store.delete(name)
 
 
-async def find(order: Order, store: Store) -> Outcome:
-    """Looks up one backup, and checks that its snapshot is there with the right size. Raises Failed, StoreError."""
+async def find(order: JobOrder, store: BackupStore) -> JobOutcome:
+    """Looks up one backup, and checks that its snapshot is there with the right size. Raises AttemptFailed,
+    StoreError."""
     directory, taken = order.directory, None
     if not directory:
         directory, taken = await _newest(order, store)
@@ -97,21 +99,21 @@ async def find(order: Order, store: Store) -> Outcome:
     else:
         taken = await manifest(store)
     if taken is None:
-        return Outcome(location=store.location, not_found=True)
+        return JobOutcome(location=store.location, not_found=True)
     if await store.size(taken.file) != taken.size_bytes:
-        raise Failed(
+        raise AttemptFailed(
             "Damaged", f"{store.location} has a manifest, but its snapshot {taken.file} is missing or truncated"
         )
-    return Outcome(location=store.location, directory=directory, taken=taken)
+    return JobOutcome(location=store.location, directory=directory, taken=taken)
 
 
-async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
+async def _newest(order: JobOrder, store: BackupStore) -> tuple[str, BackupManifest | None]:
     """A directory's name starts with the time at which its RaftBackup was created, so names sort by age."""
     wanted = order.owned_by
     if wanted is None:
-        raise Failed("Invalid", "an order to find a backup must name a directory or an owner")
+        raise AttemptFailed("Invalid", "an order to find a backup must name a directory or an owner")
     names = [f"{wanted.cluster}/{name}" for name in reversed(await store.below(wanted.cluster).directories())]
-    elsewhere: tuple[str, Taken | None] = "", None
+    elsewhere: tuple[str, BackupManifest | None] = "", None
     for start in range(0, len(names), CONCURRENT_READS):
         batch = names[start : start + CONCURRENT_READS]
         manifests = await asyncio.gather(*(_candidate(order, wanted, store.below(name)) for name in batch))
@@ -124,7 +126,7 @@ async def _newest(order: Order, store: Store) -> tuple[str, Taken | None]:
     return elsewhere
 
 
-async def _candidate(order: Order, wanted: Owner, store: Store) -> Taken | None:
+async def _candidate(order: JobOrder, wanted: BackupOwner, store: BackupStore) -> BackupManifest | None:
     """Like `manifest`, but skips an unreadable one, such as an archived one, that cannot be the wanted backup."""
     try:
         return await manifest(store)

@@ -20,7 +20,7 @@ from obstore.store import S3Store
 
 from oarlock import system
 
-from ...api.destination import Destination, S3Place
+from ...api.destination import Destination, S3Destination
 from ..job_protocol import CLAIM, S3_SECRET
 from .s3_errors import parse
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from obstore.store import ClientConfig
 
 PART_BYTES = 8 << 20
-MOST_PARTS = 9_000  # S3 takes 10,000
+MAX_PARTS = 9_000  # S3 takes 10,000
 PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
 PARTIAL = ".partial"
 FILE_SYSTEM_DIRECTORIES = ("lost+found", ".snapshot", ".zfs")  # the last two show older copies of a volume
@@ -44,7 +44,7 @@ class StoreError(Exception):
     """The storage refused, failed or is full. A sentence."""
 
 
-class Exists(StoreError):
+class ObjectExists(StoreError):
     """There is an object of this name."""
 
 
@@ -52,7 +52,7 @@ class ChecksumsRejected(StoreError):
     """The store rejected an upload with checksums. The caller may repeat the write, which then sends none."""
 
 
-class Store(Protocol):
+class BackupStore(Protocol):
     """`size` returns None for a missing object. Every failure raises StoreError.
 
     `walk` yields the path and size of every object at any depth, and the size None for a directory that it cannot list.
@@ -67,11 +67,11 @@ class Store(Protocol):
     async def names(self) -> list[str]: ...
     async def directories(self) -> list[str]: ...
     def walk(self) -> AsyncIterator[tuple[str, int | None]]: ...
-    def below(self, directory: str) -> Store: ...
+    def below(self, directory: str) -> BackupStore: ...
     async def delete(self, name: str) -> None: ...
 
 
-def store(destination: Destination, directory: str, environment: Mapping[str, str], claim: str = CLAIM) -> Store:
+def store(destination: Destination, directory: str, environment: Mapping[str, str], claim: str = CLAIM) -> BackupStore:
     """Raises StoreError."""
     if destination.s3 is not None:
         return Bucket(destination.s3, directory, environment)
@@ -102,7 +102,7 @@ class Folder:
             finally:
                 partial.unlink(missing_ok=True)
         except FileExistsError:
-            raise Exists(f"{self.location}/{name} exists") from None
+            raise ObjectExists(f"{self.location}/{name} exists") from None
         except OSError as error:
             raise self._failed(error) from error
 
@@ -189,7 +189,7 @@ def _sync(file: Any) -> None:
 class Bucket:
     """Objects below a prefix. An upload that fails or is cancelled is aborted, so its parts do not remain."""
 
-    def __init__(self, place: S3Place, directory: str, environment: Mapping[str, str]):
+    def __init__(self, place: S3Destination, directory: str, environment: Mapping[str, str]):
         self._bucket, self._prefix = place.bucket, "/".join(filter(None, (place.prefix.strip("/"), directory)))
         self.location = f"s3://{place.bucket}/{self._prefix}"
         self._store = client(place, environment)
@@ -207,7 +207,7 @@ class Bucket:
 
     async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
         """obstore aborts an upload only if its source fails, so a cancellation makes the source fail."""
-        part, source = max(PART_BYTES, -(-size // MOST_PARTS)), _Interruptible(chunks)
+        part, source = max(PART_BYTES, -(-size // MAX_PARTS)), _Interruptible(chunks)
         upload = asyncio.ensure_future(
             obstore.put_async(
                 self._writer, self._key(name), source, chunk_size=part, max_concurrency=3, use_multipart=True
@@ -234,7 +234,7 @@ class Bucket:
     async def create(self, name: str, data: bytes) -> None:
         """Checks for the object first, because some stores reject conditional writes, and others ignore them."""
         if await self.size(name) is not None:
-            raise Exists(f"{self.location}/{name} exists")
+            raise ObjectExists(f"{self.location}/{name} exists")
         try:
             try:
                 await obstore.put_async(self._writer, self._key(name), data, mode="create")
@@ -243,7 +243,7 @@ class Bucket:
                     raise
                 await obstore.put_async(self._writer, self._key(name), data)
         except AlreadyExistsError:
-            raise Exists(f"{self.location}/{name} exists") from None
+            raise ObjectExists(f"{self.location}/{name} exists") from None
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
@@ -317,7 +317,7 @@ class Bucket:
         return StoreError(f"{self.location}: {parse(error)}")
 
 
-def client(place: S3Place, environment: Mapping[str, str], **settings: Any) -> S3Store:
+def client(place: S3Destination, environment: Mapping[str, str], **settings: Any) -> S3Store:
     """Raises StoreError unless one set of credentials is complete. obstore would then use the Node's own identity."""
     # The values of a Secret often end in a newline.
     given = {name: value.strip() for name, value in environment.items() if value.strip()}

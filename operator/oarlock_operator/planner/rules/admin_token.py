@@ -16,13 +16,13 @@ from ... import names
 from ...diagnosis.diagnose import Diagnosis
 from ...resources.admin_secret import NEXT, PREVIOUS, TOKEN, copied, request_of, tokens_in
 from ...resources.common import owned
-from ...state.observed import Seen, World
+from ...state.observed import MemberObservation, ObservedState
 from ..actions import Decision, Wait, WriteTokens
 
 REQUEST_LENGTH = 128
 
 
-def tokenless(world: World, diagnosis: Diagnosis) -> Decision | None:
+def tokenless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Pods run, and nobody but they knows the token any more."""
     running = [pod.name for pod in world.pods if pod.started]
     if world.token or not running:
@@ -39,7 +39,7 @@ def tokenless(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def rotate(world: World, diagnosis: Diagnosis) -> Decision | None:
+def rotate(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """The next step of replacing the token. What is under way is finished before another request begins."""
     live = world.children.get(f"Secret/{names.admin_secret(world.cluster.name)}")
     if live is None or not owned(live, world.cluster) or world.cluster.status.operation is not None:
@@ -66,13 +66,13 @@ def rotate(world: World, diagnosis: Diagnosis) -> Decision | None:
     return WriteTokens(live, {TOKEN: now, NEXT: ""}, request, f"a new admin token was asked for ({asked})")
 
 
-def _without(world: World, has: Callable[[list[str]], bool]) -> str:
+def _without(world: ObservedState, has: Callable[[list[str]], bool]) -> str:
     """Pods whose member does not have what it must, with the reason; empty when all have."""
     away = [seen for seen in world.seen if seen.status is None or not has(seen.status.tokens)]
     return ", ".join(f"{seen.pod.name}{_why(seen)}" for seen in away)
 
 
-def _why(seen: Seen) -> str:
+def _why(seen: MemberObservation) -> str:
     if seen.status is None:
         return f" ({seen.why})"
     return "" if seen.status.tokens else f" (version {seen.status.version} reads its token only once: update its image)"

@@ -15,14 +15,14 @@ from collections.abc import Iterator
 from oarlock.wire.auth import TokenModel
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, Verdict, answers
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis, answers
 from ...resources.client_secrets import digest, is_right, kept_token, taken, token_in
-from ...state.observed import Cluster, Manifest, World
-from ...state.users import Access, Issue, Revoke, Step, Switch, User, WriteSecret
+from ...state.observed import Cluster, Manifest, ObservedState
+from ...state.users import AuthStep, Issue, ObservedAuth, Revoke, Switch, User, WriteSecret
 from ..actions import IDLE, KeepRights, Wait
 
 
-def rights(world: World, diagnosis: Diagnosis, calm: Wait) -> KeepRights | Wait | None:
+def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> KeepRights | Wait | None:
     """The next step, or what it waits for if nothing else is to be said. `calm`: what the plan says else."""
     auth = world.cluster.spec.auth
     if auth is None or not may_ask(world, diagnosis):
@@ -38,10 +38,10 @@ def rights(world: World, diagnosis: Diagnosis, calm: Wait) -> KeepRights | Wait 
     return blocked
 
 
-def may_ask(world: World, diagnosis: Diagnosis) -> bool:
+def may_ask(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Is there somebody who can tell who has which rights, and change it?"""
     latch, configuration = world.cluster.status.bootstrap, diagnosis.configuration
-    founded = latch is not None and bool(latch.cluster_id) and diagnosis.verdict is not Verdict.SPLIT_IDENTITY
+    founded = latch is not None and bool(latch.cluster_id) and diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY
     writable = diagnosis.leader is not None and configuration is not None and not configuration.min_voters
     return founded and writable and not (world.cluster.deleting or world.cluster.paused)
 
@@ -51,19 +51,19 @@ def accepted(cluster: Cluster, user: User) -> bool:
     return auth is not None and user.namespace in (cluster.namespace, *auth.user_namespaces)
 
 
-def registered(user: User, live: Manifest | None, access: Access) -> bool:
+def registered(user: User, live: Manifest | None, access: ObservedAuth) -> bool:
     """Do the members know the token in this Secret, with the rights of the spec?"""
     known, secret = access.tokens.get(user.token_name), token_in(live, user)
-    return known is not None and bool(secret) and known.sha256 == digest(secret) and same_rights(user, known)
+    return known is not None and bool(secret) and known.sha256 == digest(secret) and same_permissions(user, known)
 
 
-def same_rights(user: User, known: TokenModel) -> bool:
+def same_permissions(user: User, known: TokenModel) -> bool:
     wanted = (user.spec.read, user.spec.write, user.spec.lock, user.spec.call)
     have = (known.read, known.write, known.lock, known.call)
     return not (known.admin or known.expires_at) and all(map(lambda a, b: set(a) == set(b), wanted, have))
 
 
-def _steps(world: World, diagnosis: Diagnosis, access: Access) -> Iterator[tuple[Step, str]]:
+def _steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
     """Each with its reason, in the order in which they are to be done."""
     yield from _switched(world, diagnosis, access)
     users = [user for user in access.users or () if accepted(world.cluster, user) and not user.deleting]
@@ -84,7 +84,7 @@ def _steps(world: World, diagnosis: Diagnosis, access: Access) -> Iterator[tuple
             yield Issue(user, digest(token_in(live, user))), f"the members do not know the token of RaftUser {who}"
 
 
-def _switched(world: World, diagnosis: Diagnosis, access: Access) -> Iterator[tuple[Step, str]]:
+def _switched(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
     """The administrator's token, and access rights with it."""
     cluster, auth, leader = world.cluster, world.cluster.spec.auth, diagnosis.leader
     on = leader is not None and leader.status is not None and leader.status.access_rights
@@ -106,7 +106,7 @@ def _switched(world: World, diagnosis: Diagnosis, access: Access) -> Iterator[tu
         yield Switch(on=True, sha256=digest(token)), "the members do not know the administrator's token"
 
 
-def _outdated(world: World, diagnosis: Diagnosis) -> Wait | None:
+def _outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     assert diagnosis.leader is not None
     leader = diagnosis.leader.status
     if leader is None or leader.cluster_version >= 2:
@@ -120,13 +120,13 @@ def _outdated(world: World, diagnosis: Diagnosis) -> Wait | None:
     )
 
 
-def _hidden(cluster: Cluster, access: Access) -> Wait | None:
+def _hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:
     if access.users is not None:
         return None
     return Wait("UsersHidden", f"{access.hidden} Until then no token of a RaftUser is made or revoked.", blocked=True)
 
 
-def _name_taken(cluster: Cluster, access: Access) -> Wait | None:
+def _name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
     if cluster.spec.auth is None or not cluster.spec.auth.enabled or not taken(cluster, None, access.admin):
         return None
     name = names.client_admin(cluster.name)

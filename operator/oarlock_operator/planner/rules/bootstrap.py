@@ -18,13 +18,13 @@ from oarlock.wire.admin import State
 from ... import names
 from ...api.status import BootstrapStatus
 from ...diagnosis.diagnose import Diagnosis, answers, foreign, holds_data
-from ...diagnosis.pod_diagnostics import away
+from ...diagnosis.pod_diagnostics import why_unreachable
 from ...resources.pvc import ours
-from ...state.observed import Seen, Volume, World
+from ...state.observed import MemberObservation, ObservedState, Volume
 from ..actions import Bootstrap, Decision, Note, TakeVolume, Wait, WriteLatch
 
 
-def found(world: World, diagnosis: Diagnosis) -> Decision | None:
+def bootstrap_cluster(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Everything before `status.bootstrap.clusterID` is set; None afterwards."""
     latch = world.cluster.status.bootstrap
     if latch is not None and latch.cluster_id:
@@ -49,7 +49,7 @@ def found(world: World, diagnosis: Diagnosis) -> Decision | None:
     return _found(world, latch)
 
 
-def _held(world: World, volume: Volume) -> str:
+def _held(world: ObservedState, volume: Volume) -> str:
     """Why this volume may have held data, or may not stay; empty where it is proven that it never did.
 
     The member on it is Idle: `found` has made sure of that. It must have looked for quarantines, and found none.
@@ -72,17 +72,17 @@ def _held(world: World, volume: Volume) -> str:
     return ""
 
 
-def _goes(world: World, volume: Volume) -> bool:
+def _goes(world: ObservedState, volume: Volume) -> bool:
     """Does an earlier RaftCluster own it, and take it along?"""
     return any(owner["uid"] != world.cluster.uid for owner in volume.owners if owner["kind"] == names.KIND)
 
 
-def leaving(world: World) -> list[str]:
+def leaving(world: ObservedState) -> list[str]:
     """Returns the claims that garbage collection deletes together with an earlier RaftCluster."""
     return [volume.name for volume in world.volumes if _goes(world, volume)]
 
 
-def untouched(world: World, seen: Seen) -> TakeVolume | None:
+def untouched(world: ObservedState, seen: MemberObservation) -> TakeVolume | None:
     """Take over the volume of an Idle member that was made for an earlier RaftCluster, if it never held data."""
     volume = world.volume(seen.pod.ordinal)
     if volume is None or ours(world.cluster, volume) or _held(world, volume):
@@ -90,7 +90,7 @@ def untouched(world: World, seen: Seen) -> TakeVolume | None:
     return TakeVolume(volume, f"{volume.name} was made for an earlier RaftCluster, and never had data")
 
 
-def _foreign_words(world: World, old: list[str], held: dict[str, str]) -> str:
+def _foreign_words(world: ObservedState, old: list[str], held: dict[str, str]) -> str:
     both = " ".join(f"pvc/{name} pod/{name.removeprefix('data-')}" for name in held)
     return (
         f"{', '.join(old)} were made for an earlier RaftCluster, and may have held its data: "
@@ -99,7 +99,7 @@ def _foreign_words(world: World, old: list[str], held: dict[str, str]) -> str:
     )
 
 
-def _existing(world: World, diagnosis: Diagnosis, latch: BootstrapStatus | None) -> Decision:
+def _existing(world: ObservedState, diagnosis: Diagnosis, latch: BootstrapStatus | None) -> Decision:
     """Somebody holds data already: the cluster we asked for, or one that was here before this object."""
     leader = diagnosis.leader
     if going := leaving(world):
@@ -121,14 +121,14 @@ def _existing(world: World, diagnosis: Diagnosis, latch: BootstrapStatus | None)
     )
 
 
-def _not_idle(world: World, diagnosis: Diagnosis) -> str:
+def _not_idle(world: ObservedState, diagnosis: Diagnosis) -> str:
     """Who is not yet up and empty, in words; empty when all are."""
     reasons = []
     for ordinal in range(diagnosis.replicas):
         name = names.pod(world.cluster.name, ordinal)
         seen = world.at(ordinal)
         if seen is None or seen.status is None:
-            reasons.append(f"{name}: {away(world, ordinal)}")
+            reasons.append(f"{name}: {why_unreachable(world, ordinal)}")
         elif seen.pod.terminating:
             reasons.append(f"{name} is being deleted")
         elif seen.status.state is not State.IDLE:
@@ -138,7 +138,7 @@ def _not_idle(world: World, diagnosis: Diagnosis) -> str:
     return "; ".join(reasons)
 
 
-def _found(world: World, latch: BootstrapStatus | None) -> Decision:
+def _found(world: ObservedState, latch: BootstrapStatus | None) -> Decision:
     seed = world.at(0)
     if seed is None or seed.status is None:
         return Wait("WaitingForPods", "The first member does not answer yet.")
@@ -165,7 +165,7 @@ def _found(world: World, latch: BootstrapStatus | None) -> Decision:
     return Bootstrap(seed.pod, latch)
 
 
-def note_needed(world: World, seen: Seen) -> Note | None:
+def note_needed(world: ObservedState, seen: MemberObservation) -> Note | None:
     """An Idle member is told its volume before it is admitted, so that a volume restored under it is noticed later."""
     volume = world.volume(seen.pod.ordinal)
     if seen.status is None or volume is None or seen.status.volume_uid == volume.uid:

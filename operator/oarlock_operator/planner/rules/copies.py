@@ -8,19 +8,19 @@ from __future__ import annotations
 
 from ...diagnosis.copies import foreign_pods
 from ...diagnosis.diagnose import Diagnosis
-from ...state.observed import World
+from ...state.observed import ObservedState
 from ..actions import Wait
 
 COPIED, RESTORED = "Copied", "VolumesRestored"
 
 
-def await_request(world: World, diagnosis: Diagnosis) -> Wait | None:
+def await_request(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     if diagnosis.copied_from:
         return Wait(COPIED, copied_message(world, diagnosis), blocked=True)
     return Wait(RESTORED, restored_message(world, diagnosis), blocked=True) if diagnosis.restored else None
 
 
-def copied_message(world: World, diagnosis: Diagnosis) -> str:
+def copied_message(world: ObservedState, diagnosis: Diagnosis) -> str:
     text = f"This cluster is a copy of {diagnosis.copied_from}. It serves no clients and does not join the original."
     if pods := ", ".join(pod.name for pod in foreign_pods(world)):
         return f"{text} The operator replaces the copied pods when their init containers have finished: {pods}."
@@ -31,7 +31,7 @@ def copied_message(world: World, diagnosis: Diagnosis) -> str:
     )
 
 
-def restored_message(world: World, diagnosis: Diagnosis) -> str:
+def restored_message(world: ObservedState, diagnosis: Diagnosis) -> str:
     cluster = world.cluster
     return (
         f"The volumes of {', '.join(sorted(diagnosis.restored))} were restored, possibly from different moments, so "

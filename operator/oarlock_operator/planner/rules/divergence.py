@@ -6,22 +6,22 @@ What is proven lost is replaced all the same (the rules before), and so is what 
 from __future__ import annotations
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, differing, heir
-from ...state.observed import World
+from ...diagnosis.diagnose import Diagnosis, differing, transfer_target
+from ...state.observed import ObservedState
 from ..actions import Decision, Transfer, Wait
-from .rolling_update import roll
+from .rolling_update import roll_pods
 
 
-def hold(world: World, diagnosis: Diagnosis) -> Decision | None:
+def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Nothing that copies a state or removes one; but a leader that was given up hands over first, and a user's class
     is updated: its next version may correct what made them differ."""
     leader = diagnosis.leader
     if leader is None or leader.status is None or not differing(diagnosis):
         return None
     own = leader.status.node_id
-    if own in diagnosis.lost and (target := heir(diagnosis, {own})):
+    if own in diagnosis.lost and (target := transfer_target(diagnosis, {own})):
         return Transfer(leader.pod, target, f"{own} leads, and is to be replaced")
-    update = roll(world, diagnosis) if leader.status.class_version else None
+    update = roll_pods(world, diagnosis) if leader.status.class_version else None
     return update or Wait("StatesDiffer", sentence(diagnosis), blocked=True)
 
 

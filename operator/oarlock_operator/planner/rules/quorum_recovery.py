@@ -18,22 +18,22 @@ from oarlock.wire.admin import State
 
 from ... import names
 from ...api.status import BootstrapStatus, RecoveryStatus
-from ...diagnosis.diagnose import Diagnosis, Verdict, answers, everybody, foreign
-from ...diagnosis.disk_loss import gone_for_good, stranded
-from ...diagnosis.pod_diagnostics import away
-from ...state.observed import Cluster, Seen, World, quorum, voters_of
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis, answers, everybody, foreign
+from ...diagnosis.disk_loss import permanently_gone, stranded
+from ...diagnosis.pod_diagnostics import why_unreachable
+from ...state.observed import Cluster, MemberObservation, ObservedState, quorum, voters_of
 from ..actions import Decision, Recover, Wait, Wake, WriteLatch, WriteRecovery
 from .bootstrap import leaving, note_needed
-from .rolling_update import mend, stamp
+from .rolling_update import repair_pods, stamp
 
 
-def recover(world: World, diagnosis: Diagnosis) -> Decision | None:
+def recover(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     decision = _next(world, diagnosis)
     # A pod whose template was corrected may bring back whom the recovery waits for.
-    return (mend(world, diagnosis) or decision) if isinstance(decision, Wait) else decision
+    return (repair_pods(world, diagnosis) or decision) if isinstance(decision, Wait) else decision
 
 
-def _next(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _next(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     cluster, latch = world.cluster, world.cluster.status.recovery
     if latch is None:
         if asked(cluster):
@@ -46,7 +46,7 @@ def _next(world: World, diagnosis: Diagnosis) -> Decision | None:
     if latch.outcome:
         return None
     if settled:
-        whole = diagnosis.verdict is Verdict.HEALTHY and len(diagnosis.participating) >= diagnosis.target
+        whole = diagnosis.verdict is ClusterHealth.HEALTHY and len(diagnosis.participating) >= diagnosis.target
         return _end(world, latch, "Recovered", "every member is back") if whole else None
     if found := successors(world, latch.cluster_id):
         return _adopt(world, latch, found)
@@ -65,7 +65,7 @@ def asked(cluster: Cluster) -> bool:
     return names.asks_to_recover(cluster.annotations, cluster.uid)
 
 
-def successors(world: World, lost: str) -> dict[str, Seen]:
+def successors(world: ObservedState, lost: str) -> dict[str, MemberObservation]:
     """First members of clusters that began with this one's data, by cluster id."""
     return {
         status.cluster_id: seen
@@ -74,16 +74,16 @@ def successors(world: World, lost: str) -> dict[str, Seen]:
     }
 
 
-def accounts(world: World, diagnosis: Diagnosis) -> Iterator[str]:
+def accounts(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
     """Who may still come back with data, and what to do about it: a sentence for each."""
     replace, cluster = names.REPLACE_ANNOTATION, world.cluster
     known = {member.id for member in everybody(diagnosis.configuration)} if diagnosis.configuration else set()
     known |= {volume.member for volume in world.volumes if volume.member and _has_place(world, volume.ordinal)}
     here = {status.node_id for _, status in answers(world)}
     for id_ in sorted(known - here):
-        if not gone_for_good(world, id_):
+        if not permanently_gone(world, id_):
             ordinal = world.ordinal(id_)
-            why = away(world, ordinal) if ordinal is not None else "it has no pod"
+            why = why_unreachable(world, ordinal) if ordinal is not None else "it has no pod"
             yield (
                 f"{id_} may come back ({why}): start it, or if its disk is lost for good, say so: kubectl annotate "
                 f"-n {cluster.namespace} raft/{cluster.name} --overwrite {replace}={id_}."
@@ -95,10 +95,10 @@ def accounts(world: World, diagnosis: Diagnosis) -> Iterator[str]:
         unknown = silent and volume.ordinal not in placed and _has_place(world, volume.ordinal) and not volume.pending
         if unknown and not stranded(world, seen.pod if seen is not None else None, volume):
             pod = names.pod(cluster.name, volume.ordinal)
-            yield f"Nobody knows what {volume.name} holds ({away(world, volume.ordinal)}): start {pod}."
+            yield f"Nobody knows what {volume.name} holds ({why_unreachable(world, volume.ordinal)}): start {pod}."
 
 
-def _begin(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _begin(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     cluster, founded = world.cluster, world.cluster.status.bootstrap
     lost = founded.cluster_id if founded is not None else ""
     suspect = bool(diagnosis.copied_from or diagnosis.restored)
@@ -107,27 +107,27 @@ def _begin(world: World, diagnosis: Diagnosis) -> Decision | None:
     latch = RecoveryStatus(
         request_id=f"{_prefix(world)}{cluster.resource_version}",
         cluster_id=lost,
-        lost=tuple(sorted(id_ for id_ in diagnosis.losses if gone_for_good(world, id_))),
+        lost=tuple(sorted(id_ for id_ in diagnosis.losses if permanently_gone(world, id_))),
         started_time=stamp(world.now),
     )
     if not lost or (diagnosis.leader is not None and not suspect):
         return _end(world, latch, "NotNeeded", "the cluster has a quorum" if lost else "there is no cluster yet")
     if successors(world, lost):
         return WriteRecovery(latch, cluster.resource_version, f"{lost} was recovered by hand")
-    if diagnosis.verdict is Verdict.DATA_LOST:
+    if diagnosis.verdict is ClusterHealth.DATA_LOST:
         return None
     if suspect:
         what = f"is a copy of {diagnosis.copied_from}" if diagnosis.copied_from else "runs on restored volumes"
         why = f"{lost} {what}, and a person has asked to continue with its data"
         return _blocked(world, diagnosis) or WriteRecovery(latch, cluster.resource_version, why)
-    if diagnosis.verdict is not Verdict.QUORUM_LOST:
+    if diagnosis.verdict is not ClusterHealth.QUORUM_LOST:
         return _blocked(world, diagnosis) or Wait("WaitingForLeader", "Enough members answer to elect a leader.")
     return _blocked(world, diagnosis) or WriteRecovery(
         latch, cluster.resource_version, f"the quorum of {lost} is lost, and a person has asked to recover it"
     )
 
 
-def _take_over(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _take_over(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """A re-created RaftCluster has no status. It must record the cluster on its volumes before a recovery."""
     holders = [(seen, status) for seen, status in answers(world) if status.cluster_id == diagnosis.cluster_id]
     if not holders or leaving(world):
@@ -138,12 +138,12 @@ def _take_over(world: World, diagnosis: Diagnosis) -> Decision | None:
     return WriteLatch(latch, world.cluster.resource_version, why)
 
 
-def _blocked(world: World, diagnosis: Diagnosis) -> Wait | None:
+def _blocked(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     obstacles = " ".join(accounts(world, diagnosis))
     return Wait("RecoveryBlocked", f"The cluster cannot be recovered yet. {obstacles}") if obstacles else None
 
 
-def _adopt(world: World, latch: RecoveryStatus, found: dict[str, Seen]) -> Decision:
+def _adopt(world: ObservedState, latch: RecoveryStatus, found: dict[str, MemberObservation]) -> Decision:
     founded = world.cluster.status.bootstrap
     if len(found) > 1 or founded is None or founded.cluster_id != latch.cluster_id:
         both = " and ".join(sorted(found))
@@ -168,7 +168,7 @@ def _adopt(world: World, latch: RecoveryStatus, found: dict[str, Seen]) -> Decis
     return WriteLatch(founded.model_copy(update=changed), world.cluster.resource_version, why)
 
 
-def _has_quorum(world: World, diagnosis: Diagnosis) -> bool:
+def _has_quorum(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Do so many voters answer with their data that the cluster goes on by itself, once they are awake?"""
     if diagnosis.configuration is None or diagnosis.copied_from:
         return False
@@ -181,26 +181,26 @@ def _has_quorum(world: World, diagnosis: Diagnosis) -> bool:
 _SOUND = (State.FROZEN, State.PARTICIPATING, State.ISOLATED, State.LAGGING)
 
 
-def _end(world: World, latch: RecoveryStatus, outcome: str, why: str) -> WriteRecovery:
+def _end(world: ObservedState, latch: RecoveryStatus, outcome: str, why: str) -> WriteRecovery:
     done = latch.model_copy(update={"outcome": outcome})
     return WriteRecovery(done, world.cluster.resource_version, why)
 
 
-def _wake(world: World, why: str) -> Wake | None:
+def _wake(world: ObservedState, why: str) -> Wake | None:
     founded = world.cluster.status.bootstrap
     return Wake(founded.cluster_id, f"{_prefix(world)}wake", why) if founded is not None else None
 
 
-def _frozen_by_us(world: World) -> bool:
+def _frozen_by_us(world: ObservedState) -> bool:
     """Members of this cluster that the operator froze. What a person froze by hand stays so."""
     founded = world.cluster.status.bootstrap
     ours = founded.cluster_id if founded is not None else ""
     return any(s.cluster_id == ours and (s.frozen_by or "").startswith(_prefix(world)) for _, s in answers(world))
 
 
-def _prefix(world: World) -> str:
+def _prefix(world: ObservedState) -> str:
     return f"recover.{world.cluster.uid}."
 
 
-def _has_place(world: World, ordinal: int) -> bool:
+def _has_place(world: ObservedState, ordinal: int) -> bool:
     return ordinal < max(world.live_replicas or 0, *(pod.ordinal + 1 for pod in world.pods), 0)

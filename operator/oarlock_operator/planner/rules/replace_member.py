@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from oarlock.wire.admin import State
 
-from ...diagnosis.diagnose import Diagnosis, answers, everybody, heir
+from ...diagnosis.diagnose import Diagnosis, answers, everybody, transfer_target
 from ...diagnosis.storage_class import outlived
-from ...state.observed import World, quorum, voters_of
+from ...state.observed import ObservedState, quorum, voters_of
 from ..actions import Configure, Decision, Reset, Transfer, Wait
 from .volumes import obstacle
 
 
-def remove_lost(world: World, diagnosis: Diagnosis) -> Decision | None:
+def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Take the first lost member out that may go. Its place is filled by the rule that adds members.
 
     Those whose disk is gone already come before those that are given up and participate still.
@@ -33,7 +33,9 @@ def remove_lost(world: World, diagnosis: Diagnosis) -> Decision | None:
             refusal = refusal or wait
             continue
         if victim == leader.status.node_id:
-            return Transfer(leader.pod, heir(diagnosis, {victim}), f"{victim} leads, and its disk is lost: {loss.why}")
+            return Transfer(
+                leader.pod, transfer_target(diagnosis, {victim}), f"{victim} leads, and its disk is lost: {loss.why}"
+            )
         return Configure(
             leader=leader.pod,
             voters=tuple(member for member in configuration.voters if member.id != victim),
@@ -44,7 +46,7 @@ def remove_lost(world: World, diagnosis: Diagnosis) -> Decision | None:
     return refusal
 
 
-def _may_not_go(world: World, diagnosis: Diagnosis, victim: str) -> Wait | None:
+def _may_not_go(world: ObservedState, diagnosis: Diagnosis, victim: str) -> Wait | None:
     assert diagnosis.configuration is not None
     loss = diagnosis.losses[victim]
     remaining = voters_of(diagnosis.configuration) - {victim}
@@ -68,7 +70,7 @@ def _may_not_go(world: World, diagnosis: Diagnosis, victim: str) -> Wait | None:
     return None
 
 
-def reset_leftover(world: World, diagnosis: Diagnosis) -> Decision | None:
+def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """A member below the target whose old identity may not return: quarantine its data, so that it comes back empty.
 
     Permitted only for an id that the confirmed configuration lacks. Members at or above the target leave anyway.

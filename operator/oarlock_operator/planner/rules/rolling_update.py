@@ -22,7 +22,7 @@ from oarlock.wire.admin import State
 from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, blocked_claims
-from ...state.observed import Pod, Seen, World, quorum, voters_of
+from ...state.observed import MemberObservation, ObservedState, Pod, quorum, voters_of
 from .. import rollout
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
 
@@ -37,7 +37,7 @@ pull, or a node on its way. Kubernetes' own deadline for a Deployment. A member 
 replay for an hour."""
 
 
-def mend(world: World, diagnosis: Diagnosis) -> Decision | None:
+def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Give up a template that its first member did not start with; renew pods whose members take no part."""
     if world.statefulset is None:
         return None
@@ -65,12 +65,12 @@ def mend(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def roll(world: World, diagnosis: Diagnosis) -> Decision | None:
+def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Renew the pods whose members participate. Comes last: whatever else is to be done is done first."""
     if world.statefulset is None or diagnosis.configuration is None or diagnosis.leader is None:
         return None
     pods = rollout.outdated(world)
-    if not pods and not rollout.latched(world):
+    if not pods and not rollout.is_recorded(world):
         return _forget(world)
     if not pods:
         return _begin(world, diagnosis) or _finish(world, diagnosis)
@@ -78,12 +78,12 @@ def roll(world: World, diagnosis: Diagnosis) -> Decision | None:
         return None  # `refused` says so, once all else is done
     step = _step(world, diagnosis, pods)
     unwritten = rollout.live_hash(world) != rollout.wanted(world).hash
-    if isinstance(step, Wait) and not rollout.latched(world) and unwritten:
+    if isinstance(step, Wait) and not rollout.is_recorded(world) and unwritten:
         return step  # the template stays as it is until a first pod may be renewed
     return _begin(world, diagnosis) or step
 
 
-def rolled_back(world: World, diagnosis: Diagnosis) -> Decision | None:
+def rolled_back(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """All is as it was before a template that failed: say so until the spec asks for another."""
     latch = world.cluster.status.rollout
     if latch is None or not rollout.failed(world):
@@ -96,7 +96,7 @@ def rolled_back(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def refused(world: World, diagnosis: Diagnosis) -> Decision | None:
+def refused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """The members run on as they are, for as long as Kubernetes would not take their new pods."""
     return Wait("TemplateRefused", rollout.refusal(world), blocked=True) if world.refused else None
 
@@ -104,11 +104,11 @@ def refused(world: World, diagnosis: Diagnosis) -> Decision | None:
 # ---- beginning and ending
 
 
-def _begin(world: World, diagnosis: Diagnosis, *, urgent: bool = False) -> Decision | None:
+def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) -> Decision | None:
     """Latch what is good, then the operation; then wait until the template was written and seen. None: go on."""
     want, version = rollout.wanted(world).hash, world.cluster.resource_version
     unwritten = rollout.live_hash(world) != want
-    if not rollout.latched(world):
+    if not rollout.is_recorded(world):
         if world.refused:
             return Wait("TemplateRefused", rollout.refusal(world), blocked=True)
         if not (world.may_roll or urgent):
@@ -130,7 +130,7 @@ def _begin(world: World, diagnosis: Diagnosis, *, urgent: bool = False) -> Decis
     return None
 
 
-def _good_now(world: World, diagnosis: Diagnosis) -> RolloutStatus:
+def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
     """The live template, when its own update was finished and somebody participates on it; else what was latched."""
     latch = world.cluster.status.rollout or RolloutStatus()
     live, revision, operation = rollout.live_hash(world), rollout.revision(world), world.cluster.status.operation
@@ -149,11 +149,11 @@ def _good_now(world: World, diagnosis: Diagnosis) -> RolloutStatus:
     )
 
 
-def _give_up(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _give_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Latch a template as failed: its first pod crashed, or does not come up in time and nobody participates on it."""
     latch, want = world.cluster.status.rollout, rollout.wanted(world).hash
     new = [pod for pod in world.pods if rollout.updated(world, pod)]
-    if latch is None or latch.good_hash in ("", want) or not rollout.latched(world):
+    if latch is None or latch.good_hash in ("", want) or not rollout.is_recorded(world):
         return None
     if any(_proven(world, pod) for pod in new):
         return None
@@ -166,7 +166,7 @@ def _give_up(world: World, diagnosis: Diagnosis) -> Decision | None:
     return WriteRollout(failed, world.cluster.resource_version, f"{why}: rolling back to {latch.good_image}")
 
 
-def _proven(world: World, pod: Pod) -> bool:
+def _proven(world: ObservedState, pod: Pod) -> bool:
     """Has it been Ready for long enough?"""
     return pod.ready and world.now - pod.ready_since >= world.cluster.spec.min_ready_seconds
 
@@ -175,7 +175,7 @@ def _crashed(pod: Pod) -> str | None:
     return f"{pod.name} crashed: {pod.crash.why}" if pod.crash is not None and not pod.terminating else None
 
 
-def _overdue(world: World, pod: Pod) -> str | None:
+def _overdue(world: ObservedState, pod: Pod) -> str | None:
     """Why a new pod is given up, as half a sentence; None while it may still come up."""
     seen, age = world.at(pod.ordinal), world.now - pod.created
     said = seen.status.state if seen is not None and seen.status is not None else None
@@ -188,13 +188,13 @@ def _overdue(world: World, pod: Pod) -> str | None:
     return f"{pod.name} did not start within {age:.0f} s ({_state(world, pod)})"
 
 
-def _finish(world: World, diagnosis: Diagnosis) -> Decision | None:
+def _finish(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """All pods are new: wait until their members participate. None: done."""
     why = unsettled(world, diagnosis) or next(_not_back(world, diagnosis), None)
     return _wait(world, why) if why else None
 
 
-def _forget(world: World) -> Decision | None:
+def _forget(world: ObservedState) -> Decision | None:
     """The spec asks for something else than what failed, and it stands: that one may be tried again."""
     latch = world.cluster.status.rollout
     if latch is None or not latch.failed_hash or rollout.failed(world):
@@ -206,7 +206,7 @@ def _forget(world: World) -> Decision | None:
 # ---- the next pod
 
 
-def _step(world: World, diagnosis: Diagnosis, pods: list[Pod]) -> Decision:
+def _step(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) -> Decision:
     """Which pod is next, or why none is."""
     leader, configuration = diagnosis.leader, diagnosis.configuration
     assert leader is not None
@@ -235,14 +235,14 @@ def _step(world: World, diagnosis: Diagnosis, pods: list[Pod]) -> Decision:
     return Transfer(leader.pod, target, f"{pod.name} leads and is restarted last; {_count(world)}")
 
 
-def unsettled(world: World, diagnosis: Diagnosis) -> str | None:
+def unsettled(world: ObservedState, diagnosis: Diagnosis) -> str | None:
     """Why no pod may be removed just now, whatever it is."""
     if claims := blocked_claims(world, diagnosis):
         return f"{', '.join(claims)} is being deleted, and a pod removed now might not come back"
     return _moving(world, diagnosis)
 
 
-def _moving(world: World, diagnosis: Diagnosis, ends: int | None = None) -> str | None:
+def _moving(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None) -> str | None:
     """Which pod is on its way out or in; `ends`: the first ordinal that cannot be made now, for which nobody waits."""
     if ending := [pod.name for pod in world.pods if pod.terminating and (ends is None or pod.ordinal < ends)]:
         return f"{', '.join(ending)} is ending"
@@ -251,20 +251,20 @@ def _moving(world: World, diagnosis: Diagnosis, ends: int | None = None) -> str 
     return None
 
 
-def _cannot_be_made(world: World, diagnosis: Diagnosis) -> int | None:
+def _cannot_be_made(world: ObservedState, diagnosis: Diagnosis) -> int | None:
     """The first ordinal whose claim is ending and whose pod is not there: it and all later ones are not made."""
     there = {pod.ordinal for pod in world.pods if not pod.terminating}
     blocked = [one.ordinal for one in world.volumes if one.name in blocked_claims(world, diagnosis)]
     return min((ordinal for ordinal in blocked if ordinal not in there), default=None)
 
 
-def _missing(world: World, diagnosis: Diagnosis, ends: int | None = None) -> list[str]:
+def _missing(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None) -> list[str]:
     there = {pod.ordinal for pod in world.pods}
     replicas = diagnosis.replicas if ends is None else ends
     return [f"{world.cluster.name}-{ordinal}" for ordinal in range(replicas) if ordinal not in there]
 
 
-def _not_back(world: World, diagnosis: Diagnosis) -> Iterator[str]:
+def _not_back(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
     """New pods that are not back: nobody else is disturbed until they are. Ready, so that clients find them too."""
     for pod in world.pods:
         if rollout.updated(world, pod) is not True:
@@ -278,7 +278,7 @@ def _not_back(world: World, diagnosis: Diagnosis) -> Iterator[str]:
             yield f"{pod.name} runs the new template and must stay Ready for {seconds} s first (spec.minReadySeconds)"
 
 
-def _idle_pod(world: World, diagnosis: Diagnosis, pod: Pod) -> bool:
+def _idle_pod(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
     """Is nothing lost by removing this pod? Kubernetes says that it does not run, or its member that it does nothing.
 
     A member that only does not answer, and one that reads its log or copies data, is left alone.
@@ -296,17 +296,17 @@ def _idle_pod(world: World, diagnosis: Diagnosis, pod: Pod) -> bool:
 # ---- words
 
 
-def _takes_part(world: World, diagnosis: Diagnosis, pod: Pod) -> bool:
+def _takes_part(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
     seen = world.at(pod.ordinal)
     return seen is not None and seen.status is not None and seen.status.node_id in diagnosis.participating
 
 
-def _match(leader: Seen, node_id: str) -> int:
+def _match(leader: MemberObservation, node_id: str) -> int:
     peer = leader.status.peers.get(node_id) if leader.status is not None else None
     return peer.match_index if peer is not None else -1
 
 
-def _state(world: World, pod: Pod) -> str:
+def _state(world: ObservedState, pod: Pod) -> str:
     seen = world.at(pod.ordinal)
     if seen is None:
         return pod.why or "not asked yet"
@@ -321,12 +321,12 @@ def _warning(voters: int, pod: Pod) -> str:
     return f"{pod.name} is one of two members: until it is back no write is accepted." if voters == 2 else ""
 
 
-def _count(world: World) -> str:
+def _count(world: ObservedState) -> str:
     new = sum(rollout.updated(world, pod) is True for pod in world.pods)
     return f"{new} of {len(world.pods)} pods run the current template"
 
 
-def _wait(world: World, why: str) -> Wait:
+def _wait(world: ObservedState, why: str) -> Wait:
     return Wait(ROLLING, f"{_count(world)}: {why}.")
 
 

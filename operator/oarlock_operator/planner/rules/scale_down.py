@@ -9,11 +9,11 @@ from __future__ import annotations
 from oarlock.wire.admin import StatusResponse
 
 from ...diagnosis.diagnose import Diagnosis, everybody
-from ...state.observed import World, voters_of
+from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
 
 
-def shrink(world: World, diagnosis: Diagnosis) -> Decision | None:
+def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None or leader.status is None:
         return None

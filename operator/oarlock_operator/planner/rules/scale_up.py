@@ -12,16 +12,16 @@ from oarlock.wire.admin import MemberModel, State
 from ... import names
 from ...diagnosis.diagnose import Diagnosis, everybody
 from ...diagnosis.disk_loss import condemned
-from ...diagnosis.pod_diagnostics import away
+from ...diagnosis.pod_diagnostics import why_unreachable
 from ...diagnosis.storage_class import outlived
 from ...diagnosis.tls_migration import schemes
-from ...state.observed import Seen, World
+from ...state.observed import MemberObservation, ObservedState
 from ..actions import Configure, Decision, Wait
 from .bootstrap import note_needed, untouched
 from .volumes import obstacle
 
 
-def grow(world: World, diagnosis: Diagnosis) -> Decision | None:
+def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None:
         return None
@@ -46,7 +46,7 @@ def grow(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def joining(world: World, diagnosis: Diagnosis) -> tuple[list[int], list[Seen]]:
+def joining(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
     """Ordinals without a member, and those of them that the next change adds."""
     configuration = diagnosis.configuration
     if configuration is None:
@@ -60,7 +60,7 @@ def joining(world: World, diagnosis: Diagnosis) -> tuple[list[int], list[Seen]]:
     return missing, ready
 
 
-def catching_up(world: World, diagnosis: Diagnosis) -> Decision | None:
+def catching_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Learners that the leader promotes by itself: nothing else is changed meanwhile."""
     configuration = diagnosis.configuration
     learners = [member.id for member in configuration.learners if member.promote] if configuration else []
@@ -69,27 +69,27 @@ def catching_up(world: World, diagnosis: Diagnosis) -> Decision | None:
     return Wait("CatchingUp", f"{', '.join(learners)} copy the data before they become voters.")
 
 
-def _idle(world: World, seen: Seen) -> bool:
+def _idle(world: ObservedState, seen: MemberObservation) -> bool:
     """Empty, and there to stay."""
     volume = world.volume(seen.pod.ordinal)
     ending = seen.pod.terminating or (volume is not None and (volume.terminating or outlived(world, volume)))
     return seen.status is not None and seen.status.state is State.IDLE and not ending
 
 
-def _member(world: World, seen: Seen, scheme: str) -> MemberModel:
+def _member(world: ObservedState, seen: MemberObservation, scheme: str) -> MemberModel:
     assert seen.status is not None
     peer, client = world.urls(seen.pod.name, scheme)
     return MemberModel(id=seen.status.node_id, peer_url=peer, client_url=client, promote=True)
 
 
-def _words(world: World, diagnosis: Diagnosis, ordinals: list[int]) -> str:
+def _words(world: ObservedState, diagnosis: Diagnosis, ordinals: list[int]) -> str:
     words = []
     for ordinal in ordinals:
         seen, volume, why_new = world.at(ordinal), world.volume(ordinal), condemned(world, ordinal)
         if volume is not None and why_new:
             why = f"its volume claim {volume.name} {why_new}. {obstacle(world, diagnosis, volume)}".strip(" .")
         elif seen is None or seen.status is None:
-            why = away(world, ordinal)
+            why = why_unreachable(world, ordinal)
         else:
             why = f"{seen.status.state}"
         words.append(f"{names.pod(world.cluster.name, ordinal)} ({why})")

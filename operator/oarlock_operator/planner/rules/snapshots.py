@@ -11,14 +11,14 @@ from oarlock.wire.admin import Role, StatusResponse
 from ...api.status import LastSnapshot
 from ...diagnosis.diagnose import Diagnosis, answers
 from ...diagnosis.snapshots import age, records, requested
-from ...state.observed import Cluster, World
+from ...state.observed import Cluster, ObservedState
 from ..actions import TakeSnapshot, Wait
 
 RETRY_SECONDS = 60.0  # after a failure
 SPACING_SECONDS = 30.0  # at least, between two for `entries`: each copies the whole state
 
 
-def snapshot(world: World, diagnosis: Diagnosis, calm: Wait) -> TakeSnapshot | None:
+def snapshot(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> TakeSnapshot | None:
     """The next member whose snapshot is due; None while an operation is under way. `calm`: what the plan says else."""
     if world.cluster.status.operation is not None or not diagnosis.confirmed:
         return None

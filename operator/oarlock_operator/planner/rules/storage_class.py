@@ -6,15 +6,15 @@ lost disks do the rest: they replace the volume of a place that no member holds,
 
 from __future__ import annotations
 
-from ...diagnosis.diagnose import Diagnosis, heir
+from ...diagnosis.diagnose import Diagnosis, transfer_target
 from ...diagnosis.storage_class import outlived, progress
-from ...state.observed import World, voters_of
+from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
 from .rolling_update import unsettled
 from .volumes import obstacle
 
 
-def move(world: World, diagnosis: Diagnosis) -> Decision | None:
+def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None or leader.status is None:
         return None
@@ -34,7 +34,7 @@ def move(world: World, diagnosis: Diagnosis) -> Decision | None:
     if why := obstacle(world, diagnosis, old[victim], victim):
         return Wait("WaitingForMembers", f"{progress(world)}. {why}")
     if victim == own:
-        return Transfer(leader.pod, heir(diagnosis, {own}), f"{own} leads, and its volume is replaced last")
+        return Transfer(leader.pod, transfer_target(diagnosis, {own}), f"{own} leads, and its volume is replaced last")
     return Configure(
         leader=leader.pod,
         voters=tuple(member for member in configuration.voters if member.id != victim),
@@ -44,7 +44,7 @@ def move(world: World, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _not_now(world: World, diagnosis: Diagnosis) -> str:
+def _not_now(world: ObservedState, diagnosis: Diagnosis) -> str:
     assert diagnosis.configuration is not None
     voters = voters_of(diagnosis.configuration)
     if len(voters) <= world.cluster.spec.replicas:

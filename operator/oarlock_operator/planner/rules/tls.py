@@ -11,19 +11,19 @@ from oarlock.wire.admin import MemberModel
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
 from ...diagnosis.tls_migration import schemes, wanted
-from ...state.observed import World
+from ...state.observed import ObservedState
 from ...state.tls_stage import TlsStage
 from ..actions import Configure, Decision, Wait
 from ..certificates import MISSING, trouble
 
 
-def uncertified(world: World, diagnosis: Diagnosis) -> Decision | None:
+def uncertified(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Else all would seem to be as the spec asks."""
     found = trouble(world)
     return Wait(*found, blocked=True) if found is not None and found[0] == MISSING else None
 
 
-def readdress(world: World, diagnosis: Diagnosis) -> Decision | None:
+def readdress(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration, leader, scheme = diagnosis.configuration, diagnosis.leader, wanted(world).scheme
     if configuration is None or leader is None or schemes(configuration) == {scheme}:
         return None

@@ -13,13 +13,13 @@ from ... import names
 from ...diagnosis.diagnose import Diagnosis, everybody
 from ...diagnosis.disk_loss import condemned
 from ...resources.pvc import ours
-from ...state.observed import Volume, World, voters_of
+from ...state.observed import ObservedState, Volume, voters_of
 from ..actions import Decision, DeleteVolume, RemovePod
 
 PROTECTION = "kubernetes.io/pvc-protection"
 
 
-def renew_disks(world: World, diagnosis: Diagnosis) -> Decision | None:
+def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """The next step for the first condemned volume for which nothing stands in the way."""
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
@@ -39,7 +39,7 @@ def renew_disks(world: World, diagnosis: Diagnosis) -> Decision | None:
     return None
 
 
-def obstacle(world: World, diagnosis: Diagnosis, volume: Volume, member: str = "") -> str:
+def obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member: str = "") -> str:
     """What keeps this volume from being replaced, and what would help, as a sentence; empty when nothing does.
 
     `member` is who leaves with it, and need not participate itself.
@@ -62,7 +62,7 @@ def obstacle(world: World, diagnosis: Diagnosis, volume: Volume, member: str = "
     return ""
 
 
-def drop_volumes(world: World, diagnosis: Diagnosis) -> Decision | None:
+def drop_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Delete the claim of a member that the confirmed configuration lacks, its pod gone: with `whenScaled: Delete`, or
     where there is nothing to keep."""
     configuration = diagnosis.configuration
@@ -78,7 +78,7 @@ def drop_volumes(world: World, diagnosis: Diagnosis) -> Decision | None:
     return None
 
 
-def _to_drop(world: World, volume: Volume) -> str:
+def _to_drop(world: ObservedState, volume: Volume) -> str:
     """Why a volume that no member needs is not kept; empty when it is."""
     if world.cluster.spec.storage.retention.when_scaled == "Delete":
         return "its member was removed, and storage.retention.whenScaled is Delete"

@@ -59,7 +59,7 @@ async def accepted_by_turn(waiting, room, failures=0):
 
 
 async def test_connections_that_wait_are_accepted_together(monkeypatch):
-    monkeypatch.setattr(accepting, "MOST_AT_ONCE", 20)
+    monkeypatch.setattr(accepting, "MAX_AT_ONCE", 20)
     assert await accepted_by_turn(50, room=1000) == [20, 20, 10]
 
 

@@ -14,7 +14,7 @@ from tests.unit.api.http.test_connection import Port
 from tests.unit.api.test_auth import issued
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.connection import MOST_UNLIKE
+from oarlock.api.http.connection import MAX_UNLIKE
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.fast_path import FastRequest
 from oarlock.api.http.response_writer import BURST_BODY_BYTES
@@ -149,10 +149,10 @@ async def test_two_in_one_piece(member: RunningMember) -> None:
 async def test_what_is_new_every_time_is_looked_up_no_more(member: RunningMember) -> None:
     port = port_of(member)
     client = Client(port)
-    for number in range(MOST_UNLIKE + 2):
+    for number in range(MAX_UNLIKE + 2):
         assert b" 20" in await client.ask(put("a", b"v", f"Idempotency-Key: {number}\r\n"))
     assert not client.protocol.heads._known
-    assert client.protocol.unlike == MOST_UNLIKE
+    assert client.protocol.unlike == MAX_UNLIKE
 
 
 async def test_an_answer_that_comes_twice_is_not_the_next_requests(member: RunningMember) -> None:
