@@ -44,7 +44,7 @@ lock: ## resolve the dependencies anew (needs uv)
 format: .venv/ready ## lay the sources out
 	$(BIN)/ruff check --fix-only --quiet . ; $(BIN)/ruff format .
 
-check: .venv/ready ## lint, format, types, walls, rendered manifests, lock files, age of evidence (under 2 min)
+check: .venv/ready ## lint, format, types, import contracts, rendered manifests, lock files, age of evidence (under 2 min)
 	@$(BIN)/python tools/check.py
 
 test: .venv/ready ## the quick tests (under 10 min); TIERS=all: every one, TIERS="unit property": some

@@ -23,7 +23,7 @@ CHECKS: dict[str, list[object]] = {
     "types": [BIN / "mypy", "--no-error-summary"],
     "types on macOS": [BIN / "mypy", "--no-error-summary", "--platform=darwin", "--cache-dir=.mypy_cache/darwin"],
     "types for users": [BIN / "mypy", "--no-error-summary", "examples", "tests/typing"],
-    "walls": [BIN / "lint-imports"],
+    "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],
     "locked packages": [sys.executable, "tools/locked.py"],
     "guarantees": [sys.executable, "tools/guarantees.py"],

@@ -1,4 +1,4 @@
-"""How long leases still last, as the leader counts it (rule 29). See machine.protocol.Keeper.
+"""How long leases still last, as the leader counts it (rule 29). See machine.protocol.LeaderState.
 
 Rules of this module:
 * A lease never ends early. Every doubt (a new leader, a pause of this process, a command under way) gives it time.

@@ -29,7 +29,7 @@ __all__ = ["KvMachine", "KvSession", "scan_digest"]
 
 
 class KvMachine(WithoutVersions):
-    """See machine.protocol.Machine."""
+    """See machine.protocol.StateMachine."""
 
     name = "kv"
     version = 2

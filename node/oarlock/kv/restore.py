@@ -103,7 +103,7 @@ def _check_leases(trees: Trees, leased: int) -> None:
 
 
 def renew(trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
-    """See machine.protocol.Machine. Every lease has its full time again; locks keep their holders and queues."""
+    """See machine.protocol.StateMachine. Every lease has its full time again; locks keep their holders and queues."""
     leases = LeaseTable(trees)
     if prefix:
         _keep_only(trees, leases, prefix)

@@ -30,8 +30,8 @@ class PeerCounters:
     """Plain integers, read when metrics are scraped; they only grow.
 
     `dropped` by reason: no_stream, window, oversized. `rejected` by what was wrong with a peer: `unauthorized` and the
-    values of Verdict (openings we refused); oversized, damaged, undecodable, misaddressed, wrong_stream (what arrived
-    on a stream). `refused`: openings of ours that a peer refused, by its code.
+    values of HandshakeResult (openings we refused); oversized, damaged, undecodable, misaddressed, wrong_stream (what
+    arrived on a stream). `refused`: openings of ours that a peer refused, by its code.
     """
 
     frames_sent: int = 0

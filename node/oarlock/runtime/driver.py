@@ -139,7 +139,7 @@ class Driver:
             self.wake()
 
     def ask(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
-        """Of the leader's memory (machine.protocol.Keeper). Raises RequestError."""
+        """Of the leader's memory (machine.protocol.LeaderState). Raises RequestError."""
         writes, now = self.replica.writes, self.now()
         writes.submit(Command(question, by=by), waiter, now, grows=False, asks=True)
         wait = writes.questions_at - now

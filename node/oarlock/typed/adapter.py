@@ -30,7 +30,7 @@ class CommandTimings:
 
 
 class TypedMachine:
-    """See machine.protocol.Machine. `skip`: numbers of commands that must not run (`serve --skip`)."""
+    """See machine.protocol.StateMachine. `skip`: numbers of commands that must not run (`serve --skip`)."""
 
     version = 2
     trees = metadata.TREES

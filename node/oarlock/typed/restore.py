@@ -30,7 +30,7 @@ def survey(trees: Trees, prefix: bytes) -> ContentSummary:
 
 
 def renew(trees: Trees, later: Callable[[int], int]) -> None:
-    """See machine.protocol.Machine. Commands count on from there, too: their numbers are given to users."""
+    """See machine.protocol.StateMachine. Commands count on from there, too: their numbers are given to users."""
     before = read_metadata(trees)
     revision, commands = later(before.revision), later(before.commands)
     write_metadata(trees, type(before)(revision, commands, before.version, before.failed, before.digest))

@@ -1,0 +1,26 @@
+"""docs/architecture.md names only files, classes and methods that exist."""
+
+from __future__ import annotations
+
+import ast
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+SOURCES = [*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")]
+NAMES = set(re.findall(r"`([\w./]+)`", (ROOT / "docs/architecture.md").read_text()))
+
+
+def test_the_files_exist() -> None:
+    files = {name for name in NAMES if name.endswith(".py")}
+    assert len(files) > 30
+    assert [name for name in files if not any(path.as_posix().endswith(f"/{name}") for path in SOURCES)] == []
+
+
+def test_the_classes_and_methods_exist() -> None:
+    classes = [node for path in SOURCES for node in ast.parse(path.read_text()).body if isinstance(node, ast.ClassDef)]
+    defined = {one.name for one in classes}
+    defined |= {f"{one.name}.{method.name}" for one in classes for method in one.body if hasattr(method, "name")}
+    mentioned = {name for name in NAMES if re.match("[A-Z][a-z]", name)}
+    assert len(mentioned) > 30
+    assert mentioned - defined == set()
