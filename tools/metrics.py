@@ -18,7 +18,7 @@ from prometheus_client.core import Metric
 from tests.support.in_process_member import running_member
 
 from oarlock import Machine, command
-from oarlock.api.metrics import MemberCollector
+from oarlock.api.prometheus import MemberCollector
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.tls import read_credentials
 from oarlock.typed import TypedMachine

@@ -13,7 +13,6 @@ from rich.live import Live
 from rich.text import Text
 
 from oarlock.cli.command_base import OutputCommand
-from oarlock.cli.formats import table
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import (
     FAILED,
@@ -26,6 +25,7 @@ from oarlock.cli.output import (
     stdout_is_terminal,
 )
 from oarlock.cli.redaction import redacted
+from oarlock.cli.safe_text import table
 from oarlock.stdio import printable
 from oarlock.version import __version__
 from oarlock_kubectl.create_backup import backup
@@ -35,7 +35,7 @@ from oarlock_kubectl.global_flags import HELP, RootWithGlobalFlags
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.list_backups import backups
 from oarlock_kubectl.observe import TOKEN_FILE, find, own_url, read
-from oarlock_kubectl.observed import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import detach, recover
 from oarlock_kubectl.render import members, members_rows, summary, tree

@@ -8,10 +8,10 @@ from typing import Annotated, Any
 
 import typer
 
-from oarlock.cli.formats import table
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import Output, print_note, print_result
+from oarlock.cli.safe_text import table
 from oarlock_kubectl import store_options
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect

@@ -10,8 +10,8 @@ from rich.text import Text
 from rich.tree import Tree
 
 from oarlock.stdio import printable
-from oarlock.wire.admin import Role
-from oarlock_kubectl.observed import EXEC, Manifest, ObservedCluster, lag, why_absent
+from oarlock.wire.admin_models import Role
+from oarlock_kubectl.observed_state import EXEC, Manifest, ObservedCluster, lag, why_absent
 from oarlock_operator import names
 
 COLOURS = {"Available": {"True": "green", "False": "bold red"}, "Degraded": {"True": "yellow"}}

@@ -1,4 +1,4 @@
-"""The client of a member's admin interface (port 2380, bearer token; models in `oarlock.wire.admin`).
+"""The client of a member's admin interface (port 2380, bearer token; models in `oarlock.wire.admin_models`).
 
 Rules of this module: a member is dialled by its pod's address, never by DNS (a resolver may remember for 30 s that a
 name does not exist); each call is made once; an error keeps the member's own sentence, code and outcome.
@@ -20,7 +20,7 @@ from pydantic import BaseModel, ValidationError
 from oarlock import pem
 from oarlock.ca import issue
 from oarlock.tls import TlsError, client_context, load_pair
-from oarlock.wire import admin, auth
+from oarlock.wire import admin_models, auth_models
 from oarlock.wire.problem import Problem
 from oarlock.wire.recovery_steps import AdminCall
 
@@ -60,27 +60,33 @@ class MemberClient:
         for client in (self._http, *self._secure.values()):
             await client.aclose()
 
-    async def status(self, endpoint: Endpoint) -> admin.StatusResponse:
-        return await self._call("GET", "status", endpoint, admin.StatusResponse)
+    async def status(self, endpoint: Endpoint) -> admin_models.StatusResponse:
+        return await self._call("GET", "status", endpoint, admin_models.StatusResponse)
 
-    async def barrier(self, endpoint: Endpoint) -> admin.BarrierResponse:
-        return await self._call("GET", "barrier", endpoint, admin.BarrierResponse)
+    async def barrier(self, endpoint: Endpoint) -> admin_models.BarrierResponse:
+        return await self._call("GET", "barrier", endpoint, admin_models.BarrierResponse)
 
-    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapResponse:
-        return await self._call("POST", "bootstrap", endpoint, admin.BootstrapResponse, request)
+    async def bootstrap(
+        self, endpoint: Endpoint, request: admin_models.BootstrapRequest
+    ) -> admin_models.BootstrapResponse:
+        return await self._call("POST", "bootstrap", endpoint, admin_models.BootstrapResponse, request)
 
-    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationResponse:
-        return await self._call("PUT", "configuration", endpoint, admin.ConfigurationResponse, request)
+    async def configure(
+        self, endpoint: Endpoint, request: admin_models.ConfigurationRequest
+    ) -> admin_models.ConfigurationResponse:
+        return await self._call("PUT", "configuration", endpoint, admin_models.ConfigurationResponse, request)
 
-    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferResponse:
-        return await self._call("POST", "transfer", endpoint, admin.TransferResponse, request)
+    async def transfer(
+        self, endpoint: Endpoint, request: admin_models.TransferRequest
+    ) -> admin_models.TransferResponse:
+        return await self._call("POST", "transfer", endpoint, admin_models.TransferResponse, request)
 
-    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotResponse:
+    async def snapshot(self, endpoint: Endpoint) -> admin_models.SnapshotResponse:
         """Answers when it is durable; one that was under way already is waited for."""
-        return await self._call("POST", "snapshot", endpoint, admin.SnapshotResponse)
+        return await self._call("POST", "snapshot", endpoint, admin_models.SnapshotResponse)
 
-    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetResponse:
-        return await self._call("POST", "reset", endpoint, admin.ResetResponse, request)
+    async def reset(self, endpoint: Endpoint, request: admin_models.ResetRequest) -> admin_models.ResetResponse:
+        return await self._call("POST", "reset", endpoint, admin_models.ResetResponse, request)
 
     async def step(self, endpoint: Endpoint, call: AdminCall) -> BaseModel | None:
         """One call of a recovery."""
@@ -91,14 +97,14 @@ class MemberClient:
         await self._send(method, path, endpoint, call.body)
         return None
 
-    async def notes(self, endpoint: Endpoint, request: admin.NotesRequest) -> None:
+    async def notes(self, endpoint: Endpoint, request: admin_models.NotesRequest) -> None:
         await self._send("PUT", "notes", endpoint, request)
 
-    async def tokens(self, endpoint: Endpoint) -> auth.TokensResponse:
-        return await self._call("GET", "tokens", endpoint, auth.TokensResponse)
+    async def tokens(self, endpoint: Endpoint) -> auth_models.TokensResponse:
+        return await self._call("GET", "tokens", endpoint, auth_models.TokensResponse)
 
-    async def issue(self, endpoint: Endpoint, request: auth.TokenRequest) -> auth.TokenResponse:
-        return await self._call("POST", "tokens", endpoint, auth.TokenResponse, request)
+    async def issue(self, endpoint: Endpoint, request: auth_models.TokenRequest) -> auth_models.TokenResponse:
+        return await self._call("POST", "tokens", endpoint, auth_models.TokenResponse, request)
 
     async def revoke(self, endpoint: Endpoint, name: str) -> None:
         """One that is gone is no error."""
@@ -108,8 +114,8 @@ class MemberClient:
             if error.code != "token_not_found":
                 raise
 
-    async def switch(self, endpoint: Endpoint, request: auth.AuthRequest) -> auth.AuthResponse:
-        return await self._call("POST", "access", endpoint, auth.AuthResponse, request)
+    async def switch(self, endpoint: Endpoint, request: auth_models.AuthRequest) -> auth_models.AuthResponse:
+        return await self._call("POST", "access", endpoint, auth_models.AuthResponse, request)
 
     @asynccontextmanager
     async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:

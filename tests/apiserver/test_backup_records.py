@@ -14,7 +14,7 @@ from tests.apiserver.test_contract import cluster, manifest, refused
 from oarlock_operator import names
 from oarlock_operator.backups.job_manifest import RESOURCES
 from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome
-from oarlock_operator.backups.observed import BackupRecord
+from oarlock_operator.backups.observed_state import BackupRecord
 from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.metrics import Metrics

@@ -25,7 +25,7 @@ from tests.charts.rendering import CLUSTER, OPERATOR, template
 from tests.e2e.cluster import until
 
 from oarlock_operator import crd, names
-from oarlock_operator.backups import job_manifest, observed
+from oarlock_operator.backups import job_manifest, observed_state
 from oarlock_operator.backups.job_protocol import JobOrder
 from oarlock_operator.controller import act, observe
 from oarlock_operator.controller.namespace_limits import new_defaults
@@ -121,11 +121,14 @@ async def create_children(kube: Kube, cluster: Cluster) -> ObservedState:
 
 
 def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
-    backup = observed.backup(raw)
+    backup = observed_state.backup(raw)
     for action in ("take", "delete", "find"):
         order = JobOrder(action=action, cluster=cluster.name, destination=backup.spec.destination)
         yield job_manifest.job(
-            observed.ObservedBackups(clusters={backup.spec.cluster.name: cluster}), backup, order, "oarlock/operator:1"
+            observed_state.ObservedBackups(clusters={backup.spec.cluster.name: cluster}),
+            backup,
+            order,
+            "oarlock/operator:1",
         )
     if cluster.spec.bootstrap is not None and (restore := cluster.spec.bootstrap.restore) is not None:
         order = JobOrder(action="restore", cluster=cluster.name, destination=restore)

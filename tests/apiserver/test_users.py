@@ -13,7 +13,7 @@ from tests.apiserver.test_watch import Passes, until
 from tests.operator.builders import NAME, answer, configuration, world
 from tests.operator.fake.auth import Book
 
-from oarlock.wire.auth import AuthRequest, TokenModel, TokenRequest, TokensResponse
+from oarlock.wire.auth_models import AuthRequest, TokenModel, TokenRequest, TokensResponse
 from oarlock_operator import names
 from oarlock_operator.api.spec import Auth
 from oarlock_operator.controller.auth import AuthReconciler

@@ -35,7 +35,7 @@ from tests.support.in_process_member import running_member
 from tests.support.process_cluster import cluster
 
 from charts import alerts
-from oarlock.cli.commands.dev_ca import Authority
+from oarlock.cli.commands.dev_ca import DevCa
 from oarlock_operator.metrics import Metrics
 
 pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="needs Prometheus (Debian: prometheus)")
@@ -233,7 +233,7 @@ def test_whatever_fires_is_seen(tmp_path: pathlib.Path) -> None:
 
 
 async def test_it_fires_for_a_real_member_until_that_has_a_new_certificate(tmp_path: pathlib.Path) -> None:
-    authority = Authority(tmp_path, datetime.datetime.now(datetime.UTC))
+    authority = DevCa(tmp_path, datetime.datetime.now(datetime.UTC))
     files = authority.issue("db-0", ["127.0.0.1"], days=2)
     options = ["--tls-cert", str(files.certificate), "--tls-key", str(files.key), "--tls-ca", str(files.authority)]
     firing = 'ALERTS{alertname="OarlockCertificateExpires",alertstate="firing",namespace="default",pod="db-0"}'

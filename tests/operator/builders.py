@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from oarlock.wire import admin
-from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusResponse
+from oarlock.wire import admin_models
+from oarlock.wire.admin_models import ConfigurationModel, MemberModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import BootstrapStatus, Status
@@ -58,8 +58,10 @@ def answer(ordinal: int, config: ConfigurationModel | None, leader: int | None, 
         "last_term": 1,
         "configuration": config,
         "state_hash": "",
-        "peers": {id_: admin.PeerModel(match_index=100, contact_age_seconds=0.1, progress="replicate") for id_ in ids},
-        "storage": admin.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False),
+        "peers": {
+            id_: admin_models.PeerModel(match_index=100, contact_age_seconds=0.1, progress="replicate") for id_ in ids
+        },
+        "storage": admin_models.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False),
         "pod_uid": f"pod-{ordinal}",
         "volume_uid": f"volume-{ordinal}",
     }

@@ -14,8 +14,8 @@ from tests.operator.fake import tls
 from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
 from tests.operator.fake.raft import Disk, Group, Oracle
 
-from oarlock.wire import admin
-from oarlock.wire.admin import State
+from oarlock.wire import admin_models as admin
+from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 from oarlock_operator.resources.services import POD_NAME

@@ -6,7 +6,7 @@ import pytest
 from tests.operator.fake.api_server import token_of
 from tests.operator.fake.cluster import NAME, FakeKube, FakeMembers, Sim
 
-from oarlock.wire.admin import BootstrapRequest
+from oarlock.wire.admin_models import BootstrapRequest
 from oarlock_operator import names
 from oarlock_operator.controller import act, observe
 from oarlock_operator.k8s.client import KubeError

@@ -70,7 +70,7 @@ from oarlock.storage.snapshots import decode_meta, encode_meta
 from oarlock.tls import certificate_infos
 from oarlock.typed import TypedMachine
 from oarlock.typed.calls import payload_of
-from oarlock.wire.admin import (
+from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,
     MemberModel,

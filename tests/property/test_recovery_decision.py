@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 import pytest
 
-from oarlock.wire.admin import ConfigurationModel, FrozenResponse, MemberModel
+from oarlock.wire.admin_models import ConfigurationModel, FrozenResponse, MemberModel
 from oarlock.wire.recovery_decision import decide_recovery
 
 NAMES = "abcd"

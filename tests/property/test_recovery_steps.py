@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from tests.property.test_recovery_decision import configuration, member
 
-from oarlock.wire.admin import (
+from oarlock.wire.admin_models import (
     FreezeRequest,
     FrozenResponse,
     RecoverRequest,

@@ -25,7 +25,7 @@ from oarlock.raft.types import Configuration
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.divergence import CHECKPOINT_ENTRIES
 from oarlock.runtime.snapshots.snapshotter import MAX_READERS
-from oarlock.wire.auth import AuthRequest
+from oarlock.wire.auth_models import AuthRequest
 
 
 def keys_in(path: Path) -> dict[str, bytes]:

@@ -12,22 +12,22 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.api.http import header_cache
 from oarlock.api.kv.parameters import MAX_ETAGS
-from oarlock.kv import KvMachine, session
+from oarlock.kv import KvMachine, apply_session
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, RevokeLease, Txn, encode
 from oarlock.machine import Command, Status, idempotency
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.startup.crash_recovery import copy_state
 from oarlock.service.locks import MAX_LISTED_BYTES
 from oarlock.typed import Machine, TypedMachine, command
+from oarlock.typed.apply_session import KEPT_RESULT_BYTES
 from oarlock.typed.calls import call_of, payload_of, value_of
-from oarlock.typed.session import KEPT_RESULT_BYTES
 from oarlock.typed.value_codec import pack
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """A grant, a key with a TTL and a lock each take one slot, and every way to end them frees it."""
-    monkeypatch.setattr(session, "MAX_LEASES", 5)
+    monkeypatch.setattr(apply_session, "MAX_LEASES", 5)
     rng, living, rejected = random.Random(seed), {}, 0
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
         driver.version(2)

@@ -11,7 +11,7 @@ import pytest
 
 from oarlock.errors import MachineError, Rejected
 from oarlock.testing import LocalMember
-from oarlock.typed import Machine, Table, Value, command, key_codec, session
+from oarlock.typed import Machine, Table, Value, apply_session, command, key_codec
 from oarlock.typed.schema import has_grown, schema_of
 from oarlock.typed.value_codec import DEEPEST, Codec, pack
 
@@ -255,7 +255,7 @@ def test_the_longest_key_and_the_longest_message() -> None:
         member.do(Sizes.put, "k" * longest)
         with pytest.raises(Rejected, match="at most"):
             member.do(Sizes.put, "k" * (longest + 1))
-        for characters in (session.MESSAGE_CHARACTERS, session.MESSAGE_CHARACTERS + 1):
+        for characters in (apply_session.MESSAGE_CHARACTERS, apply_session.MESSAGE_CHARACTERS + 1):
             with pytest.raises(Rejected) as rejected:
                 member.do(Sizes.reject, characters)
-            assert rejected.value.message == "é" * session.MESSAGE_CHARACTERS
+            assert rejected.value.message == "é" * apply_session.MESSAGE_CHARACTERS

@@ -17,7 +17,7 @@ from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.support.disk.fake_filesystem import crash_at, failing, healthy
 
 from oarlock.kv.metadata import read_metadata, write_metadata
-from oarlock.machine.protocol import Trees
+from oarlock.machine.interface import Trees
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 
 CALM = (0.0002, 0.002)  # seconds of latency

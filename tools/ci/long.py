@@ -44,7 +44,8 @@ CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snap
 PARTS = ("e2e", "chaos", "alerts", "mutants", "soak")
 
 
-def scenarios(part: str, hours: float) -> Scenarios:
+def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenarios:
+    """`earlier` has the results of the run that FIXED=1 continues."""
     if part == "e2e":
         tested = {name: partial(pytest, part, name, *chosen, **rotation.SLOW_DNS) for name, chosen in E2E.items()}
         built = {"cert-manager": partial(after_build, "tools.kube.cert_manager", tested["cert-manager"])}
@@ -54,7 +55,7 @@ def scenarios(part: str, hours: float) -> Scenarios:
     if part == "alerts":
         return {"every alert": alerts}
     if part == "mutants":
-        return {"every planted bug": hunt}
+        return {"every mutant": partial(mutants, earlier.get("every mutant", {}))}
     return {f"hour {n + 1}": partial(soak, min(1.0, hours - n)) for n in range(math.ceil(hours))}
 
 
@@ -75,7 +76,8 @@ def main() -> int:
             if part == "e2e":
                 tiers.next_images()
     progress = tiers.ROOT / f"build/long-{part}.json"
-    results = run(scenarios(part, hours), commit, progress, fixed=arguments.fixed)
+    earlier = json.loads(progress.read_text())["results"] if arguments.fixed and progress.exists() else {}
+    results = run(scenarios(part, hours, earlier), commit, progress, fixed=arguments.fixed)
     ended = evidence.Run(
         part,
         json.loads(progress.read_text())["commit"][:12],
@@ -123,7 +125,8 @@ def summed(results: Mapping[str, Result]) -> str:
     repeated: dict[str, list[str]] = {}
     for name, result in results.items():
         if result["passed"] and "repeated_on" in result:
-            repeated.setdefault(result["repeated_on"][:12], []).append(f'"{name}"')
+            parts = result.get("repeated_parts") or [name]
+            repeated.setdefault(result["repeated_on"][:12], []).extend(f'"{part}"' for part in parts)
     for commit, names in repeated.items():
         figures += f"; {', '.join(names)} failed at first, and passed on `{commit}` after a fix"
     if failed := [name for name, result in results.items() if not result["passed"]]:
@@ -206,18 +209,25 @@ def alerts() -> Result:
     return {**result, "counts": {"faults": len(result["tests"])}}
 
 
-def hunt() -> Result:
-    """Its last line says how many bugs were planted, caught, and survived."""
-    began, last = time.monotonic(), ""
-    hunting = subprocess.Popen(
-        [sys.executable, "-m", "tests.mutants"], cwd=tiers.ROOT, stdout=subprocess.PIPE, text=True
-    )
-    assert hunting.stdout is not None
-    for last in hunting.stdout:
+def mutants(earlier: Result) -> Result:
+    """Runs every mutant, or only those that survived the `earlier` run. The last line of the output has the counts."""
+    began, last, survivors, names = time.monotonic(), "", [], earlier.get("survivors", [])
+    command = [sys.executable, "-m", "tests.mutants", *names]
+    process = subprocess.Popen(command, cwd=tiers.ROOT, stdout=subprocess.PIPE, text=True)
+    assert process.stdout is not None
+    for last in process.stdout:
         print(last, end="", flush=True)
+        survivors += re.findall(r"^(\S.*?) +SURVIVED", last)
     counts = {what: int(count) for what, count in re.findall(r"(\w+) (\d+)", last)}
-    passed = hunting.wait() == 0 and counts.get("survived") == 0
-    return {"passed": passed, "seconds": time.monotonic() - began, "counts": counts}
+    passed = process.wait() == 0 and counts.get("survived") == 0
+    result = {"passed": passed, "seconds": time.monotonic() - began, "counts": counts, "survivors": survivors}
+    if names and "survived" in counts:
+        planted = earlier["counts"]["planted"]
+        counts.update(planted=planted, caught=planted - counts["survived"])
+        result.update(
+            seconds=result["seconds"] + earlier["seconds"], repeated_parts=earlier.get("repeated_parts", names)
+        )
+    return result
 
 
 def soak(hours: float) -> Result:

@@ -27,10 +27,10 @@ from oarlock.client.diagnostics import (
     problem_of,
     trusted_context,
 )
+from oarlock.cluster_scope import may_follow
 from oarlock.errors import CallError, WrongEndpoint
-from oarlock.scopes import may_follow
 from oarlock.version import __version__
-from oarlock.wire.admin import ConfigurationModel, Role, State, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
 
 Model = TypeVar("Model", bound=BaseModel)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from oarlock.errors import CallError
-from oarlock.wire.admin import ConfigurationModel, MemberModel, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, MemberModel, StatusResponse
 
 Edit = Callable[[ConfigurationModel], tuple[list[MemberModel], list[MemberModel]] | None]
 """From the present configuration to the desired (voters, learners), or None if there is nothing to do."""

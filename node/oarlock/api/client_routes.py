@@ -24,7 +24,7 @@ from oarlock.api.openapi import add_kv_paths, add_machine_paths
 from oarlock.runtime.node import Node
 from oarlock.service.auth import ANONYMOUS
 from oarlock.typed import TypedMachine
-from oarlock.wire.client import ClientStatusResponse, ClusterResponse
+from oarlock.wire.client_models import ClientStatusResponse, ClusterResponse
 
 DESCRIPTION = (
     "A durable, linearizable key-value store. Every error is a problem (RFC 9457) whose `outcome` is truthful."

@@ -24,7 +24,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.parsing import MAX_PARAMETERS, freshness_of
 from oarlock.api.http.request_headers import RequestHeaders, check_origin
 from oarlock.errors import Rejected
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.runtime.node import Node
 from oarlock.service.consensus import idempotency_of
@@ -32,7 +32,7 @@ from oarlock.service.errors import error_for
 from oarlock.service.types import PreparedWrite
 from oarlock.typed import TypedMachine
 from oarlock.typed.definition import Call
-from oarlock.typed.entries import CommandEntry, decode_failure, encode
+from oarlock.typed.log_entries import CommandEntry, decode_failure, encode
 from oarlock.typed.value_codec import pack
 
 COMMANDS, QUERIES = b"/v1/commands/", b"/v1/queries/"

@@ -15,7 +15,7 @@ from oarlock.api.kv.locks import LockBody, TokenBody
 from oarlock.api.kv.txn import BatchBody
 from oarlock.api.kv.txn_parser import Body
 from oarlock.typed import Machine
-from oarlock.wire.client import CountResponse, KeyResponse, ListResponse, PutResponse
+from oarlock.wire.client_models import CountResponse, KeyResponse, ListResponse, PutResponse
 from oarlock.wire.problem import Problem
 
 REF = "#/components/schemas/{model}"

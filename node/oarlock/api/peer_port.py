@@ -20,7 +20,7 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.parsing import parse_query
 from oarlock.api.http.response_writer import SCOPE_KEY
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
 from oarlock.peers.outgoing import DIRECT_KEY
 from oarlock.runtime.node import Node

@@ -50,7 +50,7 @@ def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
 def _inspect(name: str, path: Path, prefix: str) -> StateReport:
     from oarlock.kv import KvMachine
     from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
-    from oarlock.machine.protocol import Inspector
+    from oarlock.machine.interface import Inspector
     from oarlock.machine.verify import inspect_any
     from oarlock.typed.restore import AnyMachine
 

@@ -16,9 +16,9 @@ import httpx
 from oarlock.admin.client import AdminClient, http_client
 from oarlock.admin.membership_edits import adding, member_of, moving
 from oarlock.errors import CallError
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.runtime.node import Node
-from oarlock.wire.admin import State, StatusResponse
+from oarlock.wire.admin_models import State, StatusResponse
 
 PAUSE_SECONDS = 0.5  # after the first look for a cluster, and ...
 MAX_PAUSE_SECONDS = 3.0  # ... after later ones: the others may not be there for days

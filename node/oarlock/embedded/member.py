@@ -25,6 +25,7 @@ from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.peer_port import PeerApp
+from oarlock.cluster_scope import check_scope
 from oarlock.embedded.discovery import administer, join
 from oarlock.embedded.events import Event, changes
 from oarlock.embedded.state_view import StateView
@@ -33,15 +34,14 @@ from oarlock.errors import CallError, Error, Outcome
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.host import Host
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
-from oarlock.scopes import check_scope
 from oarlock.storage.errors import StorageError
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import call_of, payload_of, value_of
 from oarlock.typed.watchdog import start_watching
-from oarlock.wire.admin import TransferResponse
+from oarlock.wire.admin_models import TransferResponse
 from oarlock.wire.token import decode_token
 
 M = TypeVar("M", bound=Machine)

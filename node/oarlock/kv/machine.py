@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from oarlock.kv import compaction, query, restore, retention
+from oarlock.kv.apply_session import KvSession
 from oarlock.kv.commands import encode_compact, pack_number
 from oarlock.kv.encoding import (
     DIGEST_BYTES,
@@ -22,7 +23,6 @@ from oarlock.kv.encoding import (
 from oarlock.kv.leases import LEASE_TREES, lease_digest
 from oarlock.kv.lessor import Lessor
 from oarlock.kv.metadata import KEYS, TREES, read_metadata
-from oarlock.kv.session import KvSession
 from oarlock.machine import ContentSummary, StateSummary, Trees, WithoutVersions
 
 __all__ = ["KvMachine", "KvSession", "scan_digest"]

@@ -1,5 +1,6 @@
 """What a replicated state machine is, and the LMDB environment it lives in."""
 
+from oarlock.machine.applied_metadata import Applied
 from oarlock.machine.apply import ApplyJob
 from oarlock.machine.command import Batch, Command, Result, Status, decode_batch, encode_batch
 from oarlock.machine.environment import Environment, StateContent
@@ -12,7 +13,7 @@ from oarlock.machine.errors import (
     UnknownEntry,
     WrongState,
 )
-from oarlock.machine.protocol import (
+from oarlock.machine.interface import (
     ApplyContext,
     ContentSummary,
     Session,
@@ -23,7 +24,6 @@ from oarlock.machine.protocol import (
     WithoutVersions,
     hashed,
 )
-from oarlock.machine.state import Applied
 
 __all__ = [
     "Applied",

@@ -14,12 +14,12 @@ from typing import NamedTuple
 import lmdb
 import msgspec
 
-from oarlock.machine import state
+from oarlock.machine import applied_metadata
 from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.command import Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, wanting_room
 from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, IdempotencyTable
-from oarlock.machine.protocol import ApplyContext, StateMachine, StateSummary, Tree, Trees
+from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, Tree, Trees
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOT_YET = (Status.UNKNOWN_COMMAND, Status.NO_VERSION)
@@ -40,10 +40,10 @@ class OwnTrees(NamedTuple):
 class AppliedState(NamedTuple):
     """What a job has made visible, and the next one begins with."""
 
-    position: state.StatePosition
+    position: applied_metadata.StatePosition
     placed: PlacedConfiguration
     head: StateSummary
-    origin: state.ClassOrigin
+    origin: applied_metadata.ClassOrigin
     access: AuthState
 
 
@@ -87,7 +87,7 @@ class ApplyJob:
             count=position.records,
             digest=position.records_digest,
             body_bytes=machine.kept_result_bytes,
-            kept_bytes=state.read_kept(txn, own.state) if self._keeps_much else 0,
+            kept_bytes=applied_metadata.read_kept(txn, own.state) if self._keeps_much else 0,
         )
         self._access = AuthSession(txn, own.state, before.access)
         self._position = position
@@ -131,18 +131,18 @@ class ApplyJob:
         try:
             with wanting_room:
                 self._session.finish()
-                state.write_position(self._txn, self._own.state, self._position)
+                applied_metadata.write_position(self._txn, self._own.state, self._position)
                 if self._written_ms > 0 and self._position.cluster_version >= 2:
-                    state.write_written(self._txn, self._own.state, self._written_ms)
+                    applied_metadata.write_written(self._txn, self._own.state, self._written_ms)
                 if self._keeps_much:
-                    state.write_kept(self._txn, self._own.state, self._records.kept_bytes)
+                    applied_metadata.write_kept(self._txn, self._own.state, self._records.kept_bytes)
                 if self._placed is not self._before.placed:
-                    state.write_placed(self._txn, self._own.state, self._placed)
+                    applied_metadata.write_placed(self._txn, self._own.state, self._placed)
                 head, origin = self._machine.head(self._trees), self._before.origin
                 if head.class_version != self._before.head.class_version:
-                    before = state.state_hash(self._before.position, b"", self._before.head)
-                    origin = state.ClassOrigin(head.class_version, before)
-                    state.write_origin(self._txn, self._own.state, origin)
+                    before = applied_metadata.state_hash(self._before.position, b"", self._before.head)
+                    origin = applied_metadata.ClassOrigin(head.class_version, before)
+                    applied_metadata.write_origin(self._txn, self._own.state, origin)
                 self._txn.commit()
         except BaseException:
             self.abort()
@@ -219,7 +219,7 @@ class ApplyJob:
             records.sweep(time_ms, SWEEP_AFTER_ENTRY)
             self._results.append(results)
             self._placed = placed
-            self._position = state.StatePosition(
+            self._position = applied_metadata.StatePosition(
                 entry.index, entry.term, time_ms, version, records.count, records.digest_bytes
             )
             yield

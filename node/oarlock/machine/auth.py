@@ -24,7 +24,7 @@ from oarlock.machine.permissions import Permissions
 if TYPE_CHECKING:
     import lmdb
 
-    from oarlock.machine.protocol import Tree
+    from oarlock.machine.interface import Tree
 
 MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 128

@@ -25,13 +25,13 @@ from typing import NamedTuple
 import lmdb
 
 from oarlock import system
-from oarlock.machine import state
-from oarlock.machine.address_space import map_bytes
+from oarlock.machine import applied_metadata
+from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
 from oarlock.machine.auth import AuthState, read_auth_state
 from oarlock.machine.errors import EnvironmentClosed, NewerState, StateOutOfSpace, WrongState, wanting_room
-from oarlock.machine.protocol import StateMachine, Tree, Trees
-from oarlock.machine.state import EXPIRY, RECORDS, STATE, Applied
+from oarlock.machine.interface import StateMachine, Tree, Trees
+from oarlock.machine.map_size import map_bytes
 from oarlock.raft.types import Entry, PlacedConfiguration
 
 _LOCK_BYTES = 1 << 14
@@ -86,17 +86,19 @@ class Environment:
         self._own = own = OwnTrees(*(_tree(env, name) for name in _OWN_TREES))
         self._env = env
         with env.begin(write=True) as txn:
-            if not state.check(txn, own.state, machine.name):
-                state.create(txn, own.state, machine.name)
+            if not applied_metadata.check(txn, own.state, machine.name):
+                applied_metadata.create(txn, own.state, machine.name)
         self._named: Mapping[str, Tree] = {name: _tree(env, name) for name in machine.trees}
         with env.begin() as txn:
             trees = Trees(txn, self._named)
             machine.check(trees)
-            placed = state.read_placed(txn, own.state)
-            origin = state.read_origin(txn, own.state)
+            placed = applied_metadata.read_placed(txn, own.state)
+            origin = applied_metadata.read_origin(txn, own.state)
             access = read_auth_state(txn, own.state)
-            self._now = AppliedState(state.read_position(txn, own.state), placed, machine.head(trees), origin, access)
-        self._placed_digest = state.placed_digest(placed)
+            self._now = AppliedState(
+                applied_metadata.read_position(txn, own.state), placed, machine.head(trees), origin, access
+            )
+        self._placed_digest = applied_metadata.placed_digest(placed)
         self.revision = self._now.head.revision  # no property: every answer tells it
         if self.cluster_version > machine.version:
             raise NewerState(
@@ -171,7 +173,7 @@ class Environment:
         return self._now.head.class_version
 
     @property
-    def origin(self) -> state.ClassOrigin:
+    def origin(self) -> applied_metadata.ClassOrigin:
         return self._now.origin
 
     @property
@@ -195,7 +197,7 @@ class Environment:
     def state_hash(self) -> str:
         """32 hex digits; equal on every member at the same applied index (rule 26)."""
         now = self._now
-        return state.state_hash(now.position, self._placed_digest, now.head, now.access.hashed)
+        return applied_metadata.state_hash(now.position, self._placed_digest, now.head, now.access.hashed)
 
     def begin(self, entries: Sequence[Entry]) -> ApplyJob:
         """Starts applying committed entries, which follow the applied index without a gap. One job at a time.
@@ -304,7 +306,7 @@ class Environment:
         self._job = self.shared = None
         if committed is not None:
             if committed.placed is not self._now.placed:
-                self._placed_digest = state.placed_digest(committed.placed)
+                self._placed_digest = applied_metadata.placed_digest(committed.placed)
             self._now = committed
             self.revision = committed.head.revision
 
@@ -329,8 +331,8 @@ def contents(path: Path) -> StateContent:
         except lmdb.NotFoundError:
             raise WrongState("the file holds no state") from None
         with env.begin() as txn:
-            position = state.read_position(txn, tree)
-            return StateContent(position.applied, state.read_placed(txn, tree), position.cluster_version)
+            position = applied_metadata.read_position(txn, tree)
+            return StateContent(position.applied, applied_metadata.read_placed(txn, tree), position.cluster_version)
 
 
 def _tree(env: lmdb.Environment, name: str) -> Tree:

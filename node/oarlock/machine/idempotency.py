@@ -24,7 +24,7 @@ from oarlock.machine.command import Command, Result, Status
 if TYPE_CHECKING:
     import lmdb
 
-    from oarlock.machine.protocol import Tree
+    from oarlock.machine.interface import Tree
 
 LIFETIME_MS = 300_000
 MAX_RECORDS = 1_048_576

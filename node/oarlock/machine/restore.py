@@ -12,13 +12,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from oarlock.machine.applied_metadata import StatePosition, read_position, write_placed, write_position
 from oarlock.machine.apply import OwnTrees
 from oarlock.machine.auth import void_tokens
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.idempotency import LIFETIME_MS
-from oarlock.machine.protocol import StateMachine, Trees
-from oarlock.machine.state import StatePosition, read_position, write_placed, write_position
+from oarlock.machine.interface import StateMachine, Trees
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
 

@@ -21,12 +21,12 @@ import lmdb
 import msgspec
 from lmdb.verify import VerifyError, verify
 
-from oarlock.machine import state
+from oarlock.machine import applied_metadata
+from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE
 from oarlock.machine.auth import AuthState, read_auth_state
 from oarlock.machine.errors import NewerState, StateDamaged, WrongState, wanting_room
 from oarlock.machine.idempotency import scan_records
-from oarlock.machine.protocol import ContentSummary, Inspector, StateSummary, Tree, Trees
-from oarlock.machine.state import EXPIRY, RECORDS, STATE
+from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.raft.types import PlacedConfiguration
 
 _one_at_a_time = threading.Lock()  # LMDB opens no file twice in a process, and several callers may ask for the newest
@@ -39,7 +39,7 @@ _FOREIGN = "the file is no snapshot of a cluster, or only the beginning of one: 
 class StateReport(NamedTuple):
     machine: str
     written_ms: int  # see state.read_written
-    position: state.StatePosition
+    position: applied_metadata.StatePosition
     placed: PlacedConfiguration
     head: StateSummary
     access: AuthState
@@ -61,7 +61,7 @@ def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: byte
         if STATE not in own:
             raise WrongState(_FOREIGN)
         with env.begin() as txn:
-            machine = machine_of(state.machine_of(txn, own[STATE]))
+            machine = machine_of(applied_metadata.machine_of(txn, own[STATE]))
         named = _trees(env, machine.trees)
         with env.begin() as txn:
             return _inspect(Trees(txn, named), own, machine, prefix)
@@ -77,8 +77,8 @@ def summary_of(path: Path, machine: Inspector) -> StateSummary:
 
 def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes) -> StateReport:
     txn, tree = trees.txn, own[STATE]
-    state.check(txn, tree, machine.name)
-    position = state.read_position(txn, tree)
+    applied_metadata.check(txn, tree, machine.name)
+    position = applied_metadata.read_position(txn, tree)
     if position.cluster_version > machine.version:
         raise NewerState(
             f"the state is of cluster version {position.cluster_version}, and this program knows {machine.version}:"
@@ -90,7 +90,7 @@ def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: 
         raise StateDamaged("the records of idempotency keys do not match their digest")
     machine.check(trees)
     survey = machine.survey(trees, prefix)
-    written_ms, placed = state.read_written(txn, tree), state.read_placed(txn, tree)
+    written_ms, placed = applied_metadata.read_written(txn, tree), applied_metadata.read_placed(txn, tree)
     return StateReport(
         machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), survey
     )

@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Struct
 
+from oarlock.cluster_scope import scopes_differ
 from oarlock.raft.types import NodeId
-from oarlock.scopes import scopes_differ
 
 FORMAT_VERSION = 1
 """Of frames, messages and this hello together (rule 34)."""

@@ -9,13 +9,13 @@ import asyncio
 import dataclasses
 from collections.abc import Sequence
 
-from oarlock.logs import log
+from oarlock.cluster_scope import address_of
+from oarlock.event_logging import log
 from oarlock.raft.types import PlacedConfiguration
 from oarlock.runtime.errors import Disabled
 from oarlock.runtime.node_state import NodeState
-from oarlock.runtime.startup.frozen_log import LogSummary, peek_log_summary
-from oarlock.runtime.startup.origin import foreign_origin, previous_url, without_original_urls
-from oarlock.scopes import address_of
+from oarlock.runtime.startup.data_origin import foreign_origin, previous_url, without_original_urls
+from oarlock.runtime.startup.log_summary import LogSummary, peek_log_summary
 
 DETACH = (
     "To turn the copy into an independent cluster, run `kubectl raft detach`, or without Kubernetes `oarlock cluster"

@@ -13,10 +13,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, changes_access
 from oarlock.machine.environment import Environment
-from oarlock.machine.protocol import StateMachine
+from oarlock.machine.interface import StateMachine
 from oarlock.peers.messages import Forward, ForwardReply, PeerMessage, TakeState
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
@@ -26,11 +26,11 @@ from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.applier import SLICE_SECONDS, Applier
+from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
-from oarlock.runtime.host import Host
-from oarlock.runtime.leader_requests import LeaderRequests
+from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.leader_state_requests import LeaderRequests
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.notifications import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.replica.divergence import job_length
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.reads import PendingLeaderRequest

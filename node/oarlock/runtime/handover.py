@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.driver import Driver

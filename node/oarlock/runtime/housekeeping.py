@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Result
 from oarlock.raft.state import Role
 from oarlock.runtime.admin import membership, restore

@@ -14,10 +14,11 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
-from oarlock.logs import log
+from oarlock.cluster_scope import scope_of
+from oarlock.event_logging import log
 from oarlock.machine import errors as machine_errors
 from oarlock.machine.command import MEMBER, Command, Result
-from oarlock.machine.protocol import StateMachine
+from oarlock.machine.interface import StateMachine
 from oarlock.peers.handshake import Handshake, LocalIdentity
 from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
@@ -29,18 +30,17 @@ from oarlock.runtime.admin.freeze import FreezeResult, freeze, frozen_by, start_
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.driver import Driver
+from oarlock.runtime.driver_callbacks import DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
 from oarlock.runtime.handover import hand_over
-from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node_state import NodeState
-from oarlock.runtime.notifications import DriverCallbacks
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.crash_recovery import StartupState, recover
-from oarlock.runtime.startup.frozen_log import LogSummary, summarize_log
+from oarlock.runtime.startup.log_summary import LogSummary, summarize_log
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
-from oarlock.scopes import scope_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt

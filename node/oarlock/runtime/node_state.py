@@ -9,22 +9,22 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
-from oarlock.machine.protocol import StateMachine
+from oarlock.machine.interface import StateMachine
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.auth_gate import AuthGate
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import Disabled, RequestError
-from oarlock.runtime.host import Host
 from oarlock.runtime.identity_writer import IdentityWriter
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.types import ReadWaiter
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.startup.frozen_log import LogSummary
-from oarlock.runtime.startup.origin import foreign_origin
+from oarlock.runtime.startup.data_origin import foreign_origin
+from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.quarantine import Quarantine
 from oarlock.tls import Credentials

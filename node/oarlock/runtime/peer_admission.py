@@ -6,7 +6,7 @@ belongs to one only when its log has a frame, so that one of a cluster without s
 
 from __future__ import annotations
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult
 from oarlock.raft.types import NodeId
 from oarlock.runtime.driver import Driver

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from oarlock.scopes import scope_of
+from oarlock.cluster_scope import scope_of
 
 
 @dataclass(frozen=True, slots=True)

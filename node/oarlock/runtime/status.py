@@ -10,7 +10,7 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.node_state import NodeState, Participation
-from oarlock.runtime.startup.frozen_log import LogSummary
+from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.quarantine import Quarantine
 
 State = Literal[

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
 from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN

@@ -15,8 +15,8 @@ from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import ServiceError, check_ok
 from oarlock.service.locks import Locks
+from oarlock.service.long_operations import Disconnected, WaitForDisconnect, WaitingClient
 from oarlock.service.types import Contender, Freshness, LockResult
-from oarlock.service.waiting import Disconnected, WaitForDisconnect, WaitingClient
 from oarlock.service.watch_hub import WatchHub
 
 PROGRESS_SECONDS: Final = 8.0

@@ -22,6 +22,7 @@ from oarlock.service.auth import Caller, audit, check_still_valid
 from oarlock.service.consensus import Consensus, check_version, fenced, idempotency_of
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import PreconditionFailed, ServiceError, check_ok, error_for, revision_error
+from oarlock.service.long_operations import WaitForDisconnect, WaitingClient
 from oarlock.service.types import (
     UNCONDITIONAL,
     Conditions,
@@ -32,7 +33,6 @@ from oarlock.service.types import (
     PreparedWrite,
     PutResult,
 )
-from oarlock.service.waiting import WaitForDisconnect, WaitingClient
 from oarlock.service.watch_hub import WatchHub
 
 _OK, _CREATED = int(Status.OK), int(Status.CREATED)

@@ -16,12 +16,12 @@ from enum import Enum, auto
 from math import inf
 from typing import Final
 
+from oarlock.event_logging import log
 from oarlock.kv import get
 from oarlock.kv.commands import Enter, Fenced, Hold, Leave, encode, numbers_of, queue_key
 from oarlock.kv.encoding import MAX_KEY_BYTES
 from oarlock.kv.leases import QueueEntry, entry_before, queue_of
 from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
-from oarlock.logs import log
 from oarlock.machine import Result, Status
 from oarlock.machine.command import MEMBER
 from oarlock.runtime.errors import RequestError
@@ -30,8 +30,8 @@ from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import LockHeld, ServiceError, check_ok, error_for
+from oarlock.service.long_operations import Disconnected, WaitForDisconnect, WaitingClient
 from oarlock.service.types import Contender, Freshness, LeaseGrant, LockRequest, LockResult
-from oarlock.service.waiting import Disconnected, WaitForDisconnect, WaitingClient
 from oarlock.service.watch_hub import WatchHub
 
 ENTRY_TTL_SECONDS: Final = 10.0  # how long a queue entry outlives the member that renews it

@@ -17,8 +17,8 @@ from oarlock.runtime.node import Node
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import revision_error
+from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
 from oarlock.service.types import LINEARIZABLE, Freshness
-from oarlock.service.waiting import FairQueue, WaitForDisconnect, WaitingClient
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,8 +24,8 @@ from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import check_ok, invalid_argument, revision_error
 from oarlock.service.keys import put_result
+from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
 from oarlock.service.types import LINEARIZABLE, DeleteResult, PutResult
-from oarlock.service.waiting import FairQueue, WaitForDisconnect, WaitingClient
 
 Item = TypeVar("Item")
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import ClassVar, Protocol, TypeVar
 
 from oarlock import system
-from oarlock.logs import log
+from oarlock.event_logging import log
 
 CHUNK_BYTES = 1024 * 1024
 WRITE_BYTES = 64 << 10

@@ -1,4 +1,4 @@
-"""A user's class on the protocol that the members know (`machine/protocol.py`)."""
+"""A user's class on the protocol that the members know (`machine/interface.py`)."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.errors import CannotApply
-from oarlock.machine.protocol import ContentSummary, StateSummary, Trees
+from oarlock.machine.interface import ContentSummary, StateSummary, Trees
 from oarlock.typed import metadata, restore
-from oarlock.typed.context import Context
+from oarlock.typed.apply_session import KEPT_RESULT_BYTES, SLOW_SECONDS, TypedSession
+from oarlock.typed.command_context import Context
 from oarlock.typed.definition import Machine
-from oarlock.typed.entries import VersionEntry, encode
+from oarlock.typed.log_entries import VersionEntry, encode
 from oarlock.typed.migration import migrated
-from oarlock.typed.rows import Rows
+from oarlock.typed.row_buffer import Rows
 from oarlock.typed.schema import has_grown, is_same
-from oarlock.typed.session import KEPT_RESULT_BYTES, SLOW_SECONDS, TypedSession
 
 
 @dataclass(slots=True)

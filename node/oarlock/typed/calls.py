@@ -8,7 +8,7 @@ from typing import Any
 from oarlock.errors import Error, MachineError, Rejected
 from oarlock.machine.command import Result, Status
 from oarlock.typed.definition import Call, Machine
-from oarlock.typed.entries import CommandEntry, decode_failure, encode
+from oarlock.typed.log_entries import CommandEntry, decode_failure, encode
 
 
 def call_of(machine: type[Machine], command: Callable[..., Any]) -> Call:

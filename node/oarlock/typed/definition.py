@@ -15,8 +15,8 @@ from typing import Any, ClassVar, TypeVar, overload
 
 import msgspec
 
-from oarlock.typed.context import Context
-from oarlock.typed.rows import Rows
+from oarlock.typed.command_context import Context
+from oarlock.typed.row_buffer import Rows
 from oarlock.typed.schema import schema_of
 from oarlock.typed.tables import Table, TableField, Value, ValueField, show
 from oarlock.typed.value_codec import is_immutable, pack

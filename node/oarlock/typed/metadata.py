@@ -7,8 +7,8 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
-from oarlock.machine.protocol import StateSummary, Trees
-from oarlock.typed.rows import DIGEST_BYTES
+from oarlock.machine.interface import StateSummary, Trees
+from oarlock.typed.row_buffer import DIGEST_BYTES
 
 ROWS = "rows"
 HEAD = "head"

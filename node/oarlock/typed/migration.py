@@ -8,7 +8,7 @@ from typing import Any
 
 from oarlock.typed.definition import Machine
 from oarlock.typed.recursion_limit import with_equal_frames
-from oarlock.typed.rows import Changes, Rows
+from oarlock.typed.row_buffer import Changes, Rows
 
 
 def migrated(new_state: Callable[[], Machine], rows: Rows, old: int, new: int) -> Iterator[Changes | None]:

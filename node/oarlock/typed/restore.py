@@ -9,9 +9,9 @@ from collections.abc import Callable
 from hashlib import sha256
 
 from oarlock.machine.errors import CannotRestore, StateDamaged
-from oarlock.machine.protocol import ContentSummary, StateSummary, Trees, hashed
+from oarlock.machine.interface import ContentSummary, StateSummary, Trees, hashed
 from oarlock.typed.metadata import ROWS, TREES, read_metadata, summary, write_metadata
-from oarlock.typed.rows import DIGEST_BYTES, add_digests, digest
+from oarlock.typed.row_buffer import DIGEST_BYTES, add_digests, digest
 
 
 def survey(trees: Trees, prefix: bytes) -> ContentSummary:

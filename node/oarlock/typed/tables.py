@@ -13,7 +13,7 @@ from typing import Any, Generic, TypeVar, overload
 import lmdb
 
 from oarlock.typed import key_codec
-from oarlock.typed.rows import ABSENT, Rows
+from oarlock.typed.row_buffer import ABSENT, Rows
 from oarlock.typed.schema import schema_of
 from oarlock.typed.value_codec import Codec
 

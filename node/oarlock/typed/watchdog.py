@@ -11,7 +11,7 @@ import threading
 import time
 from pathlib import Path
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.typed.adapter import TypedMachine
 
 STUCK_SECONDS = 10.0

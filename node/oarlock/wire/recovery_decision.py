@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from oarlock.wire.admin import ConfigurationModel, FrozenResponse, MemberModel, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, FrozenResponse, MemberModel, StatusResponse
 
 
 class RecoveryDecision(NamedTuple):

@@ -22,8 +22,8 @@ from typing import NamedTuple, TypeAlias, TypeVar
 
 from pydantic import BaseModel
 
-from oarlock.scopes import may_follow
-from oarlock.wire.admin import (
+from oarlock.cluster_scope import may_follow
+from oarlock.wire.admin_models import (
     BarrierResponse,
     FreezeRequest,
     FrozenResponse,

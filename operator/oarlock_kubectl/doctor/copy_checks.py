@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observed import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster
 
 
 def copied(seen: ObservedCluster) -> Iterator[Finding]:

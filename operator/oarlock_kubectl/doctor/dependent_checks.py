@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observed import Manifest, ObservedCluster
+from oarlock_kubectl.observed_state import Manifest, ObservedCluster
 from oarlock_operator import names
 
 GRACE = timedelta(minutes=1)  # a new or changed object is normally pending for a few seconds

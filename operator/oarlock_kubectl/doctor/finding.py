@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from oarlock_kubectl.observed import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from decimal import Decimal
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observed import EXEC, ObservedCluster, is_ready, why_absent
+from oarlock_kubectl.observed_state import EXEC, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
 
 CONTACT_SECONDS = 10.0  # a leader and its followers speak every 100 ms

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from oarlock_kubectl.doctor.finding import Finding, on
-from oarlock_kubectl.observed import Manifest, ObservedCluster, is_ready, why_absent
+from oarlock_kubectl.observed_state import Manifest, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
 from oarlock_operator.label_selectors import selects
 

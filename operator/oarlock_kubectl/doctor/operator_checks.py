@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from oarlock_kubectl.doctor.finding import Finding, raft
-from oarlock_kubectl.observed import Manifest, ObservedCluster, why_absent
+from oarlock_kubectl.observed_state import Manifest, ObservedCluster, why_absent
 from oarlock_operator import names
 
 VERSION_LABEL = "app.kubernetes.io/version"

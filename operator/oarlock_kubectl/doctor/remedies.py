@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Iterator
 
 from oarlock_kubectl.doctor.finding import on, raft
-from oarlock_kubectl.observed import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition
 

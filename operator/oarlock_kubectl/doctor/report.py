@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from oarlock_kubectl.doctor import copy_checks, dependent_checks, member_checks, object_checks, operator_checks
 from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import remedies
-from oarlock_kubectl.observed import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator.api.status import Condition
 
 Check = Callable[[ObservedCluster], Iterator[Finding]]

@@ -9,7 +9,7 @@ from pydantic import Field
 from .base import Model
 from .status import MAP_BY_TYPE, Condition, ObservedGeneration
 
-MAX_PREFIXES, LONGEST_PREFIX = 32, 1536  # as members take them (`oarlock.wire.auth`)
+MAX_PREFIXES, LONGEST_PREFIX = 32, 1536  # as members take them (`oarlock.wire.auth_models`)
 
 Prefixes = tuple[Annotated[str, Field(max_length=LONGEST_PREFIX)], ...]
 

@@ -20,7 +20,7 @@ from ..api.status import FinalBackupStatus
 from ..resources import pvc
 from ..resources.common import owned
 from ..state.observed import Cluster, Manifest
-from .observed import Backup, DeletingCluster, ObservedBackups, beginning, moment
+from .observed_state import Backup, DeletingCluster, ObservedBackups, beginning, moment
 from .plan import BackupStep, Create
 
 FIRST_WAIT, LONGEST_WAIT = timedelta(minutes=10), timedelta(hours=6)  # after a failure; it doubles with each

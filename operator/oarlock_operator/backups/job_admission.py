@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from ..k8s.client import Kube, KubeError
 from .job_manifest import IDS, RESOURCES, SECURITY
-from .observed import Manifest
+from .observed_state import Manifest
 
 REJECTED = (400, 403, 422)
 

@@ -20,7 +20,7 @@ from ..resources.admin_secret import TOKEN
 from ..state.observed import Cluster
 from .job_mounts import of_store
 from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder
-from .observed import Backup, ObservedBackups
+from .observed_state import Backup, ObservedBackups
 
 USER = 65532
 CONTAINER = "backup"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from ..status.conditions import ConditionValue
-from .observed import Job, ObservedBackups
+from .observed_state import Job, ObservedBackups
 
 
 def stall(view: ObservedBackups, name: str, job: Job | None) -> ConditionValue | None:

@@ -15,7 +15,7 @@ from pydantic import ValidationError
 from ..controller import observe
 from .job_manifest import CONTAINER
 from .job_protocol import JobOutcome, JobProgress
-from .observed import Job, Manifest, moment
+from .observed_state import Job, Manifest, moment
 
 SLOW_START = timedelta(minutes=1)
 _NEVER = datetime.min.replace(tzinfo=UTC)

@@ -19,9 +19,9 @@ from ..k8s.client import Kube, KubeError
 from ..resources.common import owned
 from ..state.observed import Cluster
 from ..state.tls_stage import of_template
-from . import final_backup, job_states, observed, restore_plan
+from . import final_backup, job_states, observed_state, restore_plan
 from .job_protocol import JobProgress
-from .observed import DeletingCluster, Job, Manifest, ObservedBackups
+from .observed_state import DeletingCluster, Job, Manifest, ObservedBackups
 
 log = structlog.get_logger(__name__)
 
@@ -33,15 +33,15 @@ _Read = TypeVar("_Read")
 
 async def observe_backups(kube: Kube, namespace: str, ask: Ask, now: datetime, *, with_jobs: bool) -> ObservedBackups:
     """Reads Jobs and pods only if something is in progress, or if `with_jobs` asks for them. Raises KubeError."""
-    backups = _understood(await _listed(kube, names.BACKUP_KIND, namespace), observed.backup)
-    schedules = _understood(await _listed(kube, names.SCHEDULE_KIND, namespace), observed.schedule)
+    backups = _understood(await _listed(kube, names.BACKUP_KIND, namespace), observed_state.backup)
+    schedules = _understood(await _listed(kube, names.SCHEDULE_KIND, namespace), observed_state.schedule)
     listed = await kube.list(names.API_VERSION, names.KIND, namespace)
     clusters = {one.name: one for one in _understood(listed, observe.cluster)}
     seen = ObservedBackups(
         tuple(backups),
         tuple(schedules),
         clusters=clusters,
-        cluster_created={raw["metadata"]["name"]: observed.created(raw) for raw in listed},
+        cluster_created={raw["metadata"]["name"]: observed_state.created(raw) for raw in listed},
         kubernetes=await _identity(kube, namespace) if backups else "",
     )
     ending = [one for one in clusters.values() if one.deleting and final_backup.held(one)]

@@ -18,10 +18,21 @@ from typing import Any, Literal, TypeAlias
 from .. import names
 from ..api.backup import BackupOptions, BackupSpec
 from ..state.tls_stage import TlsStage
-from . import recorded_spec, records
+from . import ownership, recorded_spec
 from .job_manifest import KEPT_SECONDS, job
 from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, location
-from .observed import Backup, Job, Manifest, ObservedBackups, Schedule, beginning, job_of, moment, stamp, unavailable
+from .observed_state import (
+    Backup,
+    Job,
+    Manifest,
+    ObservedBackups,
+    Schedule,
+    beginning,
+    job_of,
+    moment,
+    stamp,
+    unavailable,
+)
 from .schedules import ScheduledBackup, expired, missed, schedule_error
 
 CONCURRENT_JOBS = 3
@@ -87,11 +98,11 @@ def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bo
         return _removal(view, backup, image, queued=queued)
     if removes(view, backup) and names.STORED_FINALIZER not in backup.finalizers:
         return Hold(backup)
-    if changes := records.changes(view, backup):
+    if changes := ownership.changes(view, backup):
         return Annotate(backup, changes)
     if backup.succeeded is not None or queued or not possible(backup):
         return None
-    if not records.original(view, backup):
+    if not ownership.original(view, backup):
         return run(view, _job(view, backup, "find", image))
     cluster, taking = view.clusters.get(backup.spec.cluster.name), job_of(view, backup, "take")
     if taking is not None and interrupted(view, backup, taking):
@@ -134,7 +145,7 @@ def queue(view: ObservedBackups) -> set[str]:
         action = "delete" if one.deleting else "find"
         if (there := job_of(view, one, action)) is not None:
             running[location(one.spec.destination)] += not there.ended
-        elif _holds_storage(view, one) if one.deleting else one.succeeded is None and records.recreated(view, one):
+        elif _holds_storage(view, one) if one.deleting else one.succeeded is None and ownership.recreated(view, one):
             waiting.append(one)
     later = set()
     for one in sorted(waiting, key=lambda one: one.at or one.created, reverse=True):
@@ -172,7 +183,7 @@ def _recorded(view: ObservedBackups, finished: Job) -> bool:
 
 def _holds_storage(view: ObservedBackups, backup: Backup) -> bool:
     held = names.STORED_FINALIZER in backup.finalizers
-    return held and removes(view, backup) and records.record(view, backup) is not None
+    return held and removes(view, backup) and ownership.record(view, backup) is not None
 
 
 def _removal(view: ObservedBackups, backup: Backup, image: str, *, queued: bool) -> BackupStep | None:
@@ -186,7 +197,7 @@ def _removal(view: ObservedBackups, backup: Backup, image: str, *, queued: bool)
     deleting, wanted = job_of(view, backup, "delete"), _job(view, backup, "delete", image)
     if deleting is not None and (deleting.ended == "Complete" or _not_owner(deleting)):
         return Release(backup)
-    if backup.succeeded is False or (backup.succeeded is None and records.original(view, backup)):
+    if backup.succeeded is False or (backup.succeeded is None and ownership.original(view, backup)):
         # There is no backup to delete, and the cause of that probably keeps the cleanup from working too.
         failed = deleting is not None and bool(deleting.ended or deleting.refused)
         if failed or f"Job/{wanted['metadata']['name']}" in view.rejections:
@@ -201,7 +212,7 @@ def _not_owner(deleting: Job) -> bool:
 
 def removes(view: ObservedBackups, backup: Backup) -> bool:
     """Does what is stored go with the object?"""
-    return (backup.expired or backup.spec.deletion_policy == "Delete") and not records.foreign(view, backup)
+    return (backup.expired or backup.spec.deletion_policy == "Delete") and not ownership.foreign(view, backup)
 
 
 def _job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -> Manifest:
@@ -213,7 +224,7 @@ def _job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -
         uid=backup.uid,
         cluster=name,
         destination=backup.spec.destination,
-        directory=records.directory(view, backup),
+        directory=ownership.directory(view, backup),
         members=tuple(
             MemberAddress(host=names.host(name, backup.namespace, pod), tls=stage is not TlsStage.PLAIN)
             for pod, stage in pods
@@ -223,7 +234,7 @@ def _job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -
         cluster_id=cluster.status.cluster_id if cluster is not None and action == "take" else "",
         spec=recorded_spec.record(cluster.spec) if cluster is not None and action == "take" else None,
         kubernetes=view.kubernetes,
-        any_namespace=action == "find" and records.recreated(view, backup),
+        any_namespace=action == "find" and ownership.recreated(view, backup),
     )
     return job(view, backup, order, image)
 
@@ -245,14 +256,14 @@ def retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> Backu
     """Returns the step that deletes an old backup. Backups that belong elsewhere are neither counted nor deleted."""
     if schedule.deleting or silent(view, schedule) is not None:
         return None
-    mine = [one for one in made_by(view, schedule) if not one.deleting and not records.foreign(view, one)]
+    mine = [one for one in made_by(view, schedule) if not one.deleting and not ownership.foreign(view, one)]
     gone = {one.name for one in expired([_made(one) for one in mine], schedule.spec.retention, now)}
     wanted = {location(found) for one in view.clusters.values() if (found := beginning(one)) is not None}
     return next(
         (
             Expire(one, "it has had its time")
             for one in mine
-            if one.name in gone and location(one.spec.destination, records.directory(view, one)) not in wanted
+            if one.name in gone and location(one.spec.destination, ownership.directory(view, one)) not in wanted
         ),
         None,
     )
@@ -260,7 +271,7 @@ def retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> Backu
 
 def taken_by(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
     """Returns the schedule's RaftBackups that were not re-created and are not being deleted, the newest last."""
-    mine = [one for one in made_by(view, schedule) if not one.deleting and records.original(view, one)]
+    mine = [one for one in made_by(view, schedule) if not one.deleting and ownership.original(view, one)]
     return sorted(mine, key=lambda one: one.at or one.created)
 
 

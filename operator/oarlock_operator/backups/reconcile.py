@@ -25,11 +25,11 @@ from ..metrics import Metrics
 from ..resources.common import covers
 from ..state.observed import Cluster
 from ..status.cluster_status import StatusChange
-from . import final_backup, observed, plan, restore_plan
+from . import final_backup, observed_state, plan, restore_plan
 from . import status as statuses
 from .job_admission import REJECTED, admitted
 from .observe import Ask, observe_backups
-from .observed import Backup, Manifest, ObservedBackups, Schedule
+from .observed_state import Backup, Manifest, ObservedBackups, Schedule
 from .plan import Annotate, Create, EndJob, EndPod, Expire, Hold, Release
 from .retries import Retries
 
@@ -144,7 +144,7 @@ class BackupReconciler:
 
     def _pause(self, seen: ObservedBackups, now: datetime) -> float:
         """Jobs are not watched, so they are polled: often while one runs, less often while everything only waits."""
-        due = [observed.moment(one.status.next_schedule_time) for one in seen.schedules]
+        due = [observed_state.moment(one.status.next_schedule_time) for one in seen.schedules]
         soon = min(((one - now).total_seconds() for one in due if one is not None and one > now), default=IDLE_SECONDS)
         waits = bool(seen.endings) or any(restore_plan.unsettled(one) for one in seen.clusters.values())
         pause = IDLE_SECONDS

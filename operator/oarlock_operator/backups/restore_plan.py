@@ -15,7 +15,7 @@ from ..state.tls_stage import TlsStage
 from .job_manifest import CONTAINER, restore_job
 from .job_protocol import ORDER_VARIABLE, BootstrapParameters, JobOrder, MemberAddress
 from .job_stalls import stall
-from .observed import Job, ObservedBackups, beginning
+from .observed_state import Job, ObservedBackups, beginning
 from .plan import BackupStep, EndJob, run
 
 OPEN = ("Restoring", "RestoreFailed", "JobStalled")

@@ -14,9 +14,9 @@ from ..api.status import LastBackupStatus
 from ..state.observed import Cluster
 from ..status.cluster_status import condition
 from ..status.conditions import ConditionValue
-from . import records
+from . import ownership
 from .job_stalls import stall
-from .observed import Backup, Job, Manifest, ObservedBackups, Schedule, job_of, moment, stamp, unavailable
+from .observed_state import Backup, Job, Manifest, ObservedBackups, Schedule, job_of, moment, stamp, unavailable
 from .plan import Create, interrupted, kept_until, made_by, possible, removes, silent, taken_by
 from .plan import plan_schedule as next_step
 from .schedules import expression, following
@@ -40,7 +40,7 @@ def backup_status(view: ObservedBackups, backup: Backup, now: datetime) -> Backu
             found["Removed"] = _removed(view, backup)
             found["Stalled"] = _stalled(view, backup, "delete", found["Removed"])
     elif backup.succeeded is None:
-        action = "take" if records.original(view, backup) else "find"
+        action = "take" if ownership.original(view, backup) else "find"
         result = found["Succeeded"] = _taken(view, backup) if action == "take" else _found(view, backup)
         found["Stalled"] = _stalled(view, backup, action, result) if result.status is None else None
         changes = _result(backup, job_of(view, backup, action), result, now, taking=action == "take")
@@ -135,7 +135,7 @@ def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
         )
     if job is not None and job.ended == "Failed":
         reason, why = _failure(job)
-        could_be_taken = not records.recreated(view, backup) and cluster is not None and not unavailable(cluster)
+        could_be_taken = not ownership.recreated(view, backup) and cluster is not None and not unavailable(cluster)
         if could_be_taken or reason == "Damaged":
             return say(False, reason, f"{why}. Fix the cause, and then create another RaftBackup.")
         return say(
@@ -193,8 +193,8 @@ def _stalled(view: ObservedBackups, backup: Backup, action: str, said: Condition
 
 def _owned(view: ObservedBackups, backup: Backup) -> ConditionValue | None:
     """Returns None for the owner, which is the usual case."""
-    say, known = partial(ConditionValue, "Owned"), records.record(view, backup)
-    if known is None or not records.foreign(view, backup):
+    say, known = partial(ConditionValue, "Owned"), ownership.record(view, backup)
+    if known is None or not ownership.foreign(view, backup):
         return None
     kept = "It can be restored, but it is never deleted from here."
     if known.namespace != backup.namespace:
@@ -250,7 +250,7 @@ def _ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> Conditio
 
 def last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:
     """Includes a backup that has since been deleted, but no backup that was copied from elsewhere."""
-    mine = [one for one in made_by(view, schedule) if one.succeeded and not records.foreign(view, one)]
+    mine = [one for one in made_by(view, schedule) if one.succeeded and not ownership.foreign(view, one)]
     times = [schedule.status.last_success_time, *(one.status.start_time for one in mine)]
     return max(filter(None, map(moment, times)), default=None)
 
@@ -280,5 +280,5 @@ def last_backup(view: ObservedBackups, cluster: Cluster) -> LastBackupStatus | N
 
 
 def _copied(view: ObservedBackups, backup: Backup) -> bool:
-    known = records.record(view, backup)
+    known = ownership.record(view, backup)
     return known is not None and known.namespace != backup.namespace

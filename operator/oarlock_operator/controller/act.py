@@ -1,4 +1,4 @@
-"""Act: the only writer. One function per action, each with a precondition that makes a stale plan harmless.
+"""Applies child objects and performs actions. Each write has a precondition that makes an outdated plan harmless.
 
 | act | precondition |
 |---|---|
@@ -22,7 +22,13 @@ import secrets
 from datetime import UTC, datetime
 
 from oarlock.ca import KeyPair, issue, new_ca
-from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, NotesRequest, ResetRequest, TransferRequest
+from oarlock.wire.admin_models import (
+    BootstrapRequest,
+    ConfigurationRequest,
+    NotesRequest,
+    ResetRequest,
+    TransferRequest,
+)
 
 from .. import names
 from ..admin_client import MemberClient, MemberError

@@ -15,7 +15,7 @@ from datetime import datetime
 import structlog
 from pydantic import ValidationError
 
-from oarlock.wire.auth import AuthRequest, TokenRequest
+from oarlock.wire.auth_models import AuthRequest, TokenRequest
 from oarlock.wire.token import generate_client_token
 
 from .. import names

@@ -1,4 +1,4 @@
-"""Observe: live reads of one cluster, and the question to each member. The only reader of Kubernetes and members.
+"""Reads the objects of one cluster from Kubernetes, and asks each member for its status.
 
 Rules: nothing is decided here; an answer counts only if it comes from the very pod that was asked (name and uid), so
 that an address which moved to another pod is never mistaken for the old one.
@@ -14,7 +14,7 @@ from typing import Any
 
 import structlog
 
-from oarlock.wire.admin import Role
+from oarlock.wire.admin_models import Role
 
 from .. import names
 from ..admin_client import MemberClient, MemberError

@@ -11,7 +11,7 @@ import secrets
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from oarlock.wire.admin import FreezeRequest, FrozenResponse, ResetRequest, StatusResponse
+from oarlock.wire.admin_models import FreezeRequest, FrozenResponse, ResetRequest, StatusResponse
 from oarlock.wire.recovery_decision import RecoveryDecision, members_of
 from oarlock.wire.recovery_steps import (
     AdminCall,

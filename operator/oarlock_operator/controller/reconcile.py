@@ -22,7 +22,7 @@ from ..backoff import LONGEST_SECONDS, Backoff
 from ..diagnosis.diagnose import Diagnosis, diagnose
 from ..diagnosis.tls_migration import needed
 from ..k8s.client import Kube, KubeError
-from ..k8s.leader_election import ClusterLease
+from ..k8s.cluster_lease import ClusterLease
 from ..metrics import Metrics
 from ..planner import action_descriptions, children, operation, plan
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.scopes import scope_of
+from oarlock.cluster_scope import scope_of
 from oarlock.tls import certificate_infos, is_for
-from oarlock.wire.admin import ConfigurationModel, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 from oarlock.wire.recovery_decision import members_of
 
 from .. import names

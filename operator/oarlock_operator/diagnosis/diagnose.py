@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from oarlock.wire.admin import ConfigurationModel, MemberModel, Role, State, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, MemberModel, Role, State, StatusResponse
 
 from ..state.observed import MemberObservation, ObservedState, quorum, voters_of
 from .copies import copied_from, restored

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from oarlock.wire.admin import State, StatusResponse
+from oarlock.wire.admin_models import State, StatusResponse
 
 from .. import names
 from ..state.observed import Manifest, ObservedState, Pod, Volume

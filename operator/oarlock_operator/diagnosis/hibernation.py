@@ -9,7 +9,7 @@ that are awake, never by leaving some asleep.
 
 from __future__ import annotations
 
-from oarlock.wire.admin import ConfigurationModel
+from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
 from ..state.observed import ObservedState

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from oarlock.wire.admin import StatusResponse
+from oarlock.wire.admin_models import StatusResponse
 
 from .. import names
 from ..api.status import LastSnapshot

@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from oarlock.wire.admin import ConfigurationModel
+from oarlock.wire.admin_models import ConfigurationModel
 
 from ..resources.common import orphaned, owned
 from ..state.observed import ObservedState

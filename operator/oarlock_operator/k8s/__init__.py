@@ -1,1 +1,1 @@
-"""The client of the Kubernetes API server, its credentials, and leader election between operators."""
+"""The client of the Kubernetes API server, its credentials, and the Lease of each cluster."""

@@ -23,7 +23,7 @@ from ..controller.reconcile import Reconciler
 from ..controller.rollout_limiter import RolloutLimiter
 from ..controller.unserved_users import UnservedUsersReconciler
 from ..k8s.client import Kube, KubeClient, KubeError, Manifest
-from ..k8s.leader_election import ClusterLease
+from ..k8s.cluster_lease import ClusterLease
 from ..metrics import Metrics
 from ..planner.rules.rolling_update import ROLLING
 from ..settings import CannotStart, MustRestart, Settings

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from oarlock.wire.admin import MemberModel
+from oarlock.wire.admin_models import MemberModel
 
 from ..api.status import BootstrapStatus, OperationStatus, RecoveryStatus, RolloutStatus
 from ..state.observed import Manifest, Pod, Volume

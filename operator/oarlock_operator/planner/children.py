@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 
 from .. import names
 from ..diagnosis import copies

@@ -48,7 +48,7 @@ from .rules.scale_up import add_members, catching_up
 from .rules.snapshots import snapshot
 from .rules.storage_class import change_storage_class
 from .rules.tls import readdress, uncertified
-from .rules.volumes import drop_volumes, renew_disks
+from .rules.volume_replacement import drop_volumes, renew_disks
 
 CALM = (
     "Idle",

@@ -7,7 +7,7 @@ be drained. Two: 1, with no tolerance to protect; a quorum of 2 would block ever
 
 from __future__ import annotations
 
-from oarlock.wire.admin import ConfigurationModel
+from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
 from ..state.observed import Cluster, Manifest, quorum

@@ -9,7 +9,7 @@ from typing import Any
 
 from oarlock.ca import KeyPair, key_matches, signs
 from oarlock.tls import certificate_infos
-from oarlock.wire.admin import ConfigurationModel, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 
 from .. import names
 from ..api.spec import Spec

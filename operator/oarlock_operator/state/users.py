@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
-from oarlock.wire.auth import TokenModel
+from oarlock.wire.auth_models import TokenModel
 
 from .. import names
 from ..api.user import UserSpec, UserStatus

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
 
-from oarlock.wire.admin import ConfigurationModel
+from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
 from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus

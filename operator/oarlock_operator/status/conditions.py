@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 
 from .. import names
 from ..diagnosis import snapshots
@@ -17,7 +17,7 @@ from ..planner import action_descriptions, certificates, rollout
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait
 from ..planner.children import taken
 from ..planner.rules import copies, divergence
-from ..planner.rules.volumes import obstacle
+from ..planner.rules.volume_replacement import obstacle
 from ..resources.pvc import growing, shrinks, too_small
 from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 
 from .. import names
 from ..backoff import LONGEST_SECONDS

@@ -19,7 +19,7 @@ import pytest
 import typer
 from tests.integration.support.commands import Shell, running
 from tests.support.process_cluster import OARLOCK
-from tests.unit.cli.test_formats import bytes_of_field
+from tests.unit.cli.test_safe_text import bytes_of_field
 
 from oarlock.cli.app import make
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE

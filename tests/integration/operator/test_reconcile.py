@@ -15,7 +15,7 @@ from tests.operator.fake.admin_api import FakeMembers
 from tests.operator.fake.api_server import token_of
 from tests.operator.fake.cluster import Sim
 
-from oarlock.wire.admin import (
+from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,
     MemberModel,

@@ -19,8 +19,8 @@ from oarlock.kv.metadata import REVISIONS
 from oarlock.kv.retention import RETAIN_MS
 from oarlock.machine.errors import StateOutOfSpace
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.settings import NodeSettings
 from oarlock.storage.files import FileSystem, RealFiles

@@ -22,8 +22,8 @@ from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime import peer_admission
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.host import Host
 from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup import crash_recovery

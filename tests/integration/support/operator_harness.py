@@ -24,7 +24,7 @@ from tests.operator.fake import api_server
 from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
 from tests.support.process_cluster import MemberProcess
 
-from oarlock.wire.admin import StatusResponse
+from oarlock.wire.admin_models import StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.controller.reconcile import Reconciler

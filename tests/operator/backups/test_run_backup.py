@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from oarlock.wire.admin import PeerModel, Role, State, StatusResponse
+from oarlock.wire.admin_models import PeerModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination

@@ -9,7 +9,7 @@ import pytest
 from tests.operator.fake import admin_api
 from tests.operator.fake.cluster import NAME, Crash, FakeKube, Oracle, Sim
 
-from oarlock.wire.admin import BootstrapRequest, ConfigurationRequest, ResetRequest, StatusResponse
+from oarlock.wire.admin_models import BootstrapRequest, ConfigurationRequest, ResetRequest, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
 from oarlock_operator.k8s.client import KubeError

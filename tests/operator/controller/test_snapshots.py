@@ -11,7 +11,7 @@ import pytest
 from tests.operator.builders import answer, configuration, node_id, world
 from tests.operator.fake.cluster import NAME, Crash, Sim
 
-from oarlock.wire.admin import SnapshotModel
+from oarlock.wire.admin_models import SnapshotModel
 from oarlock_operator import names
 from oarlock_operator.api.spec import Snapshots
 from oarlock_operator.api.status import LastSnapshot, MemberStatus, OperationStatus, Status

@@ -11,7 +11,7 @@ import structlog
 from structlog.testing import capture_logs
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
 
-from oarlock.wire.auth import TokenModel
+from oarlock.wire.auth_models import TokenModel
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
 from oarlock_operator.controller.auth import LOOKS, RETRY_SECONDS

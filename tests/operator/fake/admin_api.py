@@ -11,8 +11,8 @@ from tests.operator.fake import recovery, tls
 from tests.operator.fake.auth import AccessCalls
 from tests.operator.fake.raft import Disk, Group
 
-from oarlock.wire import admin
-from oarlock.wire.admin import MemberModel, Role, State
+from oarlock.wire import admin_models
+from oarlock.wire.admin_models import MemberModel, Role, State
 from oarlock.wire.recovery_steps import AdminCall
 from oarlock.wire.token import token_id
 from oarlock_operator import names
@@ -24,8 +24,8 @@ from oarlock_operator.state.tls_stage import of_template
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
-QUARANTINE = admin.QuarantineModel(name="quarantine-1", size_bytes=1)
-STORAGE = admin.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False)
+QUARANTINE = admin_models.QuarantineModel(name="quarantine-1", size_bytes=1)
+STORAGE = admin_models.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False)
 
 
 class FakeMembers(AccessCalls):
@@ -35,7 +35,7 @@ class FakeMembers(AccessCalls):
         self.sim = sim
         self.eyes = eyes or oracles.Eyes()
 
-    async def status(self, endpoint: Endpoint) -> admin.StatusResponse:
+    async def status(self, endpoint: Endpoint) -> admin_models.StatusResponse:
         self.eyes.told.pop(endpoint.ip, None)
         self.eyes.barrier = None
         self.eyes.looks(self.sim)
@@ -45,19 +45,21 @@ class FakeMembers(AccessCalls):
         self.eyes.told[endpoint.ip] = answer
         return answer
 
-    async def barrier(self, endpoint: Endpoint) -> admin.BarrierResponse:
+    async def barrier(self, endpoint: Endpoint) -> admin_models.BarrierResponse:
         self.eyes.barrier = None
         await self.sim.before("barrier", "Member", endpoint.ip)
         group, disk = self._leader(endpoint)
         self.eyes.barrier = (disk.node_id, group.term)
-        return admin.BarrierResponse(index=group.index, term=group.term)
+        return admin_models.BarrierResponse(index=group.index, term=group.term)
 
-    async def bootstrap(self, endpoint: Endpoint, request: admin.BootstrapRequest) -> admin.BootstrapResponse:
+    async def bootstrap(
+        self, endpoint: Endpoint, request: admin_models.BootstrapRequest
+    ) -> admin_models.BootstrapResponse:
         await self.sim.before("bootstrap", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         if disk.cluster_id:
             if disk.cluster_id.startswith(f"{request.cluster_id}+"):
-                return admin.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
+                return admin_models.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
             raise MemberError("is not Idle", "not_idle", 409)
         oracles.bootstraps(self.sim, self.eyes, disk, request)
         disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
@@ -75,9 +77,11 @@ class FakeMembers(AccessCalls):
         if request.min_voters <= 1:
             group.min_voters = 0
         self._done(f"bootstrap {name}")
-        return admin.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
+        return admin_models.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
 
-    async def configure(self, endpoint: Endpoint, request: admin.ConfigurationRequest) -> admin.ConfigurationResponse:
+    async def configure(
+        self, endpoint: Endpoint, request: admin_models.ConfigurationRequest
+    ) -> admin_models.ConfigurationResponse:
         await self.sim.before("configure", "Member", endpoint.ip)
         oracles.asks(self.sim, self.eyes, request)
         group, leader = self._leader(endpoint)
@@ -106,9 +110,11 @@ class FakeMembers(AccessCalls):
         for learner in learners:
             self._admit(learner.id, group.cluster_id)
         self._done(f"configure {len(voters)}+{len(learners)}")
-        return admin.ConfigurationResponse(id=group.model().id)
+        return admin_models.ConfigurationResponse(id=group.model().id)
 
-    async def transfer(self, endpoint: Endpoint, request: admin.TransferRequest) -> admin.TransferResponse:
+    async def transfer(
+        self, endpoint: Endpoint, request: admin_models.TransferRequest
+    ) -> admin_models.TransferResponse:
         await self.sim.before("transfer", "Member", endpoint.ip)
         group, disk = self._leader(endpoint)
         self.eyes.transfers.add(disk.node_id)
@@ -119,20 +125,20 @@ class FakeMembers(AccessCalls):
         self._done(f"transfer {request.target}")
         if group.leader != request.target:
             raise MemberError("somebody else leads now", "transfer_failed", 504)
-        return admin.TransferResponse(leader=group.leader, term=group.term)
+        return admin_models.TransferResponse(leader=group.leader, term=group.term)
 
-    async def snapshot(self, endpoint: Endpoint) -> admin.SnapshotResponse:
+    async def snapshot(self, endpoint: Endpoint) -> admin_models.SnapshotResponse:
         await self.sim.before("snapshot", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         group = self.sim.groups.get(disk.cluster_id)
         if group is None or self.sim.snapshots_fail:
             raise MemberError("cannot take a snapshot", "snapshot_failed", 507)
         oracles.snapshots(self.sim, self.eyes, pod)
-        disk.snapshot = admin.SnapshotModel(index=disk.log, term=group.term, size_bytes=1, digest="d")
+        disk.snapshot = admin_models.SnapshotModel(index=disk.log, term=group.term, size_bytes=1, digest="d")
         self._done(f"snapshot {pod['metadata']['name']}")
-        return admin.SnapshotResponse(index=disk.log, term=group.term, size_bytes=1, digest="d")
+        return admin_models.SnapshotResponse(index=disk.log, term=group.term, size_bytes=1, digest="d")
 
-    async def reset(self, endpoint: Endpoint, request: admin.ResetRequest) -> admin.ResetResponse:
+    async def reset(self, endpoint: Endpoint, request: admin_models.ResetRequest) -> admin_models.ResetResponse:
         await self.sim.before("reset", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         if disk.node_id != request.node_id:
@@ -146,12 +152,12 @@ class FakeMembers(AccessCalls):
         disk.log, disk.snapshot, disk.copied_from = 0, None, ""
         disk.quarantined += 1
         self._done(f"reset {pod['metadata']['name']}")
-        return admin.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
+        return admin_models.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
 
     async def step(self, endpoint: Endpoint, call: AdminCall) -> BaseModel | None:
         """For the recovery of a lost quorum."""
         match call.body:
-            case None if call.answer is admin.StatusResponse:
+            case None if call.answer is admin_models.StatusResponse:
                 return await self.status(endpoint)
             case None:
                 return await self.barrier(endpoint)
@@ -160,18 +166,18 @@ class FakeMembers(AccessCalls):
         oracles.steps(self.eyes)
         answer: BaseModel | None = None
         match call.body:
-            case admin.FreezeRequest():
+            case admin_models.FreezeRequest():
                 answer = recovery.freeze(self.sim, disk, call.body)
-            case admin.UnfreezeRequest():
+            case admin_models.UnfreezeRequest():
                 recovery.unfreeze(disk, call.body)
-            case admin.RecoverRequest():
+            case admin_models.RecoverRequest():
                 answer = recovery.recover(self.sim, pod, disk, call.body)
-            case admin.ResetRequest():
+            case admin_models.ResetRequest():
                 answer = recovery.reset(self.sim, pod, disk, call.body)
         self._done(f"{call.path} {pod['metadata']['name']}")
         return answer
 
-    async def notes(self, endpoint: Endpoint, request: admin.NotesRequest) -> None:
+    async def notes(self, endpoint: Endpoint, request: admin_models.NotesRequest) -> None:
         await self.sim.before("notes", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         oracles.notes(self.sim, self.eyes, disk, request)
@@ -213,7 +219,7 @@ def shared_addresses(voters: list[MemberModel], learners: list[MemberModel]) -> 
     return {frozenset((a.id, b.id)) for a, b in combinations(coming, 2) if a.peer_url == b.peer_url}
 
 
-def status(sim: Sim, pod: Manifest, disk: Disk) -> admin.StatusResponse:
+def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
     """What the member in this pod says of itself now. Its configuration is the one that its own log holds."""
     group = sim.groups.get(disk.cluster_id)
     name = pod["metadata"]["name"]
@@ -224,13 +230,15 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin.StatusResponse:
         if group.leader == disk.node_id and not disk.corrupt:
             role, configuration = Role.LEADER, group.model()
             peers = {
-                other.node_id: admin.PeerModel(match_index=other.log, contact_age_seconds=0.1, progress="replicate")
+                other.node_id: admin_models.PeerModel(
+                    match_index=other.log, contact_age_seconds=0.1, progress="replicate"
+                )
                 for _, other in sim.running()
                 if other.node_id in group.ids() and other.node_id != disk.node_id
             }
         else:
             configuration = group.model_at(disk.log)
-    return admin.StatusResponse(
+    return admin_models.StatusResponse(
         state=state,
         cluster_id=disk.cluster_id or None,
         node_id=disk.node_id,

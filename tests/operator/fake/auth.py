@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tests.operator import oracles
 
-from oarlock.wire.auth import AuthRequest, AuthResponse, TokenModel, TokenRequest, TokenResponse, TokensResponse
+from oarlock.wire.auth_models import AuthRequest, AuthResponse, TokenModel, TokenRequest, TokenResponse, TokensResponse
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.resources.client_secrets import digest
 from oarlock_operator.state.observed import Endpoint

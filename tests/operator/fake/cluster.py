@@ -22,15 +22,15 @@ from tests.operator.fake.controllers import OUT_OF_SERVICE, copied
 from tests.operator.fake.raft import Disk, Group, Oracle
 from tests.operator.fake.tls import Files
 
-from oarlock.wire import admin
-from oarlock.wire.admin import State
+from oarlock.wire import admin_models
+from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.copies import scope_of_pod
 from oarlock_operator.k8s.client import KubeError, Manifest
-from oarlock_operator.k8s.leader_election import ClusterLease
+from oarlock_operator.k8s.cluster_lease import ClusterLease
 from oarlock_operator.label_selectors import selects
 from oarlock_operator.metrics import Metrics
 
@@ -384,7 +384,7 @@ class Sim:
     def seen_all(self, kind: str) -> list[Manifest]:
         return [item for (of, _), item in sorted(self._view().items()) if of == kind]
 
-    def answer(self, pod: Manifest, now: admin.StatusResponse) -> admin.StatusResponse:
+    def answer(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
         """What arrives when this member says this."""
         return now
 

@@ -22,7 +22,7 @@ from tests.operator import oracles
 from tests.operator.fake import controllers, raft
 from tests.operator.fake.cluster import NAME, Crash, Key, Sim
 
-from oarlock.wire import admin
+from oarlock.wire import admin_models
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.k8s.client import KubeError, Manifest
@@ -72,7 +72,7 @@ class Chaos(Sim):
         self.weather = CALM
         self.counts: Counter[str] = Counter()
         self._past: dict[Key, deque[bytes | None]] = defaultdict(lambda: deque(maxlen=KEPT))
-        self._answers: dict[str, deque[admin.StatusResponse]] = defaultdict(lambda: deque(maxlen=KEPT))
+        self._answers: dict[str, deque[admin_models.StatusResponse]] = defaultdict(lambda: deque(maxlen=KEPT))
         self._quiet = False
         super().__init__(replicas, seed=seed, spec=spec, nodes=0)
         made = self.objects
@@ -111,7 +111,7 @@ class Chaos(Sim):
         held = self.dice.choice(self._past[key])
         return None if held is None else marshal.loads(held)
 
-    def answer(self, pod: Manifest, now: admin.StatusResponse) -> admin.StatusResponse:
+    def answer(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
         before = self._answers[now.name]
         before.append(now)
         if self._chance(self.weather.stale):

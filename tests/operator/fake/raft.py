@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
-from oarlock.wire import admin
-from oarlock.wire.admin import MemberModel
+from oarlock.wire import admin_models
+from oarlock.wire.admin_models import MemberModel
 from oarlock_operator.state.observed import quorum
 
 
@@ -33,7 +33,7 @@ class Disk:
     corrupt: bool = False
     quarantined: int = 0
     log: int = 0
-    snapshot: admin.SnapshotModel | None = None
+    snapshot: admin_models.SnapshotModel | None = None
     frozen: str = ""  # the request that holds it
     survivor: str = ""  # whose data was chosen to go on
     recovered_from: str = ""  # the cluster that its own began from, if it did so here
@@ -57,10 +57,10 @@ class Group:
     place: tuple[int, int] = (1, 1)  # term and index of the latest configuration entry
     acked: int = 0
     successor: str = ""  # the cluster that it was recovered as
-    history: list[tuple[int, admin.ConfigurationModel]] = field(default_factory=list)
+    history: list[tuple[int, admin_models.ConfigurationModel]] = field(default_factory=list)
 
-    def model(self) -> admin.ConfigurationModel:
-        return admin.ConfigurationModel(
+    def model(self) -> admin_models.ConfigurationModel:
+        return admin_models.ConfigurationModel(
             id="{}.{}".format(*self.place),
             committed=self.committed,
             voters=self.voters,
@@ -70,7 +70,7 @@ class Group:
             min_voters=self.min_voters,
         )
 
-    def model_at(self, log: int) -> admin.ConfigurationModel:
+    def model_at(self, log: int) -> admin_models.ConfigurationModel:
         """The latest configuration that a member with so long a log knows of."""
         known = [model for index, model in self.history if index <= log]
         return known[-1] if log < self.place[1] and known else self.model()

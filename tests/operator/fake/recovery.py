@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from tests.operator import oracles
 from tests.operator.fake.raft import Disk, Group
 
-from oarlock.wire import admin
-from oarlock.wire.admin import MemberModel
+from oarlock.wire import admin_models
+from oarlock.wire.admin_models import MemberModel
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.k8s.client import Manifest
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
 
-def freeze(sim: Sim, disk: Disk, request: admin.FreezeRequest) -> admin.FrozenResponse:
+def freeze(sim: Sim, disk: Disk, request: admin_models.FreezeRequest) -> admin_models.FrozenResponse:
     group = _group(sim, disk, request.cluster_id)
     if disk.node_id in group.tombstones:
         raise MemberError("its cluster has removed this member", "removed", 409)
@@ -29,7 +29,7 @@ def freeze(sim: Sim, disk: Disk, request: admin.FreezeRequest) -> admin.FrozenRe
     if group.leader == disk.node_id:
         group.leader = ""
     earlier = [model for index, model in group.history if index <= disk.log]
-    return admin.FrozenResponse(
+    return admin_models.FrozenResponse(
         node_id=disk.node_id,
         cluster_id=disk.cluster_id,
         before=before,
@@ -41,13 +41,13 @@ def freeze(sim: Sim, disk: Disk, request: admin.FreezeRequest) -> admin.FrozenRe
     )
 
 
-def unfreeze(disk: Disk, request: admin.UnfreezeRequest) -> None:
+def unfreeze(disk: Disk, request: admin_models.UnfreezeRequest) -> None:
     if disk.frozen not in ("", request.request_id):
         raise MemberError("another request froze it", "frozen_by_another", 409)
     disk.frozen = ""
 
 
-def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin.RecoverRequest) -> admin.RecoverResponse:
+def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.RecoverRequest) -> admin_models.RecoverResponse:
     if disk.frozen != request.request_id:
         raise MemberError("another request froze it", "not_frozen", 409)
     if disk.survivor != disk.node_id:
@@ -66,10 +66,10 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin.RecoverRequest) 
     new = Group(disk.cluster_id, [seed], leader=disk.node_id, index=disk.log, place=(1, disk.log))
     old.successor = new.cluster_id
     sim.groups = {new.cluster_id: new, **sim.groups}
-    return admin.RecoverResponse(cluster_id=new.cluster_id, node_id=disk.node_id, quarantine="quarantine-1")
+    return admin_models.RecoverResponse(cluster_id=new.cluster_id, node_id=disk.node_id, quarantine="quarantine-1")
 
 
-def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin.ResetRequest) -> admin.ResetResponse:
+def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.ResetRequest) -> admin_models.ResetResponse:
     if disk.node_id != request.node_id:
         raise MemberError("another identity", "wrong_node", 409)
     if not disk.frozen or request.recovered_as is None:
@@ -79,7 +79,7 @@ def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin.ResetRequest) -> a
     disk.cluster_id = disk.frozen = disk.survivor = disk.copied_from = ""
     disk.corrupt, disk.log, disk.snapshot = False, 0, None
     disk.quarantined += 1
-    return admin.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
+    return admin_models.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
 
 
 def _group(sim: Sim, disk: Disk, cluster_id: str) -> Group:

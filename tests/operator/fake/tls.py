@@ -9,7 +9,7 @@ from cryptography import x509
 
 from oarlock.ca import KeyPair, key_matches
 from oarlock.tls import certificate_infos
-from oarlock.wire.admin import CertificateModel
+from oarlock.wire.admin_models import CertificateModel
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.state.observed import Endpoint

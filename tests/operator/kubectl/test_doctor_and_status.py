@@ -18,12 +18,12 @@ from rich.console import Console
 from tests.operator.builders import NAME, NAMESPACE, answer, configuration, node_id
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
-from oarlock.wire.admin import CertificateModel, PeerModel, State, StatusResponse, StorageModel
+from oarlock.wire.admin_models import CertificateModel, PeerModel, State, StatusResponse, StorageModel
 from oarlock_kubectl.create_backup import destination, wait
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import FoundObjects, KubectlResult, denials, kubectl_error, told
 from oarlock_kubectl.observe import chosen, own_url, understood
-from oarlock_kubectl.observed import EXEC, ObservedCluster, OutsideNamespace
+from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace
 from oarlock_kubectl.render import summary, tree
 from oarlock_operator import names
 
@@ -137,7 +137,7 @@ BROKEN = StorageModel(healthy=False, free_bytes=1 << 30, wal_bytes=1, cut_bytes=
 ENDS = CertificateModel(id="c", expires_at=stamp(-86400), authorities=[])
 DIVERGED = {node_id(n): PeerModel(match_index=1, contact_age_seconds=0.1, progress="", diverged=n == 2) for n in (1, 2)}
 SILENT = {node_id(n): PeerModel(match_index=1, contact_age_seconds=90 * n - 90, progress="") for n in (1, 2)}
-NO_LEADER = {"answers": away(1, 2, leader=None, state=State.ISOLATED)}
+NO_LEADER = {"statuses": away(1, 2, leader=None, state=State.ISOLATED)}
 UNSCHEDULABLE = {"phase": "Pending", "conditions": [{"type": "PodScheduled", "status": "False", "message": "no node"}]}
 EMPTIED = [
     {"nodeID": node_id(n), "pod": f"{NAME}-{n}", "suffrage": "Voter", "role": "", "state": "Lost"} for n in range(3)

@@ -13,7 +13,7 @@ from tests.operator.test_docs import RUNBOOK
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import Kubectl, KubectlResult
 from oarlock_kubectl.observe import DEPENDENTS, _dependents
-from oarlock_kubectl.observed import ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 
 HEALTHY_REASONS = {"Idle", "Paused", "Hibernated"}

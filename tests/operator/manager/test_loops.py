@@ -10,7 +10,7 @@ import pytest
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
 
 from oarlock_operator.k8s.client import KubeError
-from oarlock_operator.k8s.leader_election import DURATION_SECONDS, RENEW_SECONDS, ClusterLease
+from oarlock_operator.k8s.cluster_lease import DURATION_SECONDS, RENEW_SECONDS, ClusterLease
 from oarlock_operator.manager.loops import STALE_SECONDS, Loops
 
 

@@ -17,7 +17,7 @@ from prometheus_client import CollectorRegistry
 from tests.operator.builders import answer
 
 import oarlock_operator
-from oarlock.wire.admin import NotesRequest, TransferRequest
+from oarlock.wire.admin_models import NotesRequest, TransferRequest
 from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.manager.health_server import serve
 from oarlock_operator.manager.readiness import Readiness

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.operator.builders import NAME, NAMESPACE, NOW, UID, answer, configuration, world
 
-from oarlock.wire.auth import TokenModel
+from oarlock.wire.auth_models import TokenModel
 from oarlock_operator import names
 from oarlock_operator.api.spec import Auth
 from oarlock_operator.diagnosis.diagnose import diagnose

@@ -9,7 +9,7 @@ import pytest
 from tests.operator.builders import answer, configuration, node_id, volume, world
 from tests.operator.planner.test_plan import decide, reason
 
-from oarlock.wire.admin import PeerModel, State
+from oarlock.wire.admin_models import PeerModel, State
 from oarlock_operator import names
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import IDLE, Configure, DeleteVolume, Transfer, WriteRollout

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.operator.builders import CLUSTER_ID, NAME, answer, configuration, member, node_id, volume, world
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.controller import events
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose

@@ -10,7 +10,7 @@ from tests.operator.builders import UID, answer, configuration, member, node_id,
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.planner.test_plan import decide, reason, voters
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose

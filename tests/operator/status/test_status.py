@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.operator.builders import answer, configuration, member, node_id, volume, world
 
-from oarlock.wire.admin import PeerModel, State
+from oarlock.wire.admin_models import PeerModel, State
 from oarlock_operator import names
 from oarlock_operator.api.status import CatchUp, MemberStatus, Status
 from oarlock_operator.controller import observe

@@ -17,7 +17,7 @@ from oarlock.machine import auth as access
 from oarlock.runtime.auth_gate import ALONE_SECONDS
 from oarlock.service import auth
 from oarlock.service.auth import CLUSTER
-from oarlock.wire.auth import AuthRequest, TokenRequest
+from oarlock.wire.auth_models import AuthRequest, TokenRequest
 
 NDJSON = "application/x-ndjson"
 ALL = {"read": [""], "write": [""], "lock": [""]}

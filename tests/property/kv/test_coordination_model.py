@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock
 
-from oarlock.kv import KeyValue, KvMachine, get, list_page, session
+from oarlock.kv import KeyValue, KvMachine, apply_session, get, list_page
 from oarlock.kv.commands import (
     Compare,
     Delete,
@@ -110,7 +110,7 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
 def test_coordination_is_its_model(run: list[list[Any]], sliced: bool) -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
-        patch.object(session, "PART", 2),
+        patch.object(apply_session, "PART", 2),
         closing(Driver(Path(directory) / "state.mdb", KvMachine())) as driver,
     ):
         model, states = Model(), [{}]

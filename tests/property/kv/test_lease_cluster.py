@@ -9,7 +9,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import Call, Cluster, running_cluster
 
 from oarlock.kv import lessor
-from oarlock.runtime import leader_requests
+from oarlock.runtime import leader_state_requests
 from oarlock.service import locks
 
 LATE = 0.75  # seconds by which a lease may outlive its TTL on an undisturbed leader
@@ -213,7 +213,7 @@ def test_a_lagging_leader_sees_a_revocation_behind_many_unapplied_entries(cluste
     leader, revoked, kept = cluster.leader, cluster.lease_key("revoked", 30), cluster.lease_key("kept", 30)
     cluster.lagging = {leader}
     for _ in range(entries):
-        cluster.send(leader, "PUT", "/v1/kv/large", bytes(leader_requests.PREVIEW_BYTES // 4))
+        cluster.send(leader, "PUT", "/v1/kv/large", bytes(leader_state_requests.PREVIEW_BYTES // 4))
         cluster.sleep(0.02)
     cluster.send(leader, "DELETE", f"/v1/leases/{revoked}")
     cluster.sleep(0.1)

@@ -12,6 +12,7 @@ from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock, replay
 
 from oarlock.kv import KeyValue, KvMachine, history, list_page
+from oarlock.kv.apply_session import PART
 from oarlock.kv.commands import (
     CheckpointLeases,
     Compact,
@@ -31,7 +32,6 @@ from oarlock.kv.commands import (
 from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.leases import MAX_LOOKED_AT, belongs_to, keys_of, list_leases, queue_of
 from oarlock.kv.metadata import KEYS
-from oarlock.kv.session import PART
 from oarlock.machine import Environment, Trees
 from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import restore

@@ -27,7 +27,7 @@ from oarlock.kv.encoding import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession
 from oarlock.machine import ApplyContext, Result, StateMachine, Trees
 from oarlock.machine.environment import Environment
-from oarlock.runtime.host import Host
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
 from oarlock.storage.errors import Corrupt, StorageError

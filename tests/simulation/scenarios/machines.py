@@ -26,7 +26,7 @@ from oarlock.raft.types import Entry, EntryKind, NodeId
 from oarlock.runtime.errors import RequestError
 from oarlock.typed import TypedMachine
 from oarlock.typed.calls import payload_of
-from oarlock.typed.entries import decode_command_entry, decode_version_entry
+from oarlock.typed.log_entries import decode_command_entry, decode_version_entry
 
 START = 100  # in each account
 PATIENCE_SECONDS = 4.0

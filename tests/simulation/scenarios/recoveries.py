@@ -24,7 +24,7 @@ from oarlock.kv.commands import encode_put
 from oarlock.runtime.errors import RequestError
 from oarlock.storage.identity import Identity, decode_identity
 from oarlock.storage.recovery import scan
-from oarlock.wire.admin import BarrierResponse, RecoverResponse, ResetResponse, State, StatusResponse
+from oarlock.wire.admin_models import BarrierResponse, RecoverResponse, ResetResponse, State, StatusResponse
 from oarlock.wire.recovery_decision import clusters_of
 from oarlock.wire.recovery_steps import (
     AdminCall,

@@ -13,7 +13,7 @@ from tests.support.in_process_member import TOKEN, RunningMember, running_member
 from tests.unit.api.http.test_connection import Port
 
 from oarlock.api.peer_port import PeerApp
-from oarlock.wire.admin import StatusResponse
+from oarlock.wire.admin_models import StatusResponse
 
 NEW = {"id": "m2-0123456789abcdef", "peer_url": "http://127.0.0.1:1", "client_url": "http://127.0.0.1:2"}
 

@@ -15,7 +15,7 @@ from oarlock.admin.membership_edits import adding, promoting, removing, swapping
 from oarlock.cli.output import UNKNOWN, CommandError, exit_code
 from oarlock.client import diagnostics
 from oarlock.errors import CallError
-from oarlock.wire.admin import ConfigurationModel, MemberModel
+from oarlock.wire.admin_models import ConfigurationModel, MemberModel
 
 
 def member(number: int, *, promote: bool = False) -> MemberModel:
@@ -95,7 +95,7 @@ def _status(configuration: ConfigurationModel, **changes: Any) -> str:
     return json.dumps(body | changes)
 
 
-def asking(answers: dict[str, httpx.Response | type[Exception]]) -> AdminClient:
+def asking(answers: dict[str, httpx.Response | type[Exception]], **options: Any) -> AdminClient:
     """Members by their host's names. Without any that may still find a leader, nothing is waited for."""
 
     def answer(request: httpx.Request) -> httpx.Response:
@@ -106,7 +106,7 @@ def asking(answers: dict[str, httpx.Response | type[Exception]]) -> AdminClient:
 
     client = httpx.Client(transport=httpx.MockTransport(answer))
     return AdminClient(
-        [f"http://{name}" for name in answers], client, timeout_seconds=1e6, token_file=Path("/etc/token")
+        [f"http://{name}" for name in answers], client, timeout_seconds=1e6, token_file=Path("/etc/token"), **options
     )
 
 
@@ -148,10 +148,10 @@ def test_what_no_waiting_mends_is_said_at_once(
 def test_leader_that_may_still_come_is_waited_for(
     answers: dict[str, httpx.Response | type[Exception]],
     monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.setattr(admin_client, "SILENT_SECONDS", -1.0)
-    admin = asking(answers)
+    notes: list[str] = []
+    admin = asking(answers, on_waiting=notes.append)
 
     def pause(self: AdminClient) -> bool:
         answers["a"] = says("Participating", "leader")
@@ -159,7 +159,7 @@ def test_leader_that_may_still_come_is_waited_for(
 
     monkeypatch.setattr(AdminClient, "pause", pause)
     assert admin.leader()[0] == "http://a"
-    assert "waiting for a leader: " in capsys.readouterr().err
+    assert [note.startswith("waiting for a leader: ") for note in notes] == [True]
 
 
 def test_failure_after_a_change_does_not_say_that_nothing_was_changed() -> None:

@@ -13,7 +13,7 @@ from tests.property.test_recovery_steps import CLUSTER, Model, three
 from oarlock.admin.client import AdminClient
 from oarlock.cli.commands import cluster_recover
 from oarlock.errors import CallError
-from oarlock.wire.admin import FreezeRequest, RecoverRequest, UnfreezeRequest
+from oarlock.wire.admin_models import FreezeRequest, RecoverRequest, UnfreezeRequest
 from oarlock.wire.recovery_steps import AdminCall, AdminFailure
 
 BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": RecoverRequest}

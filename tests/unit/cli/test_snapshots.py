@@ -18,7 +18,6 @@ from typer.testing import CliRunner, Result
 
 from oarlock.cli import download_target
 from oarlock.cli.app import make
-from oarlock.cli.commands import snapshot
 from oarlock.cli.output import FAILED, USAGE
 
 STATE = b"state" * 100_000
@@ -48,7 +47,7 @@ class Members:
 def members(monkeypatch: pytest.MonkeyPatch) -> Members:
     made = Members()
     transport = httpx.MockTransport(made.answer)
-    monkeypatch.setattr(snapshot, "make_client", lambda *_: httpx.Client(transport=transport))
+    monkeypatch.setattr("oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=transport))
     return made
 
 

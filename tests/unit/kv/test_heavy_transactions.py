@@ -9,9 +9,9 @@ import pytest
 from tests.support.state_machine_driver import Driver, TickingClock
 
 from oarlock.kv import KvMachine, encode_delete, encode_put
+from oarlock.kv.apply_session import PART, PART_BYTES, KvSession
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target, Txn, encode, numbers_of
 from oarlock.kv.leases import LeaseTable, list_leases
-from oarlock.kv.session import PART, PART_BYTES, KvSession
 
 KEYS = 3 * PART + 1
 

@@ -11,16 +11,16 @@ import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 
 from oarlock.kv import KvMachine, encode_put
+from oarlock.kv.apply_session import KvSession
 from oarlock.kv.commands import RevokeLease, encode
 from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
-from oarlock.kv.session import KvSession
 from oarlock.machine import ApplyContext, Result, Status, Trees, auth
 from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.permissions import Permissions
 from oarlock.raft.roles import become_follower
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.leader_requests import PREVIEW_BYTES
+from oarlock.runtime.leader_state_requests import PREVIEW_BYTES
 
 HEAVY = encode_put(b"heavy", b"")
 

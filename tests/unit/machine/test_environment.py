@@ -24,10 +24,10 @@ from oarlock.machine import (
     StateOutOfSpace,
     Status,
     WrongState,
-    state,
+    applied_metadata,
 )
 from oarlock.machine import environment as environment_module
-from oarlock.machine.protocol import StateSummary
+from oarlock.machine.interface import StateSummary
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
 
 A = Member("a-0000000000000001", "http://a:2380", "http://a:2379")
@@ -122,7 +122,7 @@ def test_another_machines_state_is_refused(kv: Driver) -> None:
 def test_a_newer_format_is_refused(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 34: format versions are checked, not guessed."""
     kv.environment.close()
-    monkeypatch.setattr(state, "FORMAT", 2)
+    monkeypatch.setattr(applied_metadata, "FORMAT", 2)
     with pytest.raises(WrongState, match="format 1"):
         Environment.open(kv.path, KvMachine())
     monkeypatch.undo()
@@ -372,10 +372,12 @@ def test_state_hash_covers_all_that_is_replicated(tmp_path: Path) -> None:
 def test_state_hash_is_what_it_was_in_every_version() -> None:
     """Rules 26 and 34: during an upgrade members of two versions compare it. A field more in one of these structs
     changes it: whatever is to be covered anew counts only from a cluster version on that all members speak."""
-    position = state.StatePosition(7, 2, 1000, 1, 3, bytes(range(16)))
-    placed = state.placed_digest(PlacedConfiguration(5, 2, JOINT))
+    position = applied_metadata.StatePosition(7, 2, 1000, 1, 3, bytes(range(16)))
+    placed = applied_metadata.placed_digest(PlacedConfiguration(5, 2, JOINT))
     assert placed.hex() == "a72125597d88f5353eb8295af2f99dc1"
-    assert state.state_hash(position, placed, StateSummary(9, bytes(16))) == "eac0af2d18e57a764b52169c74f66b92"
+    assert (
+        applied_metadata.state_hash(position, placed, StateSummary(9, bytes(16))) == "eac0af2d18e57a764b52169c74f66b92"
+    )
 
 
 def test_state_hash_is_the_same_after_a_copy_and_after_maintenance(kv: Driver, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from tests.unit.runtime.test_snapshotter import rot
 from oarlock.kv import KvMachine
 from oarlock.runtime import node as node_module
 from oarlock.runtime.housekeeping import housekeep
-from oarlock.runtime.snapshots import snapshotter, write_back
+from oarlock.runtime.snapshots import paced_sync, snapshotter
 from oarlock.storage.files import RealFiles
 from oarlock.storage.wal import Wal
 
@@ -129,7 +129,7 @@ async def test_a_rebuilt_state_goes_to_the_disk_in_steps(tmp_path, monkeypatch):
     for state in (tmp_path / "state").iterdir():
         state.unlink()
     steps = []
-    monkeypatch.setattr(write_back, "STEP_BYTES", 1 << 20)
+    monkeypatch.setattr(paced_sync, "STEP_BYTES", 1 << 20)
     monkeypatch.setattr(RealFiles, "write_back", lambda _, handle, length, offset: steps.append((offset, length)))
     async with running_member(tmp_path, bootstrap=False) as member:
         await until(member.node, lambda: len(steps) == 2)

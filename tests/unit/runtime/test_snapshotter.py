@@ -18,7 +18,7 @@ from oarlock.api.http.errors import to_problem
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.host import Host
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.snapshots import snapshotter
 from oarlock.runtime.snapshots.snapshotter import MAX_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, due

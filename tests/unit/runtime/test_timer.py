@@ -105,6 +105,6 @@ def test_memory_keeps_a_tail_for_peers_slightly_behind() -> None:
 def test_every_role_of_the_core_has_a_name_on_the_wire() -> None:
     """`/admin/status` is served in every state; it used to fail while a member was a pre-candidate."""
     from oarlock.raft.state import Role
-    from oarlock.wire import admin
+    from oarlock.wire import admin_models
 
-    assert [admin.Role(str(role).replace("_", "-")) for role in Role] == list(admin.Role)
+    assert [admin_models.Role(str(role).replace("_", "-")) for role in Role] == list(admin_models.Role)

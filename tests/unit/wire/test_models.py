@@ -9,7 +9,7 @@ from pydantic import ValidationError
 
 from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.runtime.status import State as RuntimeState
-from oarlock.wire.admin import (
+from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,
     MemberModel,

@@ -18,8 +18,8 @@ from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.limits import Limits
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.service.waiting import Disconnected
-from oarlock.wire.admin import BackupResponse
+from oarlock.service.long_operations import Disconnected
+from oarlock.wire.admin_models import BackupResponse
 
 BACKUPS: Final = "/admin/backups/"
 _DIGEST = re.compile(r"[0-9a-f]{64}")

@@ -26,7 +26,7 @@ from oarlock.runtime.admin.restore import RestoreSource
 from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, audit
 from oarlock.tls import names_of
-from oarlock.wire.admin import (
+from oarlock.wire.admin_models import (
     BarrierResponse,
     BootstrapRequest,
     BootstrapResponse,
@@ -46,7 +46,7 @@ from oarlock.wire.admin import (
     TransferResponse,
     UnfreezeRequest,
 )
-from oarlock.wire.auth import AuthRequest, AuthResponse
+from oarlock.wire.auth_models import AuthRequest, AuthResponse
 
 Timeout = Annotated[float | None, Query(gt=0, le=600, description="Seconds to wait; 504 `unknown` beyond")]
 

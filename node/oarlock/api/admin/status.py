@@ -10,7 +10,7 @@ from oarlock.runtime.status import NodeStatus
 from oarlock.storage.quarantine import Quarantine
 from oarlock.tls import Credentials
 from oarlock.version import __version__
-from oarlock.wire.admin import (
+from oarlock.wire.admin_models import (
     CertificateModel,
     ConfigurationModel,
     FrozenResponse,
@@ -24,7 +24,7 @@ from oarlock.wire.admin import (
     StatusResponse,
     StorageModel,
 )
-from oarlock.wire.client import ClientStatusResponse, ClusterMember, ClusterResponse
+from oarlock.wire.client_models import ClientStatusResponse, ClusterMember, ClusterResponse
 from oarlock.wire.token import token_id
 
 

@@ -26,7 +26,7 @@ from oarlock.runtime.node import Node
 from oarlock.service.auth import ANONYMOUS, CLUSTER, Caller, audit
 from oarlock.service.consensus import check_version
 from oarlock.service.errors import error_for
-from oarlock.wire.auth import (
+from oarlock.wire.auth_models import (
     AuthRequest,
     AuthResponse,
     PermissionsModel,

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from oarlock.api.http.errors import ApiError, problem_body
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.tls import Mode
 
 HANDSHAKE: Final = 0x16  # the type of the first TLS record

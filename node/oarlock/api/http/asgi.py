@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, BodyRejected, Headers, problem_body, too_large
-from oarlock.service.waiting import Disconnected, WaitForDisconnect
+from oarlock.service.long_operations import Disconnected, WaitForDisconnect
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Message: TypeAlias = MutableMapping[str, Any]

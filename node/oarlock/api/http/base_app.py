@@ -37,7 +37,7 @@ from oarlock.runtime.node import Node
 from oarlock.service.auth import ANONYMOUS, Authenticator, check_still_valid, invalidation_error, is_invalidated
 from oarlock.service.consensus import Consensus
 from oarlock.service.errors import UNKNOWN_TOKEN
-from oarlock.service.waiting import Disconnected
+from oarlock.service.long_operations import Disconnected
 
 _POSITION_LINES: Final = b"oarlock-revision: %d\r\noarlock-term: %d\r\noarlock-leader: %s\r\noarlock-member: %s\r\n"
 

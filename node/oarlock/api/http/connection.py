@@ -30,7 +30,7 @@ from oarlock.api.http.http10 import unchunked
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
 from oarlock.api.http.response_writer import SCOPE_KEY, ResponseBatch, ResponseWriter, WriteResponse
-from oarlock.logs import log
+from oarlock.event_logging import log
 
 SWEEP_SECONDS = 1.0
 SETTLED_SECONDS = 1.0  # idle for less, a connection may have a request on its way to us

@@ -18,7 +18,7 @@ import msgspec
 
 from oarlock.api.http.json_values import text_or_base64
 from oarlock.error_codes import http_status
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.runtime.errors import RequestError
 from oarlock.service import errors as service
 from oarlock.service.deadlines import DeadlineExceeded

@@ -19,7 +19,7 @@ from oarlock.api.http.errors import CONTENT_TYPE, problem_body, to_problem
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
 from oarlock.api.http.response_writer import WriteResponse
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.types import Prepared
 

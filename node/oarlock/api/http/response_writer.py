@@ -20,7 +20,7 @@ from oarlock import system
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
-from oarlock.logs import log
+from oarlock.event_logging import log
 
 SCOPE_KEY = "oarlock.answer"
 STREAM_KEY = "oarlock.stream"

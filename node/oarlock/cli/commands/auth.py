@@ -17,7 +17,6 @@ from pydantic import TypeAdapter, ValidationError
 from oarlock.admin.client import AdminClient, after_change
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect, connect_admin
-from oarlock.cli.formats import json_text, table, words
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import (
     DEFAULT_ENDPOINTS,
@@ -30,8 +29,9 @@ from oarlock.cli.options import (
     TokenFileOption,
 )
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
+from oarlock.cli.safe_text import json_text, table, words
 from oarlock.client.diagnostics import call_error
-from oarlock.wire.auth import AuthResponse, TokenName, TokensResponse
+from oarlock.wire.auth_models import AuthResponse, TokenName, TokensResponse
 from oarlock.wire.token import generate_client_token
 
 auth = typer.Typer(help="Access rights: off until you enable them.", no_args_is_help=True)

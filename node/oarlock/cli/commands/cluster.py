@@ -15,7 +15,7 @@ from oarlock.cli.connections import connect_admin, split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note
-from oarlock.wire.admin import BootstrapResponse
+from oarlock.wire.admin_models import BootstrapResponse
 
 app = typer.Typer(help="Create a cluster, or recover one.", no_args_is_help=True)
 

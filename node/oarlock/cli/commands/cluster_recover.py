@@ -17,13 +17,13 @@ from pydantic import ValidationError
 from oarlock.admin.client import AdminClient, after_change
 from oarlock.admin.membership_edits import adding, member_of
 from oarlock.cli.connections import connect_admin
-from oarlock.cli.formats import table
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_note
+from oarlock.cli.safe_text import table
 from oarlock.client.diagnostics import connect_failed, foreign_server, no_response, problem_of
 from oarlock.errors import CallError
-from oarlock.wire.admin import MemberModel, RecoverResponse, State, StatusResponse
+from oarlock.wire.admin_models import MemberModel, RecoverResponse, State, StatusResponse
 from oarlock.wire.recovery_decision import RecoveryDecision, clusters_of, in_force, members_of
 from oarlock.wire.recovery_steps import (
     AdminCall,

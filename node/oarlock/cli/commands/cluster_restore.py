@@ -14,7 +14,7 @@ from oarlock.admin.client import AdminClient
 from oarlock.cli.backup_file import BackupFile
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
-from oarlock.wire.admin import BootstrapResponse, RestoreModel, State, StatusResponse
+from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
 def restore(

@@ -16,10 +16,10 @@ import typer
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.commands.kv import LIMITS, key_text
 from oarlock.cli.connections import connect
-from oarlock.cli.formats import json_field, number, text_field
 from oarlock.cli.inputs import read_body
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_result
+from oarlock.cli.safe_text import json_field, number, text_field
 from oarlock.client import Change, Error
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import UNKNOWN_SENTENCE

@@ -36,7 +36,7 @@ from oarlock.cli.process.token_reload import read_token
 from oarlock.errors import CallError
 from oarlock.stdio import printable
 from oarlock.tls import CA_VARIABLE, Mode, TlsFiles
-from oarlock.wire.admin import BootstrapResponse, State, StatusResponse
+from oarlock.wire.admin_models import BootstrapResponse, State, StatusResponse
 
 if TYPE_CHECKING:
     from oarlock.typed import Machine

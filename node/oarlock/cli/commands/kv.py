@@ -14,10 +14,10 @@ import typer
 
 from oarlock.api.http.limits import Limits
 from oarlock.cli.connections import connect
-from oarlock.cli.formats import json_text, number, text_field
 from oarlock.cli.inputs import argument_bytes, read_body, too_large
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_result, stdout_is_terminal
+from oarlock.cli.safe_text import json_text, number, text_field
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import key_path, query_of

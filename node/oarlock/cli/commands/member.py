@@ -13,12 +13,12 @@ from oarlock.admin.client import AdminClient, after_change
 from oarlock.admin.membership_edits import adding, check_id, member_of, moving, promoting, removing, swapping
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect_admin, single_endpoint
-from oarlock.cli.formats import json_text, table
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, TimeoutOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.redaction import without_credentials
+from oarlock.cli.safe_text import json_text, table
 from oarlock.errors import CallError
-from oarlock.wire.admin import (
+from oarlock.wire.admin_models import (
     NODE_ID,
     ConfigurationModel,
     MemberModel,

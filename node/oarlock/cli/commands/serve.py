@@ -27,13 +27,13 @@ from oarlock.cli.process.log_setup import LogFormat, LogLevel, configure
 from oarlock.cli.process.machine_loader import load_machine, watch_commands
 from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
 from oarlock.cli.process.token_reload import read_tokens, reload_tokens
-from oarlock.scopes import check_scope
+from oarlock.cluster_scope import check_scope
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
-from oarlock.wire.admin import NODE_ID
+from oarlock.wire.admin_models import NODE_ID
 
 if TYPE_CHECKING:
     from oarlock.api.http.limits import Limits
-    from oarlock.machine.protocol import StateMachine
+    from oarlock.machine.interface import StateMachine
     from oarlock.runtime.settings import NodeSettings
 
 NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,98}[a-z0-9])?")
@@ -336,9 +336,9 @@ async def _run(
 ) -> int:
     from oarlock.api.http.acceptor import TlsPolicy
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
-    from oarlock.logs import log
+    from oarlock.event_logging import log
     from oarlock.peers.client import PeerClient
-    from oarlock.runtime.host import Host
+    from oarlock.runtime.injected_dependencies import Host
     from oarlock.runtime.node import Node
     from oarlock.storage.errors import StorageError
     from oarlock.version import __version__

@@ -15,10 +15,10 @@ from oarlock.cli.backup_file import open_backup
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect
 from oarlock.cli.download_target import open_target
-from oarlock.cli.formats import table
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import CommandError, Output, print_note, print_result
+from oarlock.cli.safe_text import table
 from oarlock.client.command_client import TEMPORARY
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response
 from oarlock.errors import WrongEndpoint

@@ -32,7 +32,7 @@ class CertificateReloader:
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
-        from oarlock.logs import log
+        from oarlock.event_logging import log
 
         reported, warned = "", None
         while True:

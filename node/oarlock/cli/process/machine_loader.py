@@ -15,7 +15,7 @@ from oarlock.cli.output import USAGE, CommandError
 if TYPE_CHECKING:
     from types import ModuleType
 
-    from oarlock.machine.protocol import StateMachine
+    from oarlock.machine.interface import StateMachine
     from oarlock.typed import Machine as UserMachine
 
 

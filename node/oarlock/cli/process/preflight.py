@@ -22,7 +22,7 @@ WORKERS = min(32, (os.cpu_count() or 1) + 4)  # as many as asyncio would start b
 
 def share_files(wanted: int) -> ConnectionLimits:
     """How many connections each port may have of the `wanted` ones."""
-    from oarlock.logs import log
+    from oarlock.event_logging import log
 
     files = raise_limit(wanted)
     try:
@@ -42,8 +42,8 @@ def share_files(wanted: int) -> ConnectionLimits:
 
 def check_addresses() -> None:
     """Are there enough for the state?"""
-    from oarlock.logs import log
-    from oarlock.machine.address_space import MAX_BYTES, map_bytes
+    from oarlock.event_logging import log
+    from oarlock.machine.map_size import MAX_BYTES, map_bytes
 
     try:
         size = map_bytes()
@@ -55,7 +55,7 @@ def check_addresses() -> None:
 
 def check_directory(path: Path) -> None:
     """What lies in it only this user may read. But may others put something else in its place?"""
-    from oarlock.logs import log
+    from oarlock.event_logging import log
 
     try:
         found = path.stat()

@@ -57,7 +57,7 @@ def read_tokens(sent: Path, accepted: Sequence[Path]) -> tuple[str, ...]:
 
 async def reload_tokens(tokens: ClusterTokens, sent: Path, accepted: Sequence[Path]) -> None:
     """For ever."""
-    from oarlock.logs import log
+    from oarlock.event_logging import log
 
     said = ""
     while True:

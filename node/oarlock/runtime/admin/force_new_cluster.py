@@ -11,16 +11,16 @@ import asyncio
 import contextlib
 from typing import NamedTuple
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotRestore, StateOutOfSpace, WrongState
-from oarlock.machine.protocol import StateMachine
+from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
-from oarlock.runtime.host import Host
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.divergence import job_length
 from oarlock.runtime.settings import NodeSettings

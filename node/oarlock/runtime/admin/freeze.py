@@ -11,14 +11,14 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime import copy_detection
 from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
 from oarlock.runtime.errors import FROZEN, OUTDATED, AdminConflict, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup.crash_recovery import drop_states
-from oarlock.runtime.startup.frozen_log import LogSummary, read_log_summary
+from oarlock.runtime.startup.log_summary import LogSummary, read_log_summary
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.identity import FreezeRecord
 

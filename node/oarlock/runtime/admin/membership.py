@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.peers.client import HandshakeRejected, PeerDisconnected, PeerUnreachable
 from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, ConfigurationRefused, NotLeader, TransferRefused

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import Protocol
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime.errors import FROZEN, AdminConflict, Disabled, RequestError, disk_error, stopping
 from oarlock.runtime.node_state import NodeState

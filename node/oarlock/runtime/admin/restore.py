@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import NamedTuple
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
 from oarlock.machine.restore import RestoredState
 from oarlock.raft.types import Configuration, Member

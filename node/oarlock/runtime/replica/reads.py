@@ -25,7 +25,7 @@ RESERVED_QUESTIONS = 8192  # beyond the limit, so that reads that wait for the m
 
 class PendingLeaderRequest:
     """A question to the leader's memory, which waits for a read round like a read (rule 29). The driver answers those
-    of a turn together. It does not wait here for the machine: `leader_requests.py` decides whether it has to."""
+    of a turn together. It does not wait here for the machine: `leader_state_requests.py` decides whether it has to."""
 
     __slots__ = ("_refuse", "asked")
 

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.snapshots.write_back import BYTES_PER_SECOND
+from oarlock.runtime.snapshots.paced_sync import BYTES_PER_SECOND
 from oarlock.storage.compressed import STEP_BYTES
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.snapshots import SnapshotStore

@@ -14,18 +14,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, Protocol, TypeVar, TypeVarTuple, Unpack
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import EnvironmentClosed, out_of_space
 from oarlock.raft.core import Core
 from oarlock.raft.types import Configuration, NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, next_step
 from oarlock.runtime.errors import RequestError, overloaded, starting_a_thread, stopping
-from oarlock.runtime.host import Host
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.compressor import SINCE_VERSION, Compressor
-from oarlock.runtime.snapshots.write_back import BYTES_PER_SECOND, write_back
+from oarlock.runtime.snapshots.paced_sync import BYTES_PER_SECOND, write_back
 from oarlock.runtime.startup.crash_recovery import copy_snapshot
 from oarlock.storage.snapshots import SETTLING_BYTES, IncrementalSync, SnapshotStore
 from oarlock.storage.wal import Wal

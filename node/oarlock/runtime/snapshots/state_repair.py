@@ -13,13 +13,13 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Protocol
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.peers.messages import TakeState
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import EntryKind, NodeId, SnapshotMeta
-from oarlock.runtime.host import Host
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 

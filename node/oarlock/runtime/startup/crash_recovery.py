@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from oarlock import system
-from oarlock.logs import log
-from oarlock.machine.address_space import map_bytes
+from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace, out_of_space
-from oarlock.machine.protocol import StateMachine
+from oarlock.machine.interface import StateMachine
+from oarlock.machine.map_size import map_bytes
 from oarlock.raft.types import NOBODY, Entry, HardState, SnapshotMeta
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors

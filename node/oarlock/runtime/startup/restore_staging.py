@@ -12,7 +12,7 @@ snapshot. There is no other way into the new cluster than a start: so one after 
 
 from __future__ import annotations
 
-from oarlock.machine.protocol import StateMachine
+from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import RestoredState, restore
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.storage.directory import DataDirectory

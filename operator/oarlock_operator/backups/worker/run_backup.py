@@ -18,7 +18,7 @@ from datetime import datetime
 
 import structlog
 
-from oarlock.wire.admin import Role, State, StatusResponse
+from oarlock.wire.admin_models import Role, State, StatusResponse
 
 from ...admin_client import MemberClient, MemberError
 from ...state.observed import Endpoint

@@ -13,7 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from oarlock.wire.admin import BootstrapResponse
+from oarlock.wire.admin_models import BootstrapResponse
 
 from ... import names
 from ...admin_client import MemberClient, url_of

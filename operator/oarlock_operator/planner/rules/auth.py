@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.wire.auth import TokenModel
+from oarlock.wire.auth_models import TokenModel
 
 from ... import names
 from ...diagnosis.diagnose import ClusterHealth, Diagnosis, answers

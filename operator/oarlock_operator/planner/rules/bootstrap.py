@@ -13,7 +13,7 @@ over with proof alone, since a disk that was wiped or reset calls itself empty t
 
 from __future__ import annotations
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 
 from ... import names
 from ...api.status import BootstrapStatus

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 
 from ... import names
 from ...api.status import BootstrapStatus, RecoveryStatus

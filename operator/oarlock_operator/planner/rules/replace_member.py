@@ -6,13 +6,13 @@ spare) and there are never two identities at one address. One at a time, and onl
 
 from __future__ import annotations
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 
 from ...diagnosis.diagnose import Diagnosis, answers, everybody, transfer_target
 from ...diagnosis.storage_class import outlived
 from ...state.observed import ObservedState, quorum, voters_of
 from ..actions import Configure, Decision, Reset, Transfer, Wait
-from .volumes import obstacle
+from .volume_replacement import obstacle
 
 
 def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:

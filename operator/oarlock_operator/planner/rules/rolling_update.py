@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Literal
 
-from oarlock.wire.admin import State
+from oarlock.wire.admin_models import State
 
 from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus

@@ -6,7 +6,7 @@ Names that are not ours (`<cluster>-<ordinal>`) are never removed.
 
 from __future__ import annotations
 
-from oarlock.wire.admin import StatusResponse
+from oarlock.wire.admin_models import StatusResponse
 
 from ...diagnosis.diagnose import Diagnosis, everybody
 from ...state.observed import ObservedState, voters_of

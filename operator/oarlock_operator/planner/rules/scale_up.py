@@ -7,7 +7,7 @@ While some pods are not there yet, only so many are added as make the number of 
 
 from __future__ import annotations
 
-from oarlock.wire.admin import MemberModel, State
+from oarlock.wire.admin_models import MemberModel, State
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis, everybody
@@ -18,7 +18,7 @@ from ...diagnosis.tls_migration import schemes
 from ...state.observed import MemberObservation, ObservedState
 from ..actions import Configure, Decision, Wait
 from .bootstrap import note_needed, untouched
-from .volumes import obstacle
+from .volume_replacement import obstacle
 
 
 def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:

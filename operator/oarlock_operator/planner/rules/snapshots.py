@@ -6,7 +6,7 @@ entries, or because a person asked.
 
 from __future__ import annotations
 
-from oarlock.wire.admin import Role, StatusResponse
+from oarlock.wire.admin_models import Role, StatusResponse
 
 from ...api.status import LastSnapshot
 from ...diagnosis.diagnose import Diagnosis, answers

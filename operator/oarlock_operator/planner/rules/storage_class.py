@@ -11,7 +11,7 @@ from ...diagnosis.storage_class import outlived, progress
 from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
 from .rolling_update import unsettled
-from .volumes import obstacle
+from .volume_replacement import obstacle
 
 
 def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:

@@ -6,7 +6,7 @@ URLs change only between two rolling updates: what a template is rolled back to 
 
 from __future__ import annotations
 
-from oarlock.wire.admin import MemberModel
+from oarlock.wire.admin_models import MemberModel
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis

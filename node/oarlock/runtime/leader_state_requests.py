@@ -16,16 +16,16 @@ from typing import Final, Protocol
 
 import msgspec
 
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, decode_batch
 from oarlock.machine.environment import Environment
-from oarlock.machine.protocol import LeaderState, Trees
+from oarlock.machine.interface import LeaderState, Trees
 from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.errors import RequestError, leader_changed
-from oarlock.runtime.host import Host
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.types import ResultWaiter
 

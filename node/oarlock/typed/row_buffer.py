@@ -15,7 +15,7 @@ from typing import Any
 
 import lmdb
 
-from oarlock.machine.protocol import Tree, Trees
+from oarlock.machine.interface import Tree, Trees
 from oarlock.typed.value_codec import Codec
 
 DIGEST_BYTES = 16

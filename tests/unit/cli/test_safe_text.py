@@ -12,9 +12,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from oarlock.cli.connections import split_endpoints
-from oarlock.cli.formats import json_text, number, table, text_field, words
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.redaction import redacted, redacted_usage
+from oarlock.cli.safe_text import json_text, number, table, text_field, words
 from oarlock.wire.token import generate_client_token
 
 ESCAPE = re.compile(r"\\(?:[\\ntr]|x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8})")

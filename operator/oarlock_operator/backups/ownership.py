@@ -19,7 +19,7 @@ from pydantic import ValidationError
 from .. import names
 from .job_manifest import inherited
 from .job_protocol import BackupManifest
-from .observed import Backup, BackupRecord, ObservedBackups, job_of, moment
+from .observed_state import Backup, BackupRecord, ObservedBackups, job_of, moment
 
 SAME_RESTORE = timedelta(hours=1)
 """A RaftBackup that is created within this time after its cluster may be part of the same restore."""

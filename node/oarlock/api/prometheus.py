@@ -22,7 +22,7 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.status import NodeStatus
 from oarlock.typed import TypedMachine
 from oarlock.version import __version__
-from oarlock.wire.admin import Role, State
+from oarlock.wire.admin_models import Role, State
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST.encode()
 

@@ -13,13 +13,13 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.machine.errors import NewerState, OtherMachine, WrongState
-from oarlock.machine.protocol import StateSummary
+from oarlock.machine.interface import StateSummary
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
 if TYPE_CHECKING:
     import lmdb
 
-    from oarlock.machine.protocol import Tree
+    from oarlock.machine.interface import Tree
 
 FORMAT = 1
 

@@ -11,7 +11,7 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from oarlock.scopes import may_follow
+from oarlock.cluster_scope import may_follow
 
 
 class State(StrEnum):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from oarlock.kv import query
-from oarlock.kv.base_session import BaseSession, Work
+from oarlock.kv.apply_session_v1 import BaseSession, Work
 from oarlock.kv.commands import (
     CheckpointLeases,
     Compare,

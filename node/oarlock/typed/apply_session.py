@@ -15,17 +15,17 @@ from typing import Any, Protocol
 import msgspec
 
 from oarlock.errors import Rejected
-from oarlock.logs import log
+from oarlock.event_logging import log
 from oarlock.machine.command import Result, Status
-from oarlock.machine.protocol import ApplyContext, Trees
+from oarlock.machine.interface import ApplyContext, Trees
 from oarlock.typed import metadata
-from oarlock.typed.context import Context
+from oarlock.typed.command_context import Context
 from oarlock.typed.definition import Call, Machine
-from oarlock.typed.entries import CommandEntry, CommandFailure, decode_command_entry, decode_version_entry, encode
+from oarlock.typed.log_entries import CommandEntry, CommandFailure, decode_command_entry, decode_version_entry, encode
 from oarlock.typed.metadata import TypedMetadata
 from oarlock.typed.migration import migrated
 from oarlock.typed.recursion_limit import with_equal_frames
-from oarlock.typed.rows import DIGEST_BYTES, Changes, Rows, add_digests
+from oarlock.typed.row_buffer import DIGEST_BYTES, Changes, Rows, add_digests
 from oarlock.typed.schema import parameters
 from oarlock.typed.value_codec import pack
 

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from oarlock.cluster_scope import check_scope, may_follow, scope_of, scopes_differ
 from oarlock.peers.client import HandshakeRejected, removed_by, stale_by
 from oarlock.peers.duplicates import MAX_TRACKED, Duplicates
 from oarlock.peers.handshake import Handshake, HandshakeKind, LocalIdentity, Process, make_handshake
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.startup.origin import foreign_origin, without_original_urls
-from oarlock.scopes import check_scope, may_follow, scope_of, scopes_differ
+from oarlock.runtime.startup.data_origin import foreign_origin, without_original_urls
 from oarlock.storage.identity import Identity, encode_identity
 from oarlock_operator import names
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pydantic import BaseModel, ConfigDict
 
-from oarlock.wire.admin import Role, State
+from oarlock.wire.admin_models import Role, State
 
 
 class _Answer(BaseModel):
