@@ -34,11 +34,14 @@ TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
 
 
 class CommandClient(Client):
-    _ordered: list[str] | None = None
+    def __init__(self, *urls: str, token: str | None = None) -> None:
+        super().__init__(*urls, token=token)
+        self._urls = list(urls)  # A user repeats the URL of a load balancer to get retries.
+        self._ordered: list[str] | None = None
 
     @property
     def has_several_endpoints(self) -> bool:
-        return len(self._calls.urls) > 1
+        return len(self._urls) > 1
 
     # -- calls that programs make through leases and transactions ---------------------------------------------------
 
@@ -92,7 +95,7 @@ class CommandClient(Client):
         """Returns the URLs in their order, except that those which failed the first probe or timed out come last."""
         if self._ordered is None:
             with self.connection() as http:
-                self._ordered = _responsive_first(self._calls.urls, http)
+                self._ordered = _responsive_first(self._urls, http)
         return list(self._ordered)
 
     def _request(

@@ -123,16 +123,7 @@ class Transactions:
         self, context: RequestContext, steps: Sequence[TxnStep]
     ) -> list[PutResult | DeleteResult | RequestError | DeadlineExceeded]:
         """Proposes plain puts and deletes together. Each succeeds or fails independently of the others."""
-        _check_permissions(TxnRequest((), tuple(steps), ()), context.caller)
-        writes: list[PutKey | DeleteKeys] = []
-        for position, step in enumerate(steps):
-            if not (
-                (isinstance(step, PutKey) and not step.lease) or (isinstance(step, DeleteKeys) and not step.prefix)
-            ):
-                raise invalid_argument(
-                    f"operations[{position}]: a batch takes put and delete; the rest goes into a txn"
-                )
-            writes.append(step)
+        writes = check_batch(context.caller, steps)
         return await asyncio.gather(*(self._write(context, position, one) for position, one in enumerate(writes)))
 
     async def _write(
@@ -178,6 +169,16 @@ class _ResultDecoder(Generic[Item]):
             return DeleteResult(deleted, self._revision)
         self.reads.append(ReadResult(step, self.changes))
         return self.reads[-1]
+
+
+def check_batch(caller: Caller, steps: Sequence[TxnStep]) -> list[PutKey | DeleteKeys]:
+    _check_permissions(TxnRequest((), tuple(steps), ()), caller)
+    writes: list[PutKey | DeleteKeys] = []
+    for position, step in enumerate(steps):
+        if not ((isinstance(step, PutKey) and not step.lease) or (isinstance(step, DeleteKeys) and not step.prefix)):
+            raise invalid_argument(f"operations[{position}]: a batch takes put and delete; the rest goes into a txn")
+        writes.append(step)
+    return writes
 
 
 def to_command(request: TxnRequest) -> Txn:

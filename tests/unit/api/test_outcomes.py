@@ -149,3 +149,12 @@ async def test_the_error_for_a_long_name_states_the_limit(member: RunningMember,
     too_long = await member.client.post(f"/v1/{resource}/{'n' * 1520}", json={"ttl_seconds": 60})
     assert (longest.status_code, too_long.status_code) == (201, 400)
     assert "the limit is 1519" in too_long.json()["detail"]
+
+
+async def test_a_half_closed_long_poll_that_need_not_wait_gets_its_response(member: RunningMember, port: Port) -> None:
+    await member.client.put("/v1/kv/k", content=b"v")
+    connection = Connection(port)
+    connection.send(b"GET /v1/kv/k?wait_revision=0 HTTP/1.1\r\nhost: x\r\n\r\n")
+    await asyncio.sleep(0)  # The request now waits for its read barrier.
+    (response,) = await connection.finish()
+    assert (response.status, response.body) == (200, b"v")

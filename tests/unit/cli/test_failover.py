@@ -74,3 +74,8 @@ def test_rejected_retry_does_not_prove_that_nothing_was_changed(status: int, cod
     with pytest.raises(CallError) as error:
         Members(lambda request: responses[request.url.host]).endpoints.write("PUT", "/v1/kv/a", headers=KEYED)
     assert exit_code(error.value) == UNKNOWN
+
+
+def test_a_repeated_endpoint_counts_as_several() -> None:
+    """Writes then get an idempotency key, and are retried through the same load balancer."""
+    assert mocked(["http://a", "http://a"], lambda _: done()).has_several_endpoints

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Coroutine, Mapping
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
 
-from oarlock.api.http.asgi import Receive, Scope, Send, disconnect_of
+from oarlock.api.http.asgi import Receive, Scope, Send, until_disconnected
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.connection import UNTIL_CLOSED
 from oarlock.api.http.errors import ApiError, bad_request
@@ -99,14 +99,13 @@ class KeyRoutes:
             raise bad_request("wait_seconds goes with wait_revision: the revision that you know")
         self._redirect(scope, parameters)
         if seen is not None:
-            scope[UNTIL_CLOSED] = True
             if not await self._keys.wait_for_change(
                 context,
                 key,
                 seen_revision=seen,
                 seconds=WAIT_SECONDS if seconds is None else seconds,
                 freshness=freshness,
-                disconnect=disconnect_of(receive),
+                disconnect=partial(_until_closed, scope, receive),
             ):
                 return 304, NO_STORE_LINE, b"", self._node.revision
             freshness = STALE  # The wait has made the state fresh enough.
@@ -170,3 +169,9 @@ class KeyRoutes:
         target = node.leader_client_url.encode() + scope["raw_path"] + b"?" + scope["query_string"]
         why = "the leader serves this request; follow the Location header"
         raise ApiError("redirect", why, retryable=True, headers=[(b"location", target)])
+
+
+def _until_closed(scope: Scope, receive: Receive) -> Coroutine[Any, Any, None]:
+    """A half-closed connection counts as a disconnect only once the poll really waits."""
+    scope[UNTIL_CLOSED] = True
+    return until_disconnected(receive)

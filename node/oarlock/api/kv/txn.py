@@ -19,7 +19,7 @@ from oarlock.api.kv.responses import item_json, json_response, put_response
 from oarlock.api.kv.txn_parser import Body, If, Then, parse
 from oarlock.kv import KeyValue
 from oarlock.service.store import Store
-from oarlock.service.transactions import GetKey, ReadResult, TxnResult
+from oarlock.service.transactions import GetKey, ReadResult, TxnResult, check_batch
 from oarlock.service.types import DeleteResult, PutResult
 
 MAX_BATCH_OPERATIONS: Final = 1000
@@ -56,6 +56,7 @@ class TxnRoutes:
         try:
             context.fence = fence_of(headers)
         except ApiError as error:  # The fence belongs to each operation, so each of them reports it.
+            check_batch(context.caller, steps)
             results = [error.with_traceback(None)] * len(steps)
         else:
             results = await self._transactions.batch(context, steps)

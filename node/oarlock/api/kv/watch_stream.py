@@ -27,10 +27,10 @@ PIECE_BYTES: Final = 32 << 10
 
 
 class EventStream:
-    """A response that consists of messages. `headers` is called when the stream starts."""
+    """A response that consists of messages. `on_start` returns the headers when the stream starts."""
 
-    def __init__(self, stream: ResponseStream, headers: Callable[[], Headers], *, ndjson: bool) -> None:
-        self._stream, self._headers, self.ndjson = stream, headers, ndjson
+    def __init__(self, stream: ResponseStream, on_start: Callable[[], Headers], *, ndjson: bool) -> None:
+        self._stream, self._on_start, self.ndjson = stream, on_start, ndjson
         self._within_message = False
 
     @property
@@ -41,7 +41,7 @@ class EventStream:
         self._stream.on_drained = callback
 
     def start(self) -> None:
-        self._stream.begin(self._headers())
+        self._stream.begin(self._on_start())
 
     def write_message(self, kind: bytes, data: bytes, event_id: int | None) -> None:
         if self.ndjson:
@@ -146,14 +146,14 @@ def open_stream(kind: type[S], app: RawApp, scope: Scope, headers: RequestHeader
     """Creates the stream for a request. Nothing is written until it is started."""
     ndjson, heartbeat = NDJSON in headers.get(b"accept", b""), heartbeat_of(headers)
 
-    def response_headers() -> Headers:
+    def on_start() -> Headers:
+        scope[UNTIL_CLOSED] = True  # Until now, a half-closed connection was still owed a response.
         content_type = b"content-type", NDJSON if ndjson else b"text/event-stream"
         confirmed = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
         return [*app.common_with_cluster(headers), content_type, NO_STORE, UNBUFFERED, *confirmed]
 
     make_stream = scope.pop(STREAM_KEY, None)
-    scope[UNTIL_CLOSED] = True
-    return kind(make_stream() if make_stream is not None else _NoStream(), response_headers, ndjson=ndjson)
+    return kind(make_stream() if make_stream is not None else _NoStream(), on_start, ndjson=ndjson)
 
 
 class _NoStream:
