@@ -166,7 +166,7 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
     if not ask:
         return
     if not stdin_is_terminal():
-        raise CommandError("nobody can be asked here: add --yes to go on", USAGE)
+        raise CommandError("stdin is not a terminal, so this cannot be confirmed: add --yes", USAGE)
     if not typer.confirm(question, err=True):
         raise CommandError("nothing was recovered", reason="declined")
 

@@ -77,7 +77,7 @@ SCHEDULED_ANNOTATION = f"{GROUP}/scheduled-at"
 EXPIRED_ANNOTATION = f"{GROUP}/expired"
 """On a RaftBackup, "true": what is stored is deleted with it, whatever its deletion policy."""
 RECORD_ANNOTATION = f"{GROUP}/stored"
-"""On a RaftBackup: where its backup is stored, and who owns it (`backups.view.Record`, as JSON)."""
+"""On a RaftBackup: where its backup is stored, and who owns it (`backups.observed_state.BackupRecord`, as JSON)."""
 JOB_ANNOTATION = f"{GROUP}/job-settings"
 """On a RaftBackup: the Job settings that it inherits, which a deletion needs after the cluster is gone. On a Job: the
 hash of the settings that it was created with."""

@@ -156,7 +156,7 @@ class AdminClient:
         """Raises WrongEndpoint for a refused token, and for what is no peer port."""
         if response.status_code == 401 and problem_of(response)["code"] == "unauthorized":
             where = f" in {self.token_file}" if self.token_file is not None else ""
-            text = f"{url} refuses the token{where}: it takes the one that its member was started with"
+            text = f"{url} refuses the token{where}: give the cluster token with which that member was started"
             raise WrongEndpoint(text, reason="unauthorized")
         check_port(url, response, admin=True, write=write)
 

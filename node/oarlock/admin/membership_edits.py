@@ -14,8 +14,12 @@ Edit = Callable[[ConfigurationModel], tuple[list[MemberModel], list[MemberModel]
 def member_of(status: StatusResponse, *, promote: bool) -> MemberModel:
     """What to write into a configuration for the member that answered `status`. Raises CallError for a copy."""
     if status.copied_from is not None:
-        why = f"{status.node_id} at {status.peer_url} cannot join a cluster, because its data is a copy from"
-        raise CallError(f"{why} {status.copied_from}: detach it, or start it with an empty directory", reason="copied")
+        raise CallError(
+            f"{status.node_id} at {status.peer_url} cannot join a cluster, because its data is a copy from"
+            f" {status.copied_from}. If it is the original, restart it with its previous --scope. Otherwise, detach it"
+            " with `oarlock cluster recover`, or start it with an empty directory",
+            reason="copied",
+        )
     return MemberModel(id=status.node_id, peer_url=status.peer_url, client_url=status.client_url, promote=promote)
 
 

@@ -102,7 +102,9 @@ def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
         try:
             descriptor, partial = tempfile.mkstemp(prefix="oarlock-", suffix=".part", dir=path.parent)  # ours alone
         except OSError as e:
-            raise CommandError(f"{path.parent} takes no new file: {e.strerror}", reason="file_error") from None
+            raise CommandError(
+                f"a file cannot be created in {path.parent}: {e.strerror}", reason="file_error"
+            ) from None
         try:
             with open(descriptor, "wb") as out:
                 yield out

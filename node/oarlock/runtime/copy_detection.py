@@ -18,8 +18,8 @@ from oarlock.runtime.startup.data_origin import foreign_origin, previous_url, wi
 from oarlock.runtime.startup.log_summary import LogSummary, peek_log_summary
 
 DETACH = (
-    "To turn the copy into an independent cluster, run `kubectl raft detach`, or without Kubernetes `oarlock cluster"
-    " recover` with the peer URLs of the copy"
+    "To turn the copy into an independent cluster, run `kubectl raft detach`, or without Kubernetes give it its own"
+    " scope and cluster token, and run `oarlock cluster recover` with the peer URLs of the copy"
 )
 
 

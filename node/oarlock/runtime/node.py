@@ -466,7 +466,8 @@ class Node(NodeState):
             one_of_them_at=handshake.peer_url,
             ip=handshake.ip,
             scope=handshake.scope or scope_of(handshake.peer_url) or None,
-            remedy="the process at this address was rejected: stop it, or detach it if it is a copy that you need",
+            remedy="a process that advertises this URL was rejected. A copy may advertise its original's URL, so check"
+            " which process runs on the copy, and stop or detach that one",
         )
 
     # -- inside -----------------------------------------------------------------------------------------------------

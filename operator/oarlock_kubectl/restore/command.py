@@ -297,7 +297,7 @@ def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bo
     if not ask:
         return
     if not stdin_is_terminal():
-        raise CommandError("nobody can be asked here: add --yes to delete that", USAGE)
+        raise CommandError("stdin is not a terminal, so the deletion cannot be confirmed: add --yes", USAGE)
     if not typer.confirm("Delete that, and restore the backup in its place? This cannot be undone", err=True):
         raise CommandError("nothing was deleted or restored", reason="declined")
 

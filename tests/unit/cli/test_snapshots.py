@@ -194,11 +194,11 @@ def test_stdout_holds_the_snapshot_alone(
     ("name", "code", "sentence"),
     [
         ("", FAILED, "is a directory"),
-        ("absent/backup", FAILED, "absent takes no new file: No such file or directory"),
+        ("absent/backup", FAILED, "absent: No such file or directory"),
         ("file/backup", FAILED, "Not a directory"),
         ("absent/", USAGE, "names no file"),
         ("loop", FAILED, "Too many levels of symbolic links"),
-        ("/proc/self/backup", FAILED, "takes no new file"),
+        ("/proc/self/backup", FAILED, "a file cannot be created in"),
     ],
 )
 def test_target_that_takes_no_file_is_refused_before_anybody_is_asked(

@@ -1,6 +1,7 @@
-"""The contract between a member and its operator (`wire.admin`), but for `GET /admin/status` and backups (`peer_port`).
+"""The contract between a member and its operator (`wire.admin_models`), but for `GET /admin/status` and backups
+(`peer_port`).
 
-This module translates between `wire.admin` and the node; it decides nothing. Membership is decided in the log.
+This module translates between `wire.admin_models` and the node; it decides nothing. Membership is decided in the log.
 """
 
 from __future__ import annotations

@@ -94,10 +94,12 @@ def recover_cluster(
     if successor is None:
         leader = drive(admin, confirmed_leader(found))
         if leader is None:
+            for note in _notes(found, gone):
+                print_note(note)
             if missing := _missing_in(found, lost, gone):
                 raise CommandError(missing, reason="not_fenced")
             if not yes and not stdin_is_terminal():
-                raise CommandError("nobody can be asked here before the cluster is recovered: add --yes", USAGE)
+                raise CommandError("stdin is not a terminal, so the recovery cannot be confirmed: add --yes", USAGE)
             done = _recover(admin, lost, gone, start_over=start_over, ask=not yes)
             successor, quarantine = done.cluster_id, done.quarantine
         elif any(isinstance(one, StatusResponse) and one.recovered_from for one in found.values()):
@@ -137,7 +139,7 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     except httpx.HTTPError as e:
         raise no_response(call.url, e, write=changes) from None
     problem = problem_of(response) if response.status_code >= 400 else {}
-    if problem.get("code") == "no_such_route":
+    if changes and problem.get("code") == "no_such_route":  # Every version has the status, so there it is a wrong URL.
         return AdminFailure("too_old", "its version cannot be frozen: stop it for good, and name it with --gone")
     admin.check(call.url, response, write=changes)
     if problem:
@@ -152,15 +154,17 @@ def _clusters(found: Found) -> tuple[str, str | None]:
     """(the cluster that it is about, and the one that it was recovered as, if it was). Raises CommandError."""
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     if mixed := _copy_and_original(statuses):
-        why = (
-            f"{mixed[0]} is a copy and {mixed[1]} is not: give --peer only the addresses of the copy or of the original"
-        )
+        copy, other = mixed
+        why = f"{copy} is a copy and {other} is not: give --peer only the addresses of the copy or of the original"
+        if statuses[other].copied_from is not None:
+            why = f"the copies {copy} and {other} have different scopes: restart them with the same new --scope"
         raise CommandError(why, USAGE)
     lost, successors = clusters_of(list(statuses.values()))
     if len(lost) > 1:
         raise CommandError(f"these members are of several clusters, {' and '.join(sorted(lost))}: name one's", USAGE)
     if not lost:
-        refused = [one.why for one in found.values() if isinstance(one, AdminFailure)]
+        failures = {url: one.why for url, one in found.items() if isinstance(one, AdminFailure)}
+        refused = [why if url in why else f"{url}: {why}" for url, why in failures.items()]
         raise CommandError("; ".join(refused) or "these members are Idle, and hold nothing of a cluster")
     return lost[0], successors.get(lost[0])
 
@@ -254,6 +258,20 @@ def _obstacle(everybody: StepResults, judgement: RecoveryDecision) -> str:
     return "no member's data can be read: restore a backup"
 
 
+def _notes(found: Found, gone: Collection[str]) -> list[str]:
+    """Returns what the user should know before confirming."""
+    statuses = [one for one in found.values() if isinstance(one, StatusResponse)]
+    known = {m.id for one in statuses if one.configuration is not None for m in members_of(one.configuration)}
+    notes = [f"warning: --gone {one} matches no member; give one full node ID" for one in gone if one not in known]
+    if copy := next((one for one in statuses if one.copied_from is not None), None):
+        scope = f"the scope {copy.scope}" if copy.scope else "no scope"
+        notes.append(
+            f"this detaches a copy from {copy.copied_from}. It has {scope}, and cannot change that afterwards: make"
+            " sure that its scope and its cluster token differ from the original's"
+        )
+    return notes
+
+
 def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
     """What is in the way for certain, before anybody is frozen."""
     here = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
@@ -266,8 +284,8 @@ def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
 
 def _missing(member: MemberModel, why: str | None) -> str:
     return (
-        f"{member.id} is missing ({why or 'it does not answer'}): start it, or if its data is lost for good, add"
-        f" --gone {member.id}"
+        f"{member.id} is missing ({why or 'it does not respond'}): add its URL to --peer, start it, or if its data is"
+        f" lost for good, add --gone {member.id}"
     )
 
 

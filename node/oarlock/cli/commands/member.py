@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated
 
@@ -100,6 +102,23 @@ def status(
         else:
             for remark in _remarks(answer):
                 print_note(f"{url}: {remark}")
+    for warning in _disagreements([one for one in answers.values() if isinstance(one, StatusResponse)]):
+        print_note(f"warning: {warning}")
+
+
+def _disagreements(statuses: Sequence[StatusResponse]) -> list[str]:
+    members = [one for one in statuses if one.cluster_id is not None and one.copied_from is None]
+    warnings = []
+    if len(clusters := sorted({str(one.cluster_id) for one in members})) > 1:
+        warnings.append(f"these members belong to different clusters: {', '.join(clusters)}")
+    elif scope := next((one.scope for one in members if one.scope), None):
+        warnings += [_missing_scope(one.node_id, scope) for one in members if not one.scope]
+    repeated = [node_id for node_id, count in Counter(one.node_id for one in members).items() if count > 1]
+    return warnings + [f"two processes run as {node_id}: stop the one that runs on a copy" for node_id in repeated]
+
+
+def _missing_scope(node_id: str, scope: str) -> str:
+    return f"{node_id} has no scope, so a copy of its data could take its place: restart it with --scope {scope}"
 
 
 def _remarks(status: StatusResponse) -> list[str]:
@@ -108,8 +127,8 @@ def _remarks(status: StatusResponse) -> list[str]:
         remarks.append(f"its data directory is a copy from {status.copied_from}")
     if status.duplicates:
         remarks.append(
-            f"it recently rejected a duplicate of {', '.join(status.duplicates)}: find the address in its log event"
-            " member_duplicated, and stop that process"
+            f"it recently rejected a duplicate of {', '.join(status.duplicates)}: find out which of the two processes"
+            " runs on a copy, and stop it. The log event member_duplicated has the URL that it advertises"
         )
     return remarks
 
@@ -139,12 +158,14 @@ def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
         with ThreadPoolExecutor(len(new)) as threads:
             answers |= zip(new, threads.map(ask, new), strict=True)
         urls = [url for one in answers.values() if isinstance(one, StatusResponse) for _, url in one.peer_urls()]
-    seen: set[tuple[str, str]] = set()
-    for url, said in reversed(list(answers.items())):  # a member that was asked at two addresses is shown once
+    # A member that was asked at two addresses is shown once. A duplicate process may advertise the same URL, but the
+    # cluster has rejected it, so its state differs.
+    seen: set[tuple[str, str, State]] = set()
+    for url, said in reversed(list(answers.items())):
         if isinstance(said, StatusResponse):
-            if (said.node_id, said.peer_url) in seen:
+            if (process := (said.node_id, said.peer_url, said.state)) in seen:
                 del answers[url]
-            seen.add((said.node_id, said.peer_url))
+            seen.add(process)
     return answers
 
 
@@ -187,10 +208,11 @@ def _newcomer(admin: AdminClient, url: str) -> StatusResponse:
         raise CommandError(f"{status.node_id} is Frozen: {status.reason}")
     if status.state is State.OUTDATED:
         raise CommandError(f"{status.node_id} is Outdated: its data is sound. {status.reason}")
-    if status.cluster_id is not None:
-        _, leading = admin.leader()
-        if leading.cluster_id != status.cluster_id:
-            raise CommandError(f"{status.node_id} belongs to another cluster, {status.cluster_id}")
+    _, leading = admin.leader()
+    if status.cluster_id not in (None, leading.cluster_id):
+        raise CommandError(f"{status.node_id} belongs to another cluster, {status.cluster_id}")
+    if leading.scope and not status.scope:  # This is not an error, because earlier releases have no scopes.
+        print_note(f"warning: {_missing_scope(status.node_id, leading.scope)}")
     for problem in status.certificate.problems if status.certificate is not None else ():
         print_note(f"warning: {status.node_id} may be unable to join: {problem}")
     return status
