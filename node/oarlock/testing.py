@@ -28,7 +28,7 @@ from oarlock.machine.command import Batch, Command, Result, encode_batch
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import Machine, TypedMachine
-from oarlock.typed.calls import call_of, payload_of, value_of
+from oarlock.typed.call_encoding import call_of, payload_of, value_of
 
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")

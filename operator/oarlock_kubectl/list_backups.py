@@ -16,7 +16,7 @@ from oarlock_kubectl import store_options
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect
 from oarlock_kubectl.restore.latest_backup import is_of, origin
-from oarlock_operator.backups.catalog import CatalogEntry
+from oarlock_operator.backups.listing_format import CatalogEntry
 
 HEADINGS = ("TAKEN", "CLUSTER", "CLUSTER ID", "REVISION", "SIZE", "STATE", "LOCATION")
 

@@ -17,9 +17,9 @@ from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock_kubectl.kubectl import Kubectl, Manifest, kubectl_error, missing_permission
 from oarlock_kubectl.observe import OPERATOR
 from oarlock_operator.api.destination import Destination
-from oarlock_operator.backups import catalog, job_mounts
-from oarlock_operator.backups.catalog import CatalogEntry
+from oarlock_operator.backups import listing_format, store_mounts
 from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, JobOrder, JobOutcome
+from oarlock_operator.backups.listing_format import CatalogEntry
 
 PAUSE_SECONDS, LOG_SECONDS = 1.0, 120.0
 CONTAINER = "backup"
@@ -51,7 +51,7 @@ class ListingPod:
         if log.code:
             raise kubectl_error(log)
         try:
-            return StoreListing(meta["namespace"], catalog.decode(log.output))
+            return StoreListing(meta["namespace"], listing_format.decode(log.output))
         except ValueError:
             text = "the pod's log holds only part of the list: name a longer prefix, such as one cluster's directory"
             raise CommandError(text, reason="listing_failed") from None
@@ -111,7 +111,7 @@ def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
         first = e.errors()[0]
         raise CommandError(f"the store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
     order = JobOrder(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
-    volumes, mounted, environment = job_mounts.of_store(destination, read_only=True)
+    volumes, mounted, environment = store_mounts.of_store(destination, read_only=True)
     container = {
         "name": CONTAINER,
         "image": image,

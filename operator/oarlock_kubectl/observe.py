@@ -14,7 +14,7 @@ from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin_models import StatusResponse
-from oarlock_kubectl.doctor.dependent_checks import without_cluster
+from oarlock_kubectl.doctor.backup_and_user_checks import without_cluster
 from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, Manifest, missing_permission
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, is_ready, why_absent
 from oarlock_operator import names

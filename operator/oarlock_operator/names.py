@@ -58,7 +58,7 @@ REFRESHED_ANNOTATION = f"{GROUP}/refreshed"
 MEMBER_ANNOTATION = f"{GROUP}/member"
 """On a volume claim: node id of the member whose disk it holds."""
 DEFAULTS_ANNOTATION = f"{GROUP}/defaults"
-"""On a volume claim: the defaults that were chosen when its cluster was created (`resources/defaults.py`)."""
+"""On a volume claim: the defaults that were chosen when its cluster was created (`resources/recorded_defaults.py`)."""
 UNPRUNED = {
     "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
     "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",

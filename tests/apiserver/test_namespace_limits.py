@@ -15,7 +15,7 @@ from tests.charts.rendering import CLUSTER, OPERATOR, manifests
 from oarlock_operator.controller import observe
 from oarlock_operator.controller.namespace_limits import new_defaults
 from oarlock_operator.k8s.client import KubeError, Manifest
-from oarlock_operator.planner import rollout
+from oarlock_operator.planner import pod_templates
 from oarlock_operator.resources.statefulset import sample_pod
 from oarlock_operator.state.observed import ObservedState
 
@@ -35,7 +35,7 @@ async def first_pod(port: Port, **spec: Manifest) -> Manifest:
     """Returns the first pod of a new cluster as the API server admits it. Raises KubeError if it is rejected."""
     world = ObservedState(observe.cluster(await port.kube.apply(asking(port, **spec))), default_image="a:1")
     world = replace(world, new_defaults=await new_defaults(port.kube, world))
-    return await port.kube.create(sample_pod("demo", port.namespace, rollout.rendered(world)), dry_run=True)
+    return await port.kube.create(sample_pod("demo", port.namespace, pod_templates.rendered(world)), dry_run=True)
 
 
 def requests(pod: Manifest) -> Manifest:

@@ -26,7 +26,7 @@ from tests.operator.kubectl.test_restore import AVAILABLE
 from oarlock_kubectl.kubectl import Kubectl
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.backups import catalog
+from oarlock_operator.backups import listing_format
 from oarlock_operator.backups.job_protocol import JobOrder, JobOutcome
 from oarlock_operator.backups.recorded_spec import record
 from oarlock_operator.backups.worker import listing
@@ -72,7 +72,7 @@ class Site:
             entries = asyncio.run(listing.entries(store(order.destination, "", {}, str(self.root / "claim"))))
         except StoreError as error:
             return {"exitCode": 1, "message": JobOutcome(reason="StorageFailed", message=str(error)).model_dump_json()}
-        (self.root / "log").write_text("\n".join(catalog.encode(entries)))
+        (self.root / "log").write_text("\n".join(listing_format.encode(entries)))
         return {"exitCode": 0}
 
     def _report(self, plural: str, thing: dict[str, Any], status: dict[str, Any]) -> None:

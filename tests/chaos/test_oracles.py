@@ -23,7 +23,7 @@ from tests.support.load.history_checker import ABSENT, Outcome, Read, Seen, Writ
 from tests.support.load.linearizability import Answer
 
 from oarlock.raft.types import Entry, EntryKind, HardState
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal
 

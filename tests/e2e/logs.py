@@ -13,7 +13,7 @@ import threading
 from collections.abc import Iterator
 
 from oarlock.raft.types import EntryKind
-from oarlock.storage.inspect import scan
+from oarlock.storage.log_dump import scan
 
 
 class LogKeeper(threading.Thread):

@@ -37,7 +37,7 @@ from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Membe
 from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import recover
 from oarlock.storage.directory import DataDirectory
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame
 
 SEGMENT = 1 << 16

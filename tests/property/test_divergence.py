@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from oarlock.raft.types import Configuration, Member
-from oarlock.runtime.replica.divergence import DivergenceFinding, StateHashes, compare
+from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding, StateHashes, compare
 
 STEPS = 4
 Strays = int | None  # at which step, or never

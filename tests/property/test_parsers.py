@@ -27,7 +27,7 @@ from tests.support.state_machine_driver import Driver
 from tests.unit.peers.test_messages import EXAMPLE_IDS, EXAMPLES
 
 from oarlock import Machine, Value, command
-from oarlock.api.http import parsing
+from oarlock.api.http import request_values
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders, fence_of
@@ -69,7 +69,7 @@ from oarlock.storage.segment import decode_segment_header, encode_segment_header
 from oarlock.storage.snapshots import decode_meta, encode_meta
 from oarlock.tls import certificate_infos
 from oarlock.typed import TypedMachine
-from oarlock.typed.calls import payload_of
+from oarlock.typed.call_encoding import payload_of
 from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,
@@ -116,23 +116,23 @@ def only(given: Mapping[str, bytes], name: str) -> Mapping[str, bytes]:
 
 
 QUERY_READERS: dict[str, Callable[[Mapping[str, bytes]], object]] = {
-    "limit": lambda given: parsing.number(given, "limit", 1, 1000),
-    "revision": lambda given: parsing.number(given, "revision", 1, parsing.MAX_REVISION),
-    "consistency": parsing.freshness_of,
-    "key_b64": lambda given: parsing.key_of(b"/v1/kv", b"/v1/kv", given, Limits()),
-    **{name: partial(parsing.flag, name=name) for name in ("keys_only", "count_only", "redirect", "idempotent")},
+    "limit": lambda given: request_values.number(given, "limit", 1, 1000),
+    "revision": lambda given: request_values.number(given, "revision", 1, request_values.MAX_REVISION),
+    "consistency": request_values.freshness_of,
+    "key_b64": lambda given: request_values.key_of(b"/v1/kv", b"/v1/kv", given, Limits()),
+    **{name: partial(request_values.flag, name=name) for name in ("keys_only", "count_only", "redirect", "idempotent")},
     "prefix": lambda given: given.get("prefix"),
     "after": lambda given: given.get("after"),
-    "min_revision": lambda given: parsing.number(given, "min_revision", 1, parsing.MAX_REVISION),
-    "wait_revision": lambda given: parsing.number(given, "wait_revision", 0, parsing.MAX_REVISION),
-    "wait_seconds": lambda given: parsing.number(given, "wait_seconds", 0, keys.MAX_WAIT_SECONDS),
+    "min_revision": lambda given: request_values.number(given, "min_revision", 1, request_values.MAX_REVISION),
+    "wait_revision": lambda given: request_values.number(given, "wait_revision", 0, request_values.MAX_REVISION),
+    "wait_seconds": lambda given: request_values.number(given, "wait_seconds", 0, keys.MAX_WAIT_SECONDS),
     **{name: partial(lambda given, name: parameters.lease_option(only(given, name)), name=name) for name in TTL},
 }
 
 
 def read_query(data: bytes) -> None:
     """Each parameter by itself, so that one that is refused hides no other; the first refusal is raised."""
-    given, rejections = parsing.parse_query(data, frozenset(QUERY_READERS)), []
+    given, rejections = request_values.parse_query(data, frozenset(QUERY_READERS)), []
     for read in QUERY_READERS.values():
         try:
             read(given)
@@ -147,7 +147,7 @@ DOCUMENTED = {(400, "invalid_argument"), (400, "empty_key"), (413, "request_too_
 
 
 def read_key(data: bytes) -> None:
-    parsing.key_of(data, b"/v1/kv", {}, Limits())
+    request_values.key_of(data, b"/v1/kv", {}, Limits())
 
 
 QUERY = (
@@ -157,9 +157,9 @@ QUERY = (
 
 
 def read_headers(data: bytes) -> None:
-    for parse in (parsing.idempotency_key, parsing.request_id, parsing.content_length):
+    for parse in (request_values.idempotency_key, request_values.request_id, request_values.content_length):
         parse(data)
-    parsing.parse_etag(data, "If-Match")
+    request_values.parse_etag(data, "If-Match")
 
 
 CONDITION_READERS: dict[bytes, Callable[[RequestHeaders], object]] = {
@@ -367,7 +367,7 @@ def test_what_is_bent_was_sound_before(name: str) -> None:
 def test_every_parameter_of_a_query_is_bent() -> None:
     """What the routes of keys know; those of the framework's routes are asked in api/test_queries.py."""
     known = keys.GET_PARAMETERS | keys.PUT_PARAMETERS | keys.DELETE_PARAMETERS | listing.PARAMETERS
-    assert set(QUERY_READERS) == set(parsing.parse_query(QUERY, known)) == known
+    assert set(QUERY_READERS) == set(request_values.parse_query(QUERY, known)) == known
 
 
 NESTED = b"\x91" * 200_000 + b"\x90"  # deeper than any parser of any Python follows

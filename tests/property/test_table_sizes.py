@@ -20,7 +20,7 @@ from oarlock.runtime.startup.crash_recovery import copy_state
 from oarlock.service.locks import MAX_LISTED_BYTES
 from oarlock.typed import Machine, TypedMachine, command
 from oarlock.typed.apply_session import KEPT_RESULT_BYTES
-from oarlock.typed.calls import call_of, payload_of, value_of
+from oarlock.typed.call_encoding import call_of, payload_of, value_of
 from oarlock.typed.value_codec import pack
 
 

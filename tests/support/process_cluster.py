@@ -27,7 +27,7 @@ import httpx
 from tests.support.fork_server import Forked
 
 from oarlock.raft.types import EntryKind
-from oarlock.storage.inspect import scan
+from oarlock.storage.log_dump import scan
 
 PROGRAM = ["-c", "from oarlock.cli import main; main()"]
 OARLOCK = [sys.executable, *PROGRAM]

@@ -9,7 +9,7 @@ import msgspec
 
 from oarlock.machine import Batch, Command, Environment, Result, StateMachine, encode_batch
 from oarlock.raft.types import Configuration, Entry, EntryKind, SnapshotMeta
-from oarlock.storage.files import FileSystem
+from oarlock.storage.filesystem import FileSystem
 from oarlock.storage.snapshots import SnapshotStore, digest_file
 
 WALL_MS = 1_800_000_000_000

@@ -19,7 +19,7 @@ from oarlock.errors import CallError, Error
 from oarlock.peers import asgi, handshake
 from oarlock.peers.client import HandshakeRejected
 from oarlock.raft.types import Member
-from oarlock.runtime.admin import membership
+from oarlock.runtime.admin import cluster_operations
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import STATUS_ERRORS
 
@@ -121,7 +121,9 @@ async def test_member_refused_is_retryable_if_the_new_members_error_is(status: i
         raise HandshakeRejected(status, code, "why", None)
 
     with pytest.raises(RequestError) as caught:
-        await membership._dial(SimpleNamespace(transport=SimpleNamespace(dial=dial)), Member("m", "http://m:2380", ""))
+        await cluster_operations._dial(
+            SimpleNamespace(transport=SimpleNamespace(dial=dial)), Member("m", "http://m:2380", "")
+        )
     assert (caught.value.code, caught.value.retryable) == ("member_refused", retryable)
 
 

@@ -21,7 +21,7 @@ from tests import macos
 
 from oarlock import system
 from oarlock.cli import download_target
-from oarlock.storage.files import RealFiles, replace_file
+from oarlock.storage.filesystem import RealFiles, replace_file
 
 ROOT = Path(__file__).parents[2]
 DSYNC, FULLFSYNC = 2, 51

@@ -21,8 +21,8 @@ from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response, is_s
 from oarlock.api.http.header_bytes import UNCACHED_JSON
 from oarlock.api.http.json_body import check_duplicate_keys
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.parsing import MAX_PARAMETERS, freshness_of
 from oarlock.api.http.request_headers import RequestHeaders, check_origin
+from oarlock.api.http.request_values import MAX_PARAMETERS, freshness_of
 from oarlock.errors import Rejected
 from oarlock.event_logging import log
 from oarlock.machine import Result, Status

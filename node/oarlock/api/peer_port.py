@@ -18,7 +18,7 @@ from oarlock.api.http.connection import CERTIFICATE, UNTIL_CLOSED
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.parsing import parse_query
+from oarlock.api.http.request_values import parse_query
 from oarlock.api.http.response_writer import SCOPE_KEY
 from oarlock.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url

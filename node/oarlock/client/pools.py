@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
-from oarlock.client.credentials import clean_token
+from oarlock.client.tokens import clean_token
 from oarlock.version import __version__
 
 H = TypeVar("H")

@@ -39,7 +39,7 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
 from oarlock.storage.errors import StorageError
 from oarlock.typed import Machine, TypedMachine
-from oarlock.typed.calls import call_of, payload_of, value_of
+from oarlock.typed.call_encoding import call_of, payload_of, value_of
 from oarlock.typed.watchdog import start_watching
 from oarlock.wire.admin_models import TransferResponse
 from oarlock.wire.token import decode_token

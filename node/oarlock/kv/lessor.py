@@ -4,7 +4,7 @@ Rules of this module:
 * A lease never ends early. Every doubt (a new leader, a pause of this process, a command under way) gives it time.
 * The log says which leases there are; here is only when each would end, in seconds of the leader's monotonic clock.
 * While a command for a lease is under way, nothing is answered about it: what is answered must still hold afterwards.
-* A keepalive does not wait until unrelated commands are applied (lease_backlog.py). A lease does not expire while one
+* A keepalive does not wait until unrelated commands are applied (pending_lease_changes.py). A lease does not expire while one
   waits.
 
 The remainder of a lease longer than a minute is written to the log every minute, and a new leader grants that: or daily
@@ -20,8 +20,8 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.kv.commands import CheckpointLeases, RevokeLease, decode_operation, encode, pack_numbers, queue_key
-from oarlock.kv.lease_backlog import LeaseBacklog
 from oarlock.kv.leases import begun_after, belongs_to, get_lease, queue_of, read_lease_metadata
+from oarlock.kv.pending_lease_changes import LeaseBacklog
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from oarlock.peers.addresses import PeerAddresses
+from oarlock.peers.address_book import PeerAddresses
 from oarlock.peers.asgi import RaftStreamApp
 from oarlock.peers.client import DialAddress, HandshakeRejected, PeerClient, PeerUnreachable, check_response
 from oarlock.peers.duplicates import Duplicates

@@ -20,6 +20,7 @@ import msgspec
 
 from oarlock.raft import election, following, membership, reads, replication, snapshots, terms, transfer
 from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
+from oarlock.raft.core_properties import Views
 from oarlock.raft.durability import Durability
 from oarlock.raft.effects import PersistToken, Ready
 from oarlock.raft.errors import Busy, LocalError, NotLeader, RemoteError
@@ -44,7 +45,6 @@ from oarlock.raft.options import Options
 from oarlock.raft.roles import become_follower
 from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
-from oarlock.raft.views import Views
 
 MAX_NUMBER = 2**62
 """No honest index, term or round comes near; beyond it a number could not be stored."""

@@ -19,7 +19,7 @@ from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace, wanting_room
 from oarlock.raft.types import Entry, SnapshotMeta
-from oarlock.runtime.replica.divergence import job_length
+from oarlock.runtime.replica.state_hash_comparison import job_length
 
 SLICE_SECONDS = 0.01
 PATIENCE_SECONDS = 0.1  # of a member whose clients neither read nor wait for what it applies

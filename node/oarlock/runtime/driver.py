@@ -31,10 +31,10 @@ from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabl
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.leader_state_requests import LeaderRequests
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.replica.divergence import job_length
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.reads import PendingLeaderRequest
 from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.snapshotter import Snapshotter

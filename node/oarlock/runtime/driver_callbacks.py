@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from oarlock.event_logging import log
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
+from oarlock.raft.core_properties import Outline
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId, PlacedConfiguration
-from oarlock.raft.views import Outline
 from oarlock.runtime.errors import Disabled
 from oarlock.runtime.metrics import Counters
 

@@ -12,12 +12,12 @@ from collections.abc import Awaitable
 from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Result
 from oarlock.raft.state import Role
-from oarlock.runtime.admin import membership, restore
+from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.disk_space import is_low
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
-from oarlock.runtime.replica.divergence import DivergenceFinding
+from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.snapshots.snapshotter import LogBytes
 from oarlock.storage.wal import Wal
 
@@ -153,7 +153,7 @@ async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> Non
 async def finish_bootstrap(node: NodeState) -> None:
     """A bootstrap that was broken off is tried again until it is done."""
     try:
-        await membership.finish_bootstrap(node)
+        await cluster_operations.finish_bootstrap(node)
     except RequestError as e:
         log.error("bootstrap_delayed", why=e.message)
 

@@ -25,16 +25,16 @@ from oarlock.peers.options import PeerOptions
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
 from oarlock.runtime import copy_detection, peer_admission
-from oarlock.runtime.admin import force_new_cluster, membership
+from oarlock.runtime.admin import cluster_operations, force_new_cluster
 from oarlock.runtime.admin.freeze import FreezeResult, freeze, frozen_by, start_frozen, unfreeze
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
-from oarlock.runtime.handover import hand_over
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
 from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.leadership_handover import hand_over
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.settings import NodeSettings
@@ -336,7 +336,7 @@ class Node(NodeState):
     # -- operators --------------------------------------------------------------------------------------------------
 
     async def bootstrap(self, request_id: str, cluster_id: str, min_voters: int) -> str:
-        return await membership.bootstrap(self, request_id, cluster_id, min_voters)
+        return await cluster_operations.bootstrap(self, request_id, cluster_id, min_voters)
 
     async def receive_backup(self, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
         await receive_backup(self, digest, size_bytes, parts)
@@ -349,13 +349,13 @@ class Node(NodeState):
     async def change_configuration(
         self, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
     ) -> str:
-        return await membership.change_configuration(self, voters, learners, if_config, timeout_seconds)
+        return await cluster_operations.change_configuration(self, voters, learners, if_config, timeout_seconds)
 
     async def transfer(self, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
-        return await membership.transfer(self, target, timeout_seconds)
+        return await cluster_operations.transfer(self, target, timeout_seconds)
 
     async def barrier(self, timeout_seconds: float) -> tuple[int, int]:
-        return await membership.barrier(self, timeout_seconds)
+        return await cluster_operations.barrier(self, timeout_seconds)
 
     async def take_snapshot(self) -> SnapshotMeta:
         return await self.active_driver().snapshots.take()

@@ -6,7 +6,7 @@ import threading
 from pathlib import Path
 
 from oarlock.storage.errors import out_of_space
-from oarlock.storage.files import FileSystem
+from oarlock.storage.filesystem import FileSystem
 
 
 class Ballast:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from oarlock.raft.types import SnapshotMeta
 from oarlock.storage.errors import Corrupt
-from oarlock.storage.files import CHUNK_BYTES, FileSystem
+from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem
 
 if sys.version_info >= (3, 14):
     from compression import zstd

@@ -21,7 +21,7 @@ from oarlock.raft.types import NodeId
 from oarlock.storage import quarantine
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.errors import Corrupt, DirectoryInUse, IdentityMismatch, StorageError
-from oarlock.storage.files import FileSystem, RealFiles, read_file, remove_tree, replace_file
+from oarlock.storage.filesystem import FileSystem, RealFiles, read_file, remove_tree, replace_file
 from oarlock.storage.identity import (
     INCARNATION_DIGITS,
     Identity,

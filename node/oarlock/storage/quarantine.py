@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from oarlock.raft.types import NodeId
 from oarlock.storage.errors import Corrupt
-from oarlock.storage.files import FileSystem, read_file, remove_tree, replace_file
+from oarlock.storage.filesystem import FileSystem, read_file, remove_tree, replace_file
 from oarlock.storage.identity import seal, unseal
 
 FORMAT_VERSION = 1

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.storage.errors import Corrupt
-from oarlock.storage.files import CHUNK_BYTES, FileSystem, read_file
+from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem, read_file
 from oarlock.storage.frame import (
     HEADER_BYTES,
     ORIGIN,

@@ -16,7 +16,7 @@ from struct import Struct as Layout
 from google_crc32c import value as crc32c
 
 from oarlock.storage.errors import Corrupt, NewerFormat, WalFailed, out_of_space
-from oarlock.storage.files import WRITE_BYTES, FileSystem
+from oarlock.storage.filesystem import WRITE_BYTES, FileSystem
 from oarlock.storage.frame import ALIGNMENT_BYTES, FORMAT_VERSION, NONCE_BYTES, Frame
 
 SEGMENT_HEADER_BYTES = ALIGNMENT_BYTES

@@ -23,7 +23,7 @@ from google_crc32c import value as crc32c
 from oarlock.raft.types import SnapshotMeta
 from oarlock.storage import compressed
 from oarlock.storage.errors import Corrupt, NewerFormat, WalFailed, out_of_space
-from oarlock.storage.files import CHUNK_BYTES, FileSystem, read_file, remove_tree, write_file
+from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem, read_file, remove_tree, write_file
 
 FORMAT_VERSION = 1
 KEPT = 2

@@ -21,7 +21,7 @@ from typing import TypeAlias
 
 from oarlock.raft.types import HardState
 from oarlock.storage.errors import OutOfSpace, WalFailed, out_of_space
-from oarlock.storage.files import FileSystem
+from oarlock.storage.filesystem import FileSystem
 from oarlock.storage.frame import (
     HEADER_BYTES,
     MAX_PAYLOAD_BYTES,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from oarlock_kubectl.doctor import copy_checks, dependent_checks, member_checks, object_checks, operator_checks
+from oarlock_kubectl.doctor import backup_and_user_checks, copy_checks, member_checks, object_checks, operator_checks
 from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import remedies
 from oarlock_kubectl.observed_state import ObservedCluster
@@ -32,7 +32,11 @@ CHECKS: tuple[Check, ...] = (
 WITHOUT_MEMBERS: tuple[Check, ...] = (operator_checks.absent, operator_checks.definition, operator_checks.paused)
 """What can be wrong with a cluster that hibernates."""
 
-OF_DEPENDENTS: tuple[Check, ...] = (dependent_checks.schedules, dependent_checks.backups, dependent_checks.users)
+OF_DEPENDENTS: tuple[Check, ...] = (
+    backup_and_user_checks.schedules,
+    backup_and_user_checks.backups,
+    backup_and_user_checks.users,
+)
 
 NEEDS_HELP = (
     *("RestoreFailed", "RecoveryBlocked", "CannotReplace"),

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from oarlock.cli.output import CommandError
-from oarlock_operator.backups.catalog import CatalogEntry
 from oarlock_operator.backups.job_protocol import BackupManifest
+from oarlock_operator.backups.listing_format import CatalogEntry
 
 MAX_NAMED = 10
 

@@ -20,7 +20,7 @@ import structlog
 from .. import logs, names
 from ..admin_client import MemberClient, MemberError
 from ..state.observed import Endpoint
-from . import catalog
+from . import listing_format
 from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder, JobOutcome, JobProgress
 from .worker import listing
 from .worker.run_backup import take
@@ -75,7 +75,7 @@ async def carry_out(
         if order.action == "find":
             return await find(order, kept)
         if order.action == "list":
-            for line in catalog.encode(await listing.entries(kept)):
+            for line in listing_format.encode(await listing.entries(kept)):
                 print(line, flush=True)
             return JobOutcome(location=location)
         token, authorities = _secret("token").strip(), _secret("ca.crt")

@@ -18,9 +18,9 @@ from .. import names
 from ..api.job import JobSettings
 from ..resources.admin_secret import TOKEN
 from ..state.observed import Cluster
-from .job_mounts import of_store
 from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder
 from .observed_state import Backup, ObservedBackups
+from .store_mounts import of_store
 
 USER = 65532
 CONTAINER = "backup"

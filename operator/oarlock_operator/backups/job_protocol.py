@@ -78,7 +78,7 @@ def _owner(recorded: BackupOwner | None, backup: str, cluster: str) -> BackupOwn
 class JobOrder(_Value):
     """`find` changes nothing. It looks up the backup in `directory`, whoever owns it, or without a directory the newest
     backup of `owner`. It needs no members, and no Secret of the cluster. Neither does `list`, which prints
-    every backup below the destination (catalog.py)."""
+    every backup below the destination (listing_format.py)."""
 
     action: Literal["take", "delete", "restore", "find", "list"]
     backup: str = ""  # namespace/name of the RaftBackup

@@ -56,7 +56,7 @@ from ..planner.actions import (
 )
 from ..planner.certificates import CA_DAYS, DAYS, SINCE, MakeCa, WriteCertificate
 from ..planner.children import Apply, ChildStep, DeleteChild
-from ..planner.field_ownership import TakeFields
+from ..planner.restored_field_ownership import TakeFields
 from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
 from ..resources import certificates
 from ..resources.admin_secret import TOKEN, copy_of, secret, with_tokens

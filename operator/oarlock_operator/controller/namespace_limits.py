@@ -13,9 +13,9 @@ import re
 
 from ..diagnosis.tls_migration import stage
 from ..k8s.client import Kube, KubeError
-from ..resources import defaults
-from ..resources.defaults import NONE, REQUESTS, Defaults
+from ..resources import recorded_defaults
 from ..resources.pod_settings import IDS, without_ids
+from ..resources.recorded_defaults import NONE, REQUESTS, Defaults
 from ..resources.statefulset import CONTAINER, sample_pod, template
 from ..state.observed import Manifest, ObservedState
 
@@ -28,7 +28,7 @@ NOT_READY = re.compile(
 
 async def new_defaults(kube: Kube, world: ObservedState) -> str:
     """Returns the defaults as JSON, or an empty string for an existing cluster. Raises KubeError."""
-    if not defaults.is_new(world) or world.cluster.deleting or world.cluster.paused:
+    if not recorded_defaults.is_new(world) or world.cluster.deleting or world.cluster.paused:
         return ""
     base = Defaults(assigned_ids=await assigns_ids(kube, _pod(world, NONE)))
     return (await _with_requests(kube, world, base)).model_dump_json()

@@ -25,7 +25,7 @@ from ..diagnosis.hibernation import places
 from ..diagnosis.storage_class import outlived
 from ..diagnosis.tls_migration import needed
 from ..k8s.client import Kube, KubeError, Manifest
-from ..planner import rollout
+from ..planner import pod_templates
 from ..resources.admin_secret import TOKEN, is_copy, tokens_in
 from ..resources.common import orphaned, owned
 from ..resources.services import pod_services
@@ -197,7 +197,7 @@ async def _good_template(kube: Kube, of: Cluster, live: Manifest | None) -> Mani
     if live["metadata"].get("annotations", {}).get(names.TEMPLATE_ANNOTATION) == latch.good_hash:
         return None
     kept = await kube.get("apps/v1", "ControllerRevision", of.namespace, latch.revision)
-    return None if kept is None else rollout.of_revision(kept)
+    return None if kept is None else pod_templates.of_revision(kept)
 
 
 async def around(kube: Kube, world: ObservedState) -> Surroundings | None:

@@ -24,15 +24,15 @@ from ..diagnosis.tls_migration import needed
 from ..k8s.client import Kube, KubeError
 from ..k8s.cluster_lease import ClusterLease
 from ..metrics import Metrics
-from ..planner import action_descriptions, children, operation, plan
+from ..planner import action_descriptions, children, operation_record, plan
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation
 from ..state.observed import ObservedState
 from ..status import cluster_status, stall_detection
 from . import act, events, observe, reconcile_errors
 from .auth import AuthReconciler
-from .dry_run import template_rejection
 from .eviction import ActionDeferred
 from .namespace_limits import new_defaults
+from .pod_admission_check import template_rejection
 from .rollout_limiter import RolloutLimiter
 
 log = structlog.get_logger(__name__)
@@ -154,7 +154,7 @@ class Reconciler:
                 self._read.world = replace(self._read.world, access=access, refused=refused)
                 world = self._placed(replace(world, access=access, refused=refused))  # others may have begun meanwhile
             steps = children.ensure(world, diagnosis)
-            decision = operation.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
+            decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
             self._progress.observe(world, diagnosis, decision, self._monotonic())
             if fresh or (
                 not steps and isinstance(decision, Wait) and not self._status_differs(world, diagnosis, decision)

@@ -19,13 +19,13 @@ from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, blocked_claims, everybody
 from ..diagnosis.hibernation import places, replicas_before, resumes
 from ..diagnosis.storage_class import differs
-from ..resources import admin_secret, defaults, network_policy, pdb, pvc, services, statefulset
+from ..resources import admin_secret, network_policy, pdb, pvc, recorded_defaults, services, statefulset
 from ..resources.certificates import published
 from ..resources.common import covers, orphaned, owned
 from ..state.observed import Manifest, ObservedState, Pod, Volume
-from . import rollout, secret_lifecycle
+from . import pod_templates, secret_lifecycle
 from .certificates import MakeCa, WriteCertificate, next_step
-from .field_ownership import TakeFields, take_over
+from .restored_field_ownership import TakeFields, take_over
 from .rules.scale_up import joining
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
 
@@ -122,10 +122,10 @@ def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
         statefulset.statefulset(
             cluster,
             diagnosis.replicas,
-            rollout.to_write(world),
+            pod_templates.to_write(world),
             world.statefulset,
             noted,
-            defaults.of(world),
+            recorded_defaults.of(world),
         ),
     ]
     others = taken(world)
@@ -273,7 +273,7 @@ def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     pods = [pod for pod in world.pods if not pod.terminating]
     if busy or len(world.pods) != len(pods) or len(pods) != diagnosis.replicas or len(pods) != world.live_replicas:
         return
-    if rollout.live_hash(world) != rollout.rendered(world).hash:
+    if pod_templates.live_hash(world) != pod_templates.rendered(world).hash:
         return
     needed = [one for one in world.volumes if _needed(world, diagnosis, one)]
     growing = any(pvc.grows(cluster, one) and not differs(world, one) for one in needed)

@@ -38,10 +38,9 @@ from .actions import IDLE, Decision, Wait
 from .rules.admin_token import rotate, tokenless
 from .rules.auth import reconcile_auth
 from .rules.bootstrap import bootstrap_cluster
-from .rules.copies import await_request
 from .rules.divergence import wait_while_diverged
 from .rules.quorum_recovery import recover
-from .rules.replace_member import remove_lost, reset_leftover
+from .rules.remove_lost_members import remove_lost, reset_leftover
 from .rules.rolling_update import refused, repair_pods, roll_pods, rolled_back
 from .rules.scale_down import remove_members
 from .rules.scale_up import add_members, catching_up
@@ -49,6 +48,7 @@ from .rules.snapshots import snapshot
 from .rules.storage_class import change_storage_class
 from .rules.tls import readdress, uncertified
 from .rules.volume_replacement import drop_volumes, renew_disks
+from .rules.wait_for_detach import await_request
 
 CALM = (
     "Idle",

@@ -22,8 +22,8 @@ from ..quantities import quantity
 from ..state.observed import Cluster, Manifest
 from ..state.tls_stage import TlsStage
 from .common import child
-from .defaults import NONE, Defaults
 from .pod_settings import settle, without_ids
+from .recorded_defaults import NONE, Defaults
 
 USER = 65532
 CONTAINER = "oarlock"

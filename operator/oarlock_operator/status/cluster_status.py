@@ -16,7 +16,7 @@ from .. import names
 from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
 from ..diagnosis import snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
-from ..planner import certificates, rollout
+from ..planner import certificates, pod_templates
 from ..planner.actions import Decision
 from ..resources.admin_secret import request_of
 from ..state.observed import Cluster, MemberObservation, ObservedState
@@ -151,7 +151,7 @@ def _silent(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
 
 def _updated(world: ObservedState, seen: MemberObservation | None, before: bool) -> bool:
     """As before while the StatefulSet controller has not caught up: nobody can tell then."""
-    known = rollout.updated(world, seen.pod) if seen is not None else False
+    known = pod_templates.updated(world, seen.pod) if seen is not None else False
     return before if known is None else known
 
 

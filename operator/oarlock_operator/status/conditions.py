@@ -13,10 +13,10 @@ from ..diagnosis import snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, answers, blocked_claims, differing, holds_data
 from ..diagnosis.pod_diagnostics import why_unreachable
 from ..diagnosis.storage_class import differs, progress
-from ..planner import action_descriptions, certificates, rollout
+from ..planner import action_descriptions, certificates, pod_templates
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait
 from ..planner.children import taken
-from ..planner.rules import copies, divergence
+from ..planner.rules import divergence, wait_for_detach
 from ..planner.rules.volume_replacement import obstacle
 from ..resources.pvc import growing, shrinks, too_small
 from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
@@ -51,10 +51,12 @@ def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) ->
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
     if diagnosis.copied_from:
-        return say(False, copies.COPIED, copies.copied_message(world, diagnosis))
+        return say(False, wait_for_detach.COPIED, wait_for_detach.copied_message(world, diagnosis))
     recovery = world.cluster.status.recovery
     if diagnosis.restored and recovery is not None and not recovery.outcome:
-        return say(False, copies.RESTORED, "The members are being frozen, so that the newest volume can be chosen.")
+        return say(
+            False, wait_for_detach.RESTORED, "The members are being frozen, so that the newest volume can be chosen."
+        )
     configuration = diagnosis.configuration
     if diagnosis.leader is not None and configuration is not None:
         if configuration.min_voters:
@@ -111,7 +113,7 @@ def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, 
             action_descriptions.sentence(decision),
         )
     if decision.reason != "Idle":
-        refused = "" if decision.reason == "TemplateRefused" else rollout.refusal(world)
+        refused = "" if decision.reason == "TemplateRefused" else pod_templates.refusal(world)
         return say(not decision.blocked, decision.reason, f"{decision.message} {refused}".strip())
     live = world.live_replicas
     if live != diagnosis.replicas or len(world.pods) != diagnosis.replicas:
@@ -136,9 +138,9 @@ def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
         )
     configuration = diagnosis.configuration
     if diagnosis.copied_from:
-        return say(True, copies.COPIED, copies.copied_message(world, diagnosis))
+        return say(True, wait_for_detach.COPIED, wait_for_detach.copied_message(world, diagnosis))
     if diagnosis.restored:
-        return say(True, copies.RESTORED, copies.restored_message(world, diagnosis))
+        return say(True, wait_for_detach.RESTORED, wait_for_detach.restored_message(world, diagnosis))
     if duplicates := sorted({id_ for _, status in answers(world) for id_ in status.duplicates}):
         return say(True, "DuplicateMember", DUPLICATES.format(", ".join(duplicates)))
     if configuration is None and (found := certificates.trouble(world)):

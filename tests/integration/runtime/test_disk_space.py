@@ -23,7 +23,7 @@ from oarlock.runtime.housekeeping import housekeep
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.settings import NodeSettings
-from oarlock.storage.files import FileSystem, RealFiles
+from oarlock.storage.filesystem import FileSystem, RealFiles
 from oarlock.storage.wal import Wal
 
 MB = 1_000_000

@@ -25,7 +25,7 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal
 

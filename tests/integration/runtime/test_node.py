@@ -32,10 +32,10 @@ from oarlock.storage import segment as segment_module
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import OutOfSpace
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import FORMAT_VERSION
 from oarlock.storage.identity import Identity
-from oarlock.storage.inspect import scan
+from oarlock.storage.log_dump import scan
 from oarlock.storage.segment import segment_path
 from oarlock.storage.wal import Wal
 

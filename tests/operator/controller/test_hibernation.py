@@ -13,7 +13,7 @@ from tests.operator.planner.test_volumes import healthy, ids, told
 from oarlock_operator import names
 from oarlock_operator.controller import observe
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
-from oarlock_operator.planner.operation import with_operation_record
+from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.status.cluster_status import served
 

@@ -21,8 +21,7 @@ from oarlock_kubectl.restore.spec import manifest
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import __main__ as program
-from oarlock_operator.backups import catalog
-from oarlock_operator.backups.catalog import CatalogEntry
+from oarlock_operator.backups import listing_format
 from oarlock_operator.backups.job_protocol import (
     MANIFEST,
     ORDER_VARIABLE,
@@ -31,6 +30,7 @@ from oarlock_operator.backups.job_protocol import (
     JobOutcome,
     MemberAddress,
 )
+from oarlock_operator.backups.listing_format import CatalogEntry
 from oarlock_operator.backups.recorded_spec import record
 from oarlock_operator.backups.worker import listing
 from oarlock_operator.backups.worker.stores import store
@@ -120,7 +120,7 @@ async def test_the_program_records_the_spec_and_lists_it(
         result = (tmp_path / "result").read_text()
         assert len(result) < 4096, "Kubernetes would truncate the termination message"
         assert not JobOutcome.model_validate_json(result).reason
-    (listed,) = catalog.decode(capsys.readouterr().out)
+    (listed,) = listing_format.decode(capsys.readouterr().out)
     assert listed.taken is not None
     assert (listed.directory, listed.taken.spec, listed.taken.access_rights) == ("demo/1", spec, False)
 
@@ -147,13 +147,13 @@ async def test_listed_backups_share_an_equal_spec(tmp_path: Path) -> None:
 def test_a_long_list_fits_into_a_log_and_a_partial_one_is_noticed() -> None:
     spec = record(Spec.model_validate(SPEC))
     entries = [entry(day, spec=spec) for day in range(1, 2001)]
-    lines = catalog.encode(entries)
+    lines = listing_format.encode(entries)
     assert len(lines) > 2
     assert sum(map(len, lines)) < 150 * len(entries), "50,000 backups must fit into 10 MiB"
-    assert catalog.decode("\n".join(["a log line", lines[0], "another", *lines[1:]])) == entries
+    assert listing_format.decode("\n".join(["a log line", lines[0], "another", *lines[1:]])) == entries
     for partial in (lines[1:], lines[:-1], [lines[0], *lines[2:]], []):
         with pytest.raises(ValueError, match="decompressing"):
-            catalog.decode("\n".join(partial))
+            listing_format.decode("\n".join(partial))
 
 
 STAGING = [entry(1), entry(2), entry(3, "staging/three", "s"), entry(4, "prod/other", "o")]

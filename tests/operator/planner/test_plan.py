@@ -26,7 +26,7 @@ from oarlock_operator.planner.actions import (
     WriteLatch,
 )
 from oarlock_operator.planner.children import Apply, DeleteChild, ensure
-from oarlock_operator.planner.operation import with_operation_record
+from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import IDLE, plan
 from oarlock_operator.state.observed import ObservedState, quorum
 

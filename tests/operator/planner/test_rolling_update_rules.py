@@ -15,10 +15,10 @@ from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, RolloutStatus
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.planner import rollout
+from oarlock_operator.planner import pod_templates
 from oarlock_operator.planner.actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
 from oarlock_operator.planner.children import Apply, ensure
-from oarlock_operator.planner.operation import with_operation_record
+from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.planner.rules.rolling_update import NAMED_SECONDS, SILENT_SECONDS
 from oarlock_operator.resources import statefulset
@@ -81,9 +81,9 @@ def test_what_is_good_is_latched_then_the_operation_then_the_template_is_written
     assert isinstance(second, WriteOperation)
     assert second.operation is not None
     assert (second.operation.type, second.operation.target) == ("RollingUpdate", hash_of("a:2"))
-    assert rollout.to_write(found).hash == hash_of("a:1")
+    assert pod_templates.to_write(found).hash == hash_of("a:1")
     found = world(image="a:2", live_image="a:1", status={"rollout": first.rollout, "operation": second.operation})
-    assert rollout.to_write(found).hash == hash_of("a:2")
+    assert pod_templates.to_write(found).hash == hash_of("a:2")
     assert "written" in waits(decide(found))
 
 
@@ -98,7 +98,7 @@ def test_until_the_latch_a_pod_that_is_made_anew_comes_back_as_it_was() -> None:
 def test_a_template_that_waits_is_no_difference() -> None:
     """Kept as it stands, defaults and all: a cluster that waits for its turn causes no writes."""
     found = world(image="a:1")
-    made = statefulset.statefulset(found.cluster, 3, rollout.to_write(found), found.statefulset)
+    made = statefulset.statefulset(found.cluster, 3, pod_templates.to_write(found), found.statefulset)
     made["spec"]["template"]["spec"] |= {"dnsPolicy": "ClusterFirst", "restartPolicy": "Always"}
     waiting = replace(world(image="a:2", barrier=False), statefulset=made, children={"StatefulSet/demo": made}, now=NOW)
     steps = ensure(waiting, diagnose(waiting))
@@ -109,7 +109,7 @@ def test_a_template_that_waits_is_no_difference() -> None:
 def test_no_update_begins_while_a_quorum_hangs_on_everybody(away: int) -> None:
     found = world(image="a:2", live_image="a:1", answers={away: None})
     assert "2 must" in waits(decide(found))
-    assert rollout.to_write(found).hash == hash_of("a:1")
+    assert pod_templates.to_write(found).hash == hash_of("a:1")
 
 
 def test_five_members_are_updated_around_one_that_is_away() -> None:
@@ -362,12 +362,12 @@ def test_the_last_good_template_is_written_as_kubernetes_kept_it() -> None:
     found = replace(taken_back(), good_template=kept)
     assert isinstance(decide(found), WriteOperation)
     back = replace(taken_back(status={"operation": operation("a:1")}), good_template=kept)
-    assert rollout.to_write(back) == statefulset.Template(hash_of("a:1"), kept)
+    assert pod_templates.to_write(back) == statefulset.Template(hash_of("a:1"), kept)
 
 
 def test_without_it_the_last_good_template_is_made_of_its_image_and_resources() -> None:
     back = taken_back(status={"operation": operation("a:1")})
-    assert rollout.to_write(back).body == statefulset.template(back.cluster.with_spec(image="a:1"), "").body
+    assert pod_templates.to_write(back).body == statefulset.template(back.cluster.with_spec(image="a:1"), "").body
 
 
 def test_only_the_pod_that_failed_is_made_anew_and_then_it_is_said() -> None:
@@ -385,7 +385,7 @@ def test_only_the_pod_that_failed_is_made_anew_and_then_it_is_said() -> None:
     assert [s.manifest["kind"] for s in ensure(healed, diagnose(healed)) if isinstance(s, Apply)].count(
         "StatefulSet"
     ) <= 1
-    assert rollout.to_write(healed).hash == hash_of("a:1")
+    assert pod_templates.to_write(healed).hash == hash_of("a:1")
 
 
 def test_a_silent_pod_of_a_failed_template_is_made_anew() -> None:
@@ -483,14 +483,14 @@ def test_no_pod_is_removed_that_a_quorum_hangs_on(found: ObservedState) -> None:
     voters = len(diagnosis.configuration.voters) if diagnosis.configuration else 0
     if isinstance(decision, Transfer):
         assert decision.target in diagnosis.participating
-        old = {node_id(pod.ordinal) for pod in rollout.outdated(found)} & diagnosis.participating
+        old = {node_id(pod.ordinal) for pod in pod_templates.outdated(found)} & diagnosis.participating
         assert old == {node_id(decision.leader.ordinal)}, "to one that is updated, and the leader last"
-        assert rollout.is_recorded(found)
+        assert pod_templates.is_recorded(found)
     if not isinstance(decision, RemovePod):
         return
-    assert rollout.is_recorded(found), "the operation was written down first"
-    assert rollout.live_hash(found) == rollout.wanted(found).hash
-    assert rollout.updated(found, decision.pod) is False
+    assert pod_templates.is_recorded(found), "the operation was written down first"
+    assert pod_templates.live_hash(found) == pod_templates.wanted(found).hash
+    assert pod_templates.updated(found, decision.pod) is False
     assert not any(pod.terminating for pod in found.pods)
     assert len(found.pods) >= diagnosis.replicas
     left = diagnosis.participating - {node_id(decision.pod.ordinal)}
@@ -498,7 +498,7 @@ def test_no_pod_is_removed_that_a_quorum_hangs_on(found: ObservedState) -> None:
         return  # it does not participate
     assert len(left) >= quorum(voters) or (voters == 2 and len(left) == 1) or voters == 1
     for pod in found.pods:
-        if rollout.updated(found, pod):
+        if pod_templates.updated(found, pod):
             assert node_id(pod.ordinal) in diagnosis.participating
     if diagnosis.leader is not None and diagnosis.leader.pod == decision.pod:
         assert voters == 1

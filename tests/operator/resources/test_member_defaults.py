@@ -15,7 +15,7 @@ from tests.support import releases
 
 from oarlock_operator import names
 from oarlock_operator.controller import reconcile
-from oarlock_operator.planner import rollout
+from oarlock_operator.planner import pod_templates
 from oarlock_operator.resources.statefulset import Template
 from oarlock_operator.state.observed import Manifest
 
@@ -47,7 +47,7 @@ async def created_by_the_release(template: Template) -> Sim:
 
     sim = Sim(3, spec={"image": "a:1"})
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(rollout, "rendered", lambda _: template)
+        patch.setattr(pod_templates, "rendered", lambda _: template)
         patch.setattr(reconcile, "new_defaults", no_defaults)
         patch.setattr(names, "UNPRUNED", {})
         await (await sim.run(30)).close()

@@ -12,7 +12,7 @@ from tests.operator.fake.cluster import NAME, Sim
 
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.controller import dry_run
+from oarlock_operator.controller import pod_admission_check
 from oarlock_operator.resources import services, statefulset
 from oarlock_operator.state.observed import Cluster
 
@@ -115,7 +115,7 @@ async def test_a_full_quota_is_no_refusal_if_new_pods_fit_in_the_place_of_the_ol
     seen = reconciler._read.world
     want = statefulset.template(seen.cluster.with_spec(resources=spec.resources, pod=spec.pod), "image")
     told = f"exceeded quota: all, requested: requests.cpu={cpu},pods=1, used: requests.cpu=3,pods=3, limited: "
-    assert dry_run._fits(f"{told}requests.cpu={limit},pods=3", seen, want) is not refused
+    assert pod_admission_check._fits(f"{told}requests.cpu={limit},pods=3", seen, want) is not refused
 
 
 # ---- spec.service

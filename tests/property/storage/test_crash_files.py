@@ -32,7 +32,7 @@ from oarlock.runtime.startup import crash_recovery, restore_staging
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
-from oarlock.storage.files import read_file, write_file
+from oarlock.storage.filesystem import read_file, write_file
 from oarlock.storage.identity import BootstrapRecord, FreezeRecord, Identity, RestoreRecord
 from oarlock.storage.snapshots import SnapshotStore, digest_file
 

@@ -26,7 +26,7 @@ from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.startup.crash_recovery import _base
 from oarlock.storage import snapshots
 from oarlock.storage.errors import Corrupt, NewerFormat
-from oarlock.storage.files import FileSystem, read_file, write_file
+from oarlock.storage.filesystem import FileSystem, read_file, write_file
 from oarlock.storage.snapshots import SnapshotStore
 
 DIRECTORY = Path("/snapshots")

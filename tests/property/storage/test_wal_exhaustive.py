@@ -14,10 +14,10 @@ import pytest
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
 from tests.support.models.wal_model import DIRECTORY, entries, frame, meta, open_wal, state_after, state_of
 
-from oarlock.storage import inspect, recovery
+from oarlock.storage import log_dump, recovery
 from oarlock.storage import wal as storage_wal
 from oarlock.storage.errors import Corrupt, NewerFormat
-from oarlock.storage.files import FileSystem
+from oarlock.storage.filesystem import FileSystem
 from oarlock.storage.frame import HEADER_BYTES, Frame, Header
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 from oarlock.storage.wal import Wal
@@ -181,7 +181,7 @@ def test_the_end_cut_at_every_byte() -> None:
 def _watermarks(disk: SimulatedFiles) -> Iterator[int]:
     """How many of FRAMES each readable frame vouches for. The appends were of 2, 2 and 1 frames."""
     count = 0
-    for _, _, one in inspect.scan(DIRECTORY, disk):
+    for _, _, one in log_dump.scan(DIRECTORY, disk):
         if count < len(FRAMES) and one == FRAMES[count]:
             yield {0: 0, 1: 0, 2: 2, 3: 2, 4: 4}[count]
             count += 1

@@ -17,7 +17,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
 from tests.simulation.scenario import Story
 
-from oarlock.storage.files import replace_file
+from oarlock.storage.filesystem import replace_file
 from oarlock.storage.identity import Identity, decode_identity, encode_identity
 
 ORIGINAL, STAGING = "prod", "staging"

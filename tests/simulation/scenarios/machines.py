@@ -25,7 +25,7 @@ from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind, NodeId
 from oarlock.runtime.errors import RequestError
 from oarlock.typed import TypedMachine
-from oarlock.typed.calls import payload_of
+from oarlock.typed.call_encoding import payload_of
 from oarlock.typed.log_entries import decode_command_entry, decode_version_entry
 
 START = 100  # in each account

@@ -17,9 +17,9 @@ from tests.unit.api.test_admin import code, status
 from tests.unit.machine.test_restore import OLD
 
 from oarlock.api.peer_port import PeerApp
-from oarlock.runtime.admin.membership import finish_bootstrap
+from oarlock.runtime.admin.cluster_operations import finish_bootstrap
 from oarlock.runtime.node import Node
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 
 BACKUP = gzip.decompress(OLD.read_bytes())
 DIGEST = hashlib.sha256(BACKUP).hexdigest()

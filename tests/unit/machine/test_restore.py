@@ -24,7 +24,7 @@ from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
 from oarlock.testing import LocalMember
 from oarlock.typed import TypedMachine
-from oarlock.typed.calls import call_of, payload_of
+from oarlock.typed.call_encoding import call_of, payload_of
 from oarlock.typed.restore import AnyMachine
 from oarlock.typed.value_codec import pack
 

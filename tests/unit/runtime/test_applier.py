@@ -14,7 +14,7 @@ from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime import applier
 from oarlock.runtime.applier import Applier
-from oarlock.runtime.replica.divergence import CHECKPOINT_ENTRIES
+from oarlock.runtime.replica.state_hash_comparison import CHECKPOINT_ENTRIES
 
 
 def entry(index: int, size: int = 1) -> Entry:

@@ -12,7 +12,7 @@ from oarlock.kv import KvMachine
 from oarlock.runtime import node as node_module
 from oarlock.runtime.housekeeping import housekeep
 from oarlock.runtime.snapshots import paced_sync, snapshotter
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
 
 VALUE = b"0123456789" * 120_000

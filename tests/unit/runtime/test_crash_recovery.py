@@ -21,7 +21,7 @@ from oarlock.runtime.startup.crash_recovery import StartupState, copy_state, new
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.errors import OutOfSpace as NoRoom
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame
 from oarlock.storage.identity import BootstrapRecord, RestoreRecord
 from oarlock.storage.snapshots import SnapshotStore

@@ -9,7 +9,7 @@ from tests.support.replica_cluster import Cluster
 from oarlock.peers.messages import Compared, Diverged, Report
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.errors import StateDiverged
-from oarlock.runtime.replica.divergence import (
+from oarlock.runtime.replica.state_hash_comparison import (
     CHECKPOINT_ENTRIES,
     CHECKPOINTS_KEPT,
     CHECKPOINTS_TOLD,

@@ -14,9 +14,9 @@ from oarlock.raft.messages import Append, AppendReply, TimeoutNow
 from oarlock.raft.options import Options
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.errors import RequestError, leader_changed
-from oarlock.runtime.replica.divergence import WITNESS_SECONDS
 from oarlock.runtime.replica.forwarding import to_wire, unpack
 from oarlock.runtime.replica.reads import PendingLeaderRequest
+from oarlock.runtime.replica.state_hash_comparison import WITNESS_SECONDS
 from oarlock.runtime.replica.types import ReplicaLimits
 
 UNDECIDED = ReplicaLimits().undecided_seconds

@@ -22,7 +22,7 @@ from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.snapshots import snapshotter
 from oarlock.runtime.snapshots.snapshotter import MAX_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, due
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.snapshots import SnapshotStore
 
 PATIENCE = 10.0

@@ -17,7 +17,7 @@ from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, 
 
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, DirectoryInUse, IdentityMismatch, NewerFormat
-from oarlock.storage.files import write_file
+from oarlock.storage.filesystem import write_file
 from oarlock.storage.identity import (
     BootstrapRecord,
     Identity,

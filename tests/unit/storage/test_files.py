@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 from tests.support.disk.fake_filesystem import SECTOR, Crash, SimulatedFiles, crash_at, failing, healthy
 
-from oarlock.storage.files import FREE_BYTES, RealFiles, read_file, remove_tree, replace_file, write_file
+from oarlock.storage.filesystem import FREE_BYTES, RealFiles, read_file, remove_tree, replace_file, write_file
 
 ROOT = Path("/")
 
@@ -204,7 +204,7 @@ LARGE = b"x" * (2 * FREE_BYTES + 5)
 
 @pytest.mark.parametrize(("seconds", "sizes"), [(600, [2 * FREE_BYTES, FREE_BYTES, 0]), (0, [])])
 def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path, monkeypatch, seconds, sizes) -> None:
-    monkeypatch.setattr("oarlock.storage.files.FREE_SECONDS", seconds)
+    monkeypatch.setattr("oarlock.storage.filesystem.FREE_SECONDS", seconds)
     path, steps = tmp_path / "large", []
 
     class Watched(RealFiles):

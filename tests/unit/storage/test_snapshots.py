@@ -12,7 +12,7 @@ from tests.support.models.wal_model import meta
 
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed
-from oarlock.storage.files import FileSystem, RealFiles
+from oarlock.storage.filesystem import FileSystem, RealFiles
 from oarlock.storage.snapshots import (
     SETTLING_BYTES,
     IncrementalSync,

@@ -12,9 +12,9 @@ from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, 
 from tests.support.models.wal_model import DIRECTORY, entries, entry, frame, meta, open_wal, state_after, state_of
 
 from oarlock.raft.types import HardState
-from oarlock.storage import inspect
+from oarlock.storage import log_dump
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed
-from oarlock.storage.files import RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import FORMAT_VERSION, Frame, headers_after
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES, decode_segment_header
 from oarlock.storage.wal import Wal
@@ -728,12 +728,12 @@ def test_inspection_shows_overwritten_and_cut_off_frames(disk: SimulatedFiles) -
     ]
     for one in frames:
         wal.append([one])
-    seen = [one for _, _, one in inspect.scan(DIRECTORY, disk)]
+    seen = [one for _, _, one in log_dump.scan(DIRECTORY, disk)]
     assert seen == frames
     [path] = files_of(disk)
     disk.flip(path, frames_in(disk, path)[1] + 90, 0)
     before = disk.contents(path)
-    assert [one.entries[0].data for _, _, one in inspect.scan(DIRECTORY, disk) if one.entries] == [b"a", b"c"]
+    assert [one.entries[0].data for _, _, one in log_dump.scan(DIRECTORY, disk) if one.entries] == [b"a", b"c"]
     assert disk.contents(path) == before
 
 

@@ -22,7 +22,7 @@ from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import EntryKind
 from oarlock.testing import LocalMember
 from oarlock.typed import TypedMachine
-from oarlock.typed.calls import payload_of
+from oarlock.typed.call_encoding import payload_of
 from oarlock.typed.schema import has_grown, schema_of
 
 T = TypeVar("T")

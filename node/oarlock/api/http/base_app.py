@@ -29,8 +29,8 @@ from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, Headers, 
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.parsing import content_length
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
+from oarlock.api.http.request_values import content_length
 from oarlock.api.http.response_writer import SCOPE_KEY, STREAM_KEY, WriteResponse
 from oarlock.runtime.errors import stopping
 from oarlock.runtime.node import Node

@@ -7,7 +7,7 @@ from typing import Final
 
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.errors import ApiError, bad_request
-from oarlock.api.http.parsing import idempotency_key, request_id, unescape
+from oarlock.api.http.request_values import idempotency_key, request_id, unescape
 from oarlock.service.context import RequestContext
 from oarlock.service.types import Fence
 

@@ -17,8 +17,8 @@ from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response, has_no_body, is_small
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.parsing import decode_base64, parse_query, unescape
 from oarlock.api.http.request_headers import RequestHeaders
+from oarlock.api.http.request_values import decode_base64, parse_query, unescape
 from oarlock.api.kv.elections import ElectionRoutes
 from oarlock.api.kv.keys import PREFIX, KeyRoutes
 from oarlock.api.kv.leases import LeaseRoutes

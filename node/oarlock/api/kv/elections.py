@@ -10,8 +10,8 @@ from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import too_large
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_body import decode_body
-from oarlock.api.http.parsing import freshness_of, parse_query
 from oarlock.api.http.request_headers import RequestHeaders, check_origin
+from oarlock.api.http.request_values import freshness_of, parse_query
 from oarlock.api.kv.locks import LockRoutes, QueueBody, lock_request, queue_response, token_of
 from oarlock.api.kv.parameters import heartbeat_of
 from oarlock.api.kv.responses import contender_json, json_response

@@ -16,7 +16,8 @@ from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import PreparedCall, Response
 from oarlock.api.http.header_bytes import ETAG_LINE, JSON_LINE, NO_STORE_LINE
 from oarlock.api.http.json_body import decode_body
-from oarlock.api.http.parsing import (
+from oarlock.api.http.request_headers import RequestHeaders, check_origin
+from oarlock.api.http.request_values import (
     MAX_REVISION,
     NO_PARAMETERS,
     etag_matches,
@@ -27,7 +28,6 @@ from oarlock.api.http.parsing import (
     parse_query,
     strongly_matches,
 )
-from oarlock.api.http.request_headers import RequestHeaders, check_origin
 from oarlock.api.kv.parameters import checked_prefix, conditions_of, lease_option
 from oarlock.api.kv.responses import LEASE_LINE, item_json, json_response, no_content, put_response
 from oarlock.kv import KeyValue

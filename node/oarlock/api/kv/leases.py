@@ -11,8 +11,8 @@ from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.fast_path import PreparedCall, Response
 from oarlock.api.http.json_body import decode_body
 from oarlock.api.http.json_values import json_seconds, text_or_base64
-from oarlock.api.http.parsing import freshness_of, parse_query
 from oarlock.api.http.request_headers import RequestHeaders, check_origin
+from oarlock.api.http.request_values import freshness_of, parse_query
 from oarlock.api.kv.parameters import parse_lease, parse_ttl_ms
 from oarlock.api.kv.responses import json_response, no_content
 from oarlock.service.store import Store

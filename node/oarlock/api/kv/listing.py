@@ -11,8 +11,8 @@ import msgspec
 from oarlock.api.http.asgi import JSON, NO_STORE, UNBUFFERED, Receive, Scope, Send, disconnect_of, respond
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import Headers, bad_request, problem_body, to_problem
-from oarlock.api.http.parsing import MAX_REVISION, flag, freshness_of, number, parse_query
 from oarlock.api.http.request_headers import RequestHeaders
+from oarlock.api.http.request_values import MAX_REVISION, flag, freshness_of, number, parse_query
 from oarlock.api.kv.parameters import checked_prefix
 from oarlock.api.kv.responses import NDJSON, item_json
 from oarlock.kv import Page

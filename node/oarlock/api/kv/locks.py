@@ -20,8 +20,8 @@ from oarlock.api.http.fast_path import Response
 from oarlock.api.http.header_bytes import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.http.json_body import decode_body
 from oarlock.api.http.json_values import json_seconds, text_or_base64
-from oarlock.api.http.parsing import freshness_of, parse_query
 from oarlock.api.http.request_headers import RequestHeaders, check_origin
+from oarlock.api.http.request_values import freshness_of, parse_query
 from oarlock.api.kv.parameters import heartbeat_of, parse_lease, parse_ttl_ms
 from oarlock.api.kv.responses import contender_json, json_response, no_content
 from oarlock.kv.leases import QueueEntry

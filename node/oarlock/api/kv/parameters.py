@@ -7,7 +7,7 @@ from typing import Final
 
 from oarlock.api.http.errors import bad_request, too_large
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.parsing import MAX_REVISION, decimal, parse_etag
+from oarlock.api.http.request_values import MAX_REVISION, decimal, parse_etag
 from oarlock.kv.commands import Compare, Operator, Target
 from oarlock.service.types import UNCONDITIONAL, Conditions, LeaseOption
 

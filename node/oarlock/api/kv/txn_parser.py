@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api.http.errors import bad_request, too_large
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.parsing import MAX_REVISION, checked_key, decode_base64
+from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64
 from oarlock.api.kv.parameters import parse_lease
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target
 from oarlock.service.transactions import GetKey, GetPrefix, TxnRequest, TxnStep

@@ -8,8 +8,8 @@ from typing import Final
 from oarlock.api.http.asgi import Receive, Scope, Send, until_disconnected
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import bad_request
-from oarlock.api.http.parsing import MAX_REVISION, checked_key, decode_base64, flag, number, parse_query
 from oarlock.api.http.request_headers import RequestHeaders
+from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, flag, number, parse_query
 from oarlock.api.kv.parameters import checked_prefix, heartbeat_of
 from oarlock.api.kv.watch_stream import WatchStream, open_stream
 from oarlock.service.store import Store

@@ -9,8 +9,8 @@ import typer
 
 from oarlock.cli.backup_file import open_backup
 from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.commands.bootstrap_from_backup import restore
 from oarlock.cli.commands.cluster_recover import recover_cluster
-from oarlock.cli.commands.cluster_restore import restore
 from oarlock.cli.connections import connect_admin, split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption

@@ -17,8 +17,8 @@ from signal import SIGCHLD, SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN
 
 from oarlock import system
 from oarlock.cli.output import CommandError, print_note
+from oarlock.cli.wrapper.helper_processes import Canary, Guardian, Listener
 from oarlock.cli.wrapper.helper_program import signal_groups
-from oarlock.cli.wrapper.helpers import Canary, Guardian, Listener
 from oarlock.cli.wrapper.launch import CANNOT_EXECUTE, close_inherited_descriptors, launch
 from oarlock.cli.wrapper.signals import TERMINATING, Signals, blocking, signal_callers, suspend
 from oarlock.cli.wrapper.terminal import Terminal, command_starts_in_foreground

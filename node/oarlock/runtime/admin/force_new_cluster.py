@@ -22,7 +22,7 @@ from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_p
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node_state import NodeState
-from oarlock.runtime.replica.divergence import job_length
+from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.crash_recovery import OpenedLog, copy_snapshot, open_log
 from oarlock.storage import errors as storage_errors

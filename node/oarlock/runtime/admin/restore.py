@@ -21,7 +21,7 @@ from oarlock.runtime.errors import RequestError, disk_error, overloaded, stoppin
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
-from oarlock.storage.files import CHUNK_BYTES
+from oarlock.storage.filesystem import CHUNK_BYTES
 from oarlock.storage.identity import BootstrapRecord, RestoreRecord
 
 POLL_SECONDS = 0.25

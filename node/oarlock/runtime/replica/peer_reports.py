@@ -14,8 +14,14 @@ from oarlock.raft.quorum import majority
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import StateDiverged
-from oarlock.runtime.replica.divergence import WITNESS_SECONDS, DivergenceFinding, StateHashes, compare, heard
 from oarlock.runtime.replica.outputs import Outputs
+from oarlock.runtime.replica.state_hash_comparison import (
+    WITNESS_SECONDS,
+    DivergenceFinding,
+    StateHashes,
+    compare,
+    heard,
+)
 
 PEERS_REMEMBERED = 256
 

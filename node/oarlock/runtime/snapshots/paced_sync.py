@@ -10,7 +10,7 @@ import asyncio
 from contextlib import suppress
 from pathlib import Path
 
-from oarlock.storage.files import FileSystem
+from oarlock.storage.filesystem import FileSystem
 
 BYTES_PER_SECOND = 64 << 20  # a disk writes so much without the log noticing
 STEP_BYTES = 4 << 20

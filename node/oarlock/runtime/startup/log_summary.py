@@ -14,7 +14,7 @@ from oarlock.raft.types import Entry, HardState, PlacedConfiguration, SnapshotMe
 from oarlock.runtime.errors import disabled_by
 from oarlock.runtime.startup import restore_staging
 from oarlock.runtime.startup.crash_recovery import entries_after, open_log
-from oarlock.storage import inspect
+from oarlock.storage import log_dump
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.recovery import scan
@@ -68,7 +68,7 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
 def _salvaged(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[PlacedConfiguration, ...]:
     found = [snapshot.placed] if snapshot is not None else []
     with suppress(Corrupt, NewerFormat, FileNotFoundError):
-        for _, _, frame in inspect.scan(directory.wal, directory.files):
+        for _, _, frame in log_dump.scan(directory.wal, directory.files):
             found += placed_in(frame.entries)
     return (max(found, key=lambda placed: (placed.term, placed.index)),) if found else ()
 

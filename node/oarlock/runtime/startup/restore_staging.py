@@ -17,7 +17,7 @@ from oarlock.machine.restore import RestoredState, restore
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
-from oarlock.storage.files import read_file, remove_tree, write_file
+from oarlock.storage.filesystem import read_file, remove_tree, write_file
 from oarlock.storage.snapshots import META_FILE, STATE_FILE, SnapshotStore, decode_meta, digest_file, encode_meta
 
 _HOME, _PARTIAL, _RECEIVED, _READY = "restore", "partial", "received", "ready"

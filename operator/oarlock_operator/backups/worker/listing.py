@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from ..catalog import CatalogEntry
 from ..job_protocol import MANIFEST
+from ..listing_format import CatalogEntry
 from .stored_backups import CONCURRENT_READS, read_manifest
 from .stores import PARTIAL, BackupStore, StoreError
 

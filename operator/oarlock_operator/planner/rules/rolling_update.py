@@ -23,7 +23,7 @@ from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, blocked_claims
 from ...state.observed import MemberObservation, ObservedState, Pod, quorum, voters_of
-from .. import rollout
+from .. import pod_templates
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
 
 ROLLING: Literal["RollingUpdate"] = "RollingUpdate"
@@ -45,11 +45,11 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         return given_up
     ends = _cannot_be_made(world, diagnosis)
     dying = {one.ordinal for one in world.volumes if one.terminating}  # such a pod holds what is left of its disk
-    outdated = [pod for pod in rollout.outdated(world) if pod.ordinal not in dying]
+    outdated = [pod for pod in pod_templates.outdated(world) if pod.ordinal not in dying]
     outdated = [pod for pod in outdated if ends is None or pod.ordinal < ends]
     broken = [pod for pod in outdated if _idle_pod(world, diagnosis, pod)]
-    unwritten = rollout.live_hash(world) != rollout.wanted(world).hash
-    if rollout.starting(world) or not (broken or (unwritten and _missing(world, diagnosis))):
+    unwritten = pod_templates.live_hash(world) != pod_templates.wanted(world).hash
+    if pod_templates.starting(world) or not (broken or (unwritten and _missing(world, diagnosis))):
         return None
     if not unwritten and _moving(world, diagnosis, ends) is not None:
         return None  # nothing could be removed now: another rule's operation keeps its slot
@@ -69,16 +69,16 @@ def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Renew the pods whose members participate. Comes last: whatever else is to be done is done first."""
     if world.statefulset is None or diagnosis.configuration is None or diagnosis.leader is None:
         return None
-    pods = rollout.outdated(world)
-    if not pods and not rollout.is_recorded(world):
+    pods = pod_templates.outdated(world)
+    if not pods and not pod_templates.is_recorded(world):
         return _forget(world)
     if not pods:
         return _begin(world, diagnosis) or _finish(world, diagnosis)
     if world.refused:
         return None  # `refused` says so, once all else is done
     step = _step(world, diagnosis, pods)
-    unwritten = rollout.live_hash(world) != rollout.wanted(world).hash
-    if isinstance(step, Wait) and not rollout.is_recorded(world) and unwritten:
+    unwritten = pod_templates.live_hash(world) != pod_templates.wanted(world).hash
+    if isinstance(step, Wait) and not pod_templates.is_recorded(world) and unwritten:
         return step  # the template stays as it is until a first pod may be renewed
     return _begin(world, diagnosis) or step
 
@@ -86,7 +86,7 @@ def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 def rolled_back(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """All is as it was before a template that failed: say so until the spec asks for another."""
     latch = world.cluster.status.rollout
-    if latch is None or not rollout.failed(world):
+    if latch is None or not pod_templates.failed(world):
         return None
     return Wait(
         "RolledBack",
@@ -98,7 +98,7 @@ def rolled_back(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 def refused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """The members run on as they are, for as long as Kubernetes would not take their new pods."""
-    return Wait("TemplateRefused", rollout.refusal(world), blocked=True) if world.refused else None
+    return Wait("TemplateRefused", pod_templates.refusal(world), blocked=True) if world.refused else None
 
 
 # ---- beginning and ending
@@ -106,14 +106,14 @@ def refused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) -> Decision | None:
     """Latch what is good, then the operation; then wait until the template was written and seen. None: go on."""
-    want, version = rollout.wanted(world).hash, world.cluster.resource_version
-    unwritten = rollout.live_hash(world) != want
-    if not rollout.is_recorded(world):
+    want, version = pod_templates.wanted(world).hash, world.cluster.resource_version
+    unwritten = pod_templates.live_hash(world) != want
+    if not pod_templates.is_recorded(world):
         if world.refused:
-            return Wait("TemplateRefused", rollout.refusal(world), blocked=True)
+            return Wait("TemplateRefused", pod_templates.refusal(world), blocked=True)
         if not (world.may_roll or urgent):
             return Wait("WaitingForOtherClusters", "Waiting for updates of other clusters to finish.")
-        if not rollout.revision(world):
+        if not pod_templates.revision(world):
             return _wait(world, "the StatefulSet controller has not processed the last change yet")
         latch = _good_now(world, diagnosis)
         if latch != (world.cluster.status.rollout or RolloutStatus()):
@@ -125,7 +125,7 @@ def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) 
         return WriteOperation(operation, before, version, f"{len(world.pods)} pods must get the new template")
     if unwritten:
         return _wait(world, "the new template is being written to the StatefulSet")
-    if not rollout.revision(world):
+    if not pod_templates.revision(world):
         return _wait(world, "the StatefulSet controller has not seen the new template yet")
     return None
 
@@ -133,12 +133,21 @@ def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) 
 def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
     """The live template, when its own update was finished and somebody participates on it; else what was latched."""
     latch = world.cluster.status.rollout or RolloutStatus()
-    live, revision, operation = rollout.live_hash(world), rollout.revision(world), world.cluster.status.operation
-    if not rollout.failed(world):
+    live, revision, operation = (
+        pod_templates.live_hash(world),
+        pod_templates.revision(world),
+        world.cluster.status.operation,
+    )
+    if not pod_templates.failed(world):
         latch = latch.model_copy(update={"failed_hash": "", "failed_reason": ""})
     unfinished = operation is not None and (operation.type, operation.target) == (ROLLING, live)
     runs = any(_takes_part(world, diagnosis, pod) for pod in world.pods if pod.revision == revision)
-    if rollout.wanted(world).hash in (live, latch.good_hash) or unfinished or not runs or world.statefulset is None:
+    if (
+        pod_templates.wanted(world).hash in (live, latch.good_hash)
+        or unfinished
+        or not runs
+        or world.statefulset is None
+    ):
         return latch
     (container,) = world.statefulset["spec"]["template"]["spec"]["containers"]
     return RolloutStatus(
@@ -151,9 +160,9 @@ def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
 
 def _give_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Latch a template as failed: its first pod crashed, or does not come up in time and nobody participates on it."""
-    latch, want = world.cluster.status.rollout, rollout.wanted(world).hash
-    new = [pod for pod in world.pods if rollout.updated(world, pod)]
-    if latch is None or latch.good_hash in ("", want) or not rollout.is_recorded(world):
+    latch, want = world.cluster.status.rollout, pod_templates.wanted(world).hash
+    new = [pod for pod in world.pods if pod_templates.updated(world, pod)]
+    if latch is None or latch.good_hash in ("", want) or not pod_templates.is_recorded(world):
         return None
     if any(_proven(world, pod) for pod in new):
         return None
@@ -197,7 +206,7 @@ def _finish(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 def _forget(world: ObservedState) -> Decision | None:
     """The spec asks for something else than what failed, and it stands: that one may be tried again."""
     latch = world.cluster.status.rollout
-    if latch is None or not latch.failed_hash or rollout.failed(world):
+    if latch is None or not latch.failed_hash or pod_templates.failed(world):
         return None
     cleared = latch.model_copy(update={"failed_hash": "", "failed_reason": ""})
     return WriteRollout(cleared, world.cluster.resource_version, "the spec no longer asks for the template that failed")
@@ -267,7 +276,7 @@ def _missing(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None
 def _not_back(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
     """New pods that are not back: nobody else is disturbed until they are. Ready, so that clients find them too."""
     for pod in world.pods:
-        if rollout.updated(world, pod) is not True:
+        if pod_templates.updated(world, pod) is not True:
             continue
         if not _takes_part(world, diagnosis, pod):
             yield f"{pod.name} runs the new template and must participate first ({_state(world, pod)})"
@@ -287,7 +296,7 @@ def _idle_pod(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
     if seen is None or pod.terminating:
         return False
     if seen.status is None:
-        return not pod.ready and (bool(pod.why) or rollout.given_up(world, pod))
+        return not pod.ready and (bool(pod.why) or pod_templates.given_up(world, pod))
     if seen.status.state is State.ISOLATED:
         return diagnosis.leader is None
     return seen.status.state in (State.IDLE, State.OUTDATED)
@@ -322,7 +331,7 @@ def _warning(voters: int, pod: Pod) -> str:
 
 
 def _count(world: ObservedState) -> str:
-    new = sum(rollout.updated(world, pod) is True for pod in world.pods)
+    new = sum(pod_templates.updated(world, pod) is True for pod in world.pods)
     return f"{new} of {len(world.pods)} pods run the current template"
 
 

@@ -13,7 +13,7 @@ from .. import names
 from ..diagnosis.copies import has_foreign_template
 from ..diagnosis.hibernation import START_SECONDS, resumes
 from ..diagnosis.tls_migration import follows, stage
-from ..resources import defaults
+from ..resources import recorded_defaults
 from ..resources.statefulset import Template, template
 from ..state.observed import Manifest, ObservedState, Pod
 from ..state.tls_stage import of_template
@@ -21,7 +21,7 @@ from ..state.tls_stage import of_template
 
 def rendered(world: ObservedState) -> Template:
     """What the spec asks for."""
-    return template(world.cluster, world.default_image, stage(world), defaults.of(world))
+    return template(world.cluster, world.default_image, stage(world), recorded_defaults.of(world))
 
 
 def failed(world: ObservedState) -> bool:
@@ -117,7 +117,9 @@ def _good(world: ObservedState) -> Manifest:
     if world.good_template is not None and follows(world, of_template(world.good_template)):
         return world.good_template
     changes = {"image": rollout.good_image, "resources": rollout.good_resources}
-    return template(world.cluster.with_spec(**changes), world.default_image, stage(world), defaults.of(world)).body
+    return template(
+        world.cluster.with_spec(**changes), world.default_image, stage(world), recorded_defaults.of(world)
+    ).body
 
 
 def of_revision(revision: Manifest) -> Manifest:

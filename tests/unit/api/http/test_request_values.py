@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from oarlock import kv
-from oarlock.api.http import parsing
+from oarlock.api.http import request_values
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 
@@ -23,10 +23,10 @@ def test_bounds_are_the_stores_own() -> None:
 
 
 def test_query_is_taken_as_bytes() -> None:
-    parsed = parsing.parse_query(b"prefix=a%2Fb+c%FF&limit=5&after=", KNOWN)
+    parsed = request_values.parse_query(b"prefix=a%2Fb+c%FF&limit=5&after=", KNOWN)
     assert parsed == {"prefix": b"a/b c\xff", "limit": b"5", "after": b""}
-    assert parsing.parse_query(b"", KNOWN) == {}
-    assert parsing.parse_query(b"&&prefix&", KNOWN) == {"prefix": b""}
+    assert request_values.parse_query(b"", KNOWN) == {}
+    assert request_values.parse_query(b"&&prefix&", KNOWN) == {"prefix": b""}
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_query_is_taken_as_bytes() -> None:
 )
 def test_query_that_is_not_understood_is_refused(query: bytes, code: str, sentence: str) -> None:
     with pytest.raises(ApiError) as refused:
-        parsing.parse_query(query, KNOWN)
+        request_values.parse_query(query, KNOWN)
     assert (refused.value.status, refused.value.code) == (400, code)
     assert sentence in refused.value.detail
 
@@ -51,39 +51,39 @@ def test_query_that_is_not_understood_is_refused(query: bytes, code: str, senten
 )
 def test_number_out_of_bounds_is_refused(value: bytes) -> None:
     with pytest.raises(ApiError, match="whole number from 1 to 1000"):
-        parsing.number({"limit": value}, "limit", 1, 1000)
+        request_values.number({"limit": value}, "limit", 1, 1000)
 
 
 def test_number_in_bounds() -> None:
-    assert parsing.number({"limit": b"1000"}, "limit", 1, 1000) == 1000
-    assert parsing.number({}, "limit", 1, 1000) is None
+    assert request_values.number({"limit": b"1000"}, "limit", 1, 1000) == 1000
+    assert request_values.number({}, "limit", 1, 1000) is None
 
 
 def test_flags() -> None:
-    assert parsing.flag({"x": b""}, "x")
-    assert parsing.flag({"x": b"true"}, "x")
-    assert not parsing.flag({"x": b"false"}, "x")
-    assert not parsing.flag({}, "x")
+    assert request_values.flag({"x": b""}, "x")
+    assert request_values.flag({"x": b"true"}, "x")
+    assert not request_values.flag({"x": b"false"}, "x")
+    assert not request_values.flag({}, "x")
     for value in (b"1", b"yes", b"True"):
         with pytest.raises(ApiError, match="true or false"):
-            parsing.flag({"x": value}, "x")
+            request_values.flag({"x": value}, "x")
 
 
 def test_consistency_is_never_guessed() -> None:
-    assert not parsing.freshness_of({}).stale
-    assert not parsing.freshness_of({"consistency": b"linearizable"}).stale
-    assert parsing.freshness_of({"consistency": b"stale"}).stale
+    assert not request_values.freshness_of({}).stale
+    assert not request_values.freshness_of({"consistency": b"linearizable"}).stale
+    assert request_values.freshness_of({"consistency": b"stale"}).stale
     for value in (b"", b"serializable", b"Stale", b"lease"):
         with pytest.raises(ApiError, match="linearizable"):
-            parsing.freshness_of({"consistency": value})
+            request_values.freshness_of({"consistency": value})
 
 
 @given(st.binary(min_size=1, max_size=200))
 def test_key_of_any_bytes_survives_either_way(key: bytes) -> None:
     escaped = b"/v1/kv/" + b"".join(b"%%%02x" % byte for byte in key)
-    assert parsing.key_of(escaped, b"/v1/kv", {}, LIMITS) == key
+    assert request_values.key_of(escaped, b"/v1/kv", {}, LIMITS) == key
     for encoded in (base64.b64encode(key), base64.urlsafe_b64encode(key), base64.b64encode(key).rstrip(b"=")):
-        assert parsing.key_of(b"/v1/kv", b"/v1/kv", {"key_b64": encoded}, LIMITS) == key
+        assert request_values.key_of(b"/v1/kv", b"/v1/kv", {"key_b64": encoded}, LIMITS) == key
 
 
 @pytest.mark.parametrize(
@@ -103,14 +103,14 @@ def test_key_of_any_bytes_survives_either_way(key: bytes) -> None:
 )
 def test_key_that_cannot_be_is_refused(path: bytes, parameters: dict[str, bytes], status: int, sentence: str) -> None:
     with pytest.raises(ApiError) as refused:
-        parsing.key_of(path, b"/v1/kv", parameters, LIMITS)
+        request_values.key_of(path, b"/v1/kv", parameters, LIMITS)
     assert refused.value.status == status
     assert sentence in refused.value.detail
 
 
 def test_etag_with_and_without_quotes() -> None:
-    assert parsing.parse_etag(b'"42"', "If-Match") == 42
-    assert parsing.parse_etag(b" 42 ", "If-Match") == 42
+    assert request_values.parse_etag(b'"42"', "If-Match") == 42
+    assert request_values.parse_etag(b" 42 ", "If-Match") == 42
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_etag_with_and_without_quotes() -> None:
 )
 def test_etag_of_no_revision_is_refused(value: bytes) -> None:
     with pytest.raises(ApiError, match="one ETag of this store"):
-        parsing.parse_etag(value, "If-Match")
+        request_values.parse_etag(value, "If-Match")
 
 
 @pytest.mark.parametrize(
@@ -126,10 +126,10 @@ def test_etag_of_no_revision_is_refused(value: bytes) -> None:
 )
 def test_idempotency_key_that_cannot_be_is_refused(value: bytes) -> None:
     with pytest.raises(ApiError, match="1 to 255 visible"):
-        parsing.idempotency_key(value)
+        request_values.idempotency_key(value)
 
 
 def test_idempotency_key_may_be_quoted() -> None:
     """The header is a structured string in its draft, and bare in most clients: both name the same key."""
-    assert parsing.idempotency_key(b'"k-1"') == parsing.idempotency_key(b"k-1") == "k-1"
-    assert len(parsing.idempotency_key(b"k" * 255)) == 255
+    assert request_values.idempotency_key(b'"k-1"') == request_values.idempotency_key(b"k-1") == "k-1"
+    assert len(request_values.idempotency_key(b"k" * 255)) == 255

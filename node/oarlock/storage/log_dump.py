@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from oarlock.storage.files import FileSystem, RealFiles, read_file
+from oarlock.storage.filesystem import FileSystem, RealFiles, read_file
 from oarlock.storage.frame import Frame, decode_frame, headers_after
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES, decode_segment_header, list_segments, segment_path
 

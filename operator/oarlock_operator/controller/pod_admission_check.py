@@ -14,7 +14,7 @@ import re
 from decimal import Decimal
 
 from ..k8s.client import Kube, KubeError
-from ..planner import rollout
+from ..planner import pod_templates
 from ..planner.children import this
 from ..quantities import quantity
 from ..resources.statefulset import Template, sample_pod, statefulset
@@ -23,10 +23,10 @@ from ..state.observed import Manifest, ObservedState
 
 async def template_rejection(kube: Kube, world: ObservedState) -> str:
     """Why it would refuse them, in its words; empty where it would not, and where no update is about to begin."""
-    live, want = world.statefulset, rollout.wanted(world)
-    if live is None or world.cluster.deleting or rollout.is_recorded(world) or not rollout.outdated(world):
+    live, want = world.statefulset, pod_templates.wanted(world)
+    if live is None or world.cluster.deleting or pod_templates.is_recorded(world) or not pod_templates.outdated(world):
         return ""
-    if rollout.failed(world):
+    if pod_templates.failed(world):
         return ""  # to go back to the last good template can only help
     try:
         await kube.apply(this(statefulset(world.cluster, world.live_replicas or 0, want, live), live), dry_run=True)
