@@ -8,7 +8,7 @@ export OARLOCK_ROTATION := $(ROTATION)
 endif
 SHELL := /bin/bash
 
-.PHONY: help venv lock format check test rotation test-long sim mutants demo kube kube-plan kube-clean bench image clean
+.PHONY: help venv lock format check docs test rotation test-long sim mutants demo kube kube-plan kube-clean bench image clean
 .DEFAULT_GOAL := help
 
 help: ## these lines
@@ -46,6 +46,9 @@ format: .venv/ready ## lay the sources out
 
 check: .venv/ready ## lint, format, types, import contracts, rendered manifests, lock files, age of evidence (under 2 min)
 	@$(BIN)/python tools/check.py
+
+docs: .venv/ready ## build the manual as a searchable site in build/site; a broken link is an error
+	@$(BIN)/zensical build --strict --clean
 
 test: .venv/ready ## the quick tests (under 10 min); TIERS=all: every one, TIERS="unit property": some
 	@$(BIN)/python -m tools.ci.run $(TIERS) $(if $(MUST),--must "$(MUST)")
@@ -88,4 +91,4 @@ image: .venv/ready ## OCI archives of the two images, without a registry (root)
 	@for target in node operator; do $(BIN)/python tools/images/build.py $$target; done
 
 clean: ## everything that was built in this directory
-	rm -rf build dist .venv .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis
+	rm -rf build dist .cache .venv .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Everything that can be said of the sources without running them (`make check`).
+"""Runs the static checks (`make check`).
 
     check.py [REPORT.xml]
 
-Rules: every check runs, whatever the others say; none writes anything.
+Every check runs, even if an earlier one has failed. No check changes a source file.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ CHECKS: dict[str, list[object]] = {
     "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],
     "locked packages": [sys.executable, "tools/locked.py"],
+    "manual": [BIN / "zensical", "build", "--strict", "--clean"],
     "guarantees": [sys.executable, "tools/guarantees.py"],
 }
 

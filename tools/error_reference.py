@@ -1,4 +1,4 @@
-"""Generates the tables of error codes in docs/api.md from `oarlock.error_codes`."""
+"""Generates the tables of error codes in docs/reference/errors.md from `oarlock.error_codes`."""
 
 from __future__ import annotations
 

@@ -1,9 +1,7 @@
-"""Reads and writes docs/evidence.md: what `make test-long` ran last, on which commit, and how it ended.
+"""Reads and writes the page with the last result of each part of `make test-long`.
 
-    evidence.py        says how old that is, a line a part
-
-Rules: what is written replaces one part alone. Reading needs neither git nor the commits (a source archive, a shallow
-clone).
+Run as a script, it prints the age of each result. Writing a result leaves the other parts unchanged. Reading needs
+neither git nor the named commits, so it also works in a source archive or a shallow clone.
 """
 
 from __future__ import annotations
@@ -22,59 +20,48 @@ SOURCES = (  # what a long test tests, or is made of
 )
 
 _HEAD = """\
-# What the long tests have shown
+# Long test results
 
-`make test-long PART=...` runs tests that take too long for `make test`, and writes its part of this page once they all
-have run. A row is about its commit alone; `git log COMMIT..` lists what has changed since.
+`make test-long PART=...` runs the tests that take too long for CI, and records the result on this page when the part has
+finished. Each result applies only to the commit that it names. `git log COMMIT..` lists what has changed since.
 
-* **e2e**: a real Kubernetes of three nodes; clusters are installed, scaled, updated, broken and deleted under load.
-* **chaos**: real members under load lose processes, networks, disks and clocks.
-* **alerts**: real faults fire each alert in a real Prometheus; what the runbook says is done, and it clears.
-* **mutants**: known bugs are planted in the sources, one at a time, and the tests have to catch each.
-* **soak**: whole clusters run in a simulation; each story has new random faults.
+* **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real Kubernetes cluster with three Nodes.
+* **chaos** injects process, network, disk and clock faults into real members under load.
+* **alerts** causes a real fault for each alert, waits until Prometheus fires it, and follows the runbook until it clears.
+* **mutants** introduces known bugs into the sources, one at a time, and checks that the tests detect each of them.
+* **soak** runs complete clusters in the simulator, with new random faults in each run.
 
-| part | commit | date | outcome | figures |
+| Part | Commit | Date | Outcome | Results |
 |---|---|---|---|---|
 """
 
 
 @dataclass(frozen=True)
 class Run:
-    """The last whole run of a part."""
+    """The last complete run of a part."""
 
     part: str
     commit: str
     date: str  # YYYY-MM-DD
     outcome: str  # passed | failed
     figures: str
-    tests: tuple[str, ...] = ()  # those that passed, as path::name[id]
 
 
 def parse(page: str) -> dict[str, Run]:
-    rows: dict[str, tuple[str, ...]] = {}
-    tests: dict[str, list[str]] = {}
-    part = ""
+    runs = {}
     for line in page.splitlines():
-        if line.startswith("| ") and not line.startswith("| part |"):
+        if line.startswith("| ") and not line.startswith("| Part |"):
             cells = line.strip("| ").split(" | ")
             if len(cells) != 5:
-                raise ValueError(f"docs/evidence.md: a row needs a part, commit, date, outcome and figures: {line}")
-            rows[cells[0]] = (cells[1].strip("`"), *cells[2:])
-        elif line.startswith("## "):
-            part = line.removeprefix("## ").partition(":")[0]
-        elif line.startswith("* `"):
-            tests.setdefault(part, []).append(line.removeprefix("* `").removesuffix("`"))
-    return {name: Run(name, *row, tuple(tests.get(name, ()))) for name, row in rows.items()}
+                raise ValueError(f"{PAGE.name}: a row needs a part, commit, date, outcome and results: {line}")
+            runs[cells[0]] = Run(cells[0], cells[1].strip("`"), *cells[2:])
+    return runs
 
 
 def render(runs: dict[str, Run]) -> str:
-    rows = [f"| {r.part} | `{r.commit}` | {r.date} | {r.outcome} | {r.figures} |\n" for r in runs.values()]
-    lists = [
-        f"\n## {r.part}: {len(r.tests)} tests passed\n\n" + "".join(f"* `{test}`\n" for test in r.tests)
-        for r in runs.values()
-        if r.tests
-    ]
-    return _HEAD + "".join(rows + lists)
+    return _HEAD + "".join(
+        f"| {r.part} | `{r.commit}` | {r.date} | {r.outcome} | {r.figures} |\n" for r in runs.values()
+    )
 
 
 def read() -> dict[str, Run]:

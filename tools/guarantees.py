@@ -35,7 +35,7 @@ def judge(page: str, tiers: Collection[str]) -> tuple[list[str], int]:
         gone = [test for test in tests if not exists(test)]
         gone += [token for token in tokens if token.endswith(".py") and not (ROOT / token).is_file()]
         faults += [f"there is no {name}" for name in gone]
-        if not line.startswith("|") or line.startswith("|---") or line.endswith(("| kept by |", "| long test |")):
+        if not line.startswith("|") or line.startswith("|---") or line.endswith(("| Tests |", "| Long test |")):
             continue
         if section == LONG_ONLY:
             faults += [] if tests else [f"this row names no test: {line}"]

@@ -1,32 +1,32 @@
 #!/usr/bin/env python3
-"""Everything that is generated and checked in: the CRDs (from the models), docs/crd.md, the values in docs/helm.md,
-manifests/install.yaml, the Grafana dashboard in the chart and as a manifest, the alerts in the chart and in
-docs/runbook.md, and docs/metrics.md.
+"""Writes or checks the generated files that are committed: CRDs, manifests, alerts, the dashboard and reference pages.
 
-    render.py --write     write them
-    render.py --check     say which differ, and fail
+    render.py --write     write the files
+    render.py --check     list the files that are out of date, and fail if there are any
 
-install.yaml is the chart, rendered by real Helm with default values, behind the Namespace it goes to; without the
-dashboard, which is a manifest of its own, and without the hooks of `helm test`, which `kubectl apply` would just run.
+manifests/install.yaml is a Namespace followed by the operator's chart, which Helm renders with the default values. It
+omits the dashboard, which has its own manifest, and the hooks of `helm test`, which `kubectl apply` would run.
 """
 
 from __future__ import annotations
 
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]
 
 from charts.dashboards import oarlock as dashboard  # noqa: E402
-from tools import error_reference, helm, metrics, reference, values  # noqa: E402
+from tools import cli_reference, error_reference, helm, metrics, python_reference, reference, values  # noqa: E402
 
 from charts import alerts  # noqa: E402
 from oarlock_operator import crd, names  # noqa: E402
 
 NAMESPACE = "oarlock-system"
 CHART = ROOT / "charts/oarlock-operator"
+REFERENCE = ROOT / "docs/reference"
 KUBE_VERSION = "1.36.3"
 UNINSTALL = (
     f"kubectl -n {NAMESPACE} delete deployment,service,serviceaccount,clusterrole,clusterrolebinding "
@@ -53,7 +53,7 @@ metadata:
 
 
 def install() -> str:
-    """manifests/install.yaml."""
+    """Returns the content of manifests/install.yaml."""
     command = [helm.path(), "template", "oarlock-operator", CHART, "--namespace", NAMESPACE]
     done = subprocess.run(
         [*map(str, command), "--kube-version", KUBE_VERSION, "--skip-tests", "--set", "dashboard.configMap=false"],
@@ -64,18 +64,13 @@ def install() -> str:
     return HEAD + done.stdout
 
 
-def page() -> str:
-    """docs/crd.md: the tables are made anew, the rest stays."""
-    return reference.fill((ROOT / "docs/crd.md").read_text())
-
-
-def helm_page() -> str:
-    """docs/helm.md: its tables are made anew, the rest stays."""
-    return values.fill((ROOT / "docs/helm.md").read_text())
+def updated(name: str, fill: Callable[[str], str]) -> tuple[Path, Callable[[], str]]:
+    """Returns a reference page that is partly written by hand, and the function that updates its generated tables."""
+    return REFERENCE / name, lambda: fill((REFERENCE / name).read_text())
 
 
 def runbook() -> str:
-    """docs/runbook.md: the table of alerts is made anew, the rest stays."""
+    """Returns the runbook with an updated table of alerts."""
     text, count = reference.MARKED.subn(
         lambda match: f"{match[1]}{alerts.table()}{match[3]}", (ROOT / alerts.RUNBOOK).read_text()
     )
@@ -95,11 +90,14 @@ def main(arguments: list[str]) -> int:
         (CHART / "files/raftusers.yaml", lambda: crd.render(names.USER_PLURAL)),
         (CHART / "files/raftbackups.yaml", lambda: crd.render(names.BACKUP_PLURAL)),
         (CHART / "files/raftbackupschedules.yaml", lambda: crd.render(names.SCHEDULE_PLURAL)),
-        (ROOT / "docs/crd.md", page),
-        (ROOT / "docs/helm.md", helm_page),
-        (ROOT / "docs/api.md", lambda: error_reference.render((ROOT / "docs/api.md").read_text())),
+        updated("custom-resources.md", reference.fill),
+        updated("helm-values.md", values.fill),
+        updated("errors.md", error_reference.render),
+        (REFERENCE / "metrics.md", metrics.render),
+        (REFERENCE / "oarlock-command.md", cli_reference.oarlock_page),
+        (REFERENCE / "kubectl-raft-command.md", cli_reference.kubectl_page),
+        (REFERENCE / "python-api.md", python_reference.render),
         (ROOT / alerts.RUNBOOK, runbook),
-        (ROOT / "docs/metrics.md", metrics.render),
         (CHART / "files/alerts.yaml", alerts.rules),
         (CHART / "files/dashboards/oarlock.json", dashboard.render),
         (ROOT / "manifests/grafana-dashboard.yaml", lambda: dashboard.config_map(dashboard.render())),

@@ -1,5 +1,5 @@
-"""The tables of values in docs/helm.md, from the comments in each chart's values.yaml. What stands outside of the marks
-in that file is written by hand.
+"""The tables of values in docs/reference/helm-values.md, from the comments in each chart's values.yaml. What stands
+outside of the marks in that file is written by hand.
 
 A value's meaning is the comment above it. A map with a comment whose own values have none is one value.
 """
@@ -22,7 +22,7 @@ PARTS = {"operator": "oarlock-operator", "cluster": "oarlock-cluster"}
 def fill(text: str) -> str:
     """The page with each marked part made anew. Raises ValueError when a part is missing or not known."""
     if sorted(found := [name for _, name, _ in MARKED.findall(text)]) != sorted(PARTS):
-        raise ValueError(f"docs/helm.md has the marks {found}; there are the parts {sorted(PARTS)}")
+        raise ValueError(f"docs/reference/helm-values.md has the marks {found}; there are the parts {sorted(PARTS)}")
 
     def part(match: re.Match[str]) -> str:
         return f"{match[1]}{table((CHARTS / PARTS[match[2]] / 'values.yaml').read_text())}{match[3]}"

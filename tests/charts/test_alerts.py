@@ -262,7 +262,7 @@ async def test_the_alerts_ask_for_what_is_exported(tmp_path: pathlib.Path) -> No
 def test_an_alert_has_a_section_with_commands(alert: alerts.Alert) -> None:
     found = re.search(rf"^### {alert.name}\n(.*?)^##", PAGE, re.M | re.S)
     assert found, "the alert links to it"
-    assert re.search(r"^    \S|\[States that differ\]", found[1], re.M), "what to type at three in the morning"
+    assert re.search(r"^ *```sh$", found[1], re.M), "the section has no commands"
 
 
 def test_the_chart_s_rule_is_the_file() -> None:

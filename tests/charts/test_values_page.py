@@ -1,4 +1,4 @@
-"""docs/helm.md lists every value of both charts, with what its comment says."""
+"""docs/reference/helm-values.md lists every value of both charts, with what its comment says."""
 
 from __future__ import annotations
 

@@ -13,6 +13,7 @@ import yaml
 from tests.e2e.cluster import ROOT, Kubernetes, until
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
+from tests.support import manual
 
 
 @pytest.fixture
@@ -59,9 +60,10 @@ def lives(cluster: RaftCluster, shell: Shell) -> None:
 
 def may_do_what_the_manual_permits(cluster: RaftCluster, shell: Shell) -> None:
     """The Role in docs/kubectl.md is enough, but for `doctor`'s look at the operator; a right that lacks is named."""
-    page = (ROOT / "docs/kubectl.md").read_text()
-    role = next(one for one in re.findall(r"((?:^    .*\n|^\n)+)", page, re.MULTILINE) if "kind: Role" in one)
-    cluster.kube.kubectl("apply", "-f", "-", stdin=re.sub("^    ", "", role, flags=re.MULTILINE))
+    (role,) = (
+        one for one in manual.code_blocks(manual.page("guides/kubectl-plugin.md"), "yaml") if "kind: Role" in one
+    )
+    cluster.kube.kubectl("apply", "-f", "-", stdin=role)
     config = yaml.safe_load(cluster.kube.kubeconfig.read_text())
     config["users"][0]["user"]["as"] = "jane"
     theirs = pathlib.Path(shell.environment["PATH"].partition(":")[0]) / "jane.kubeconfig"

@@ -1,4 +1,4 @@
-"""docs/runbook.md knows every reason that a condition can have, and docs/operator.md every setting."""
+"""The manual lists every reason that a condition can have, and every setting of the operator."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ import pathlib
 import re
 from collections.abc import Iterator
 
+from tests.support import manual
+
 from oarlock_operator.settings import Settings
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SOURCES = ROOT / "operator/oarlock_operator"
-PAGE = (ROOT / "docs/operator.md").read_text()
-RUNBOOK = (ROOT / "docs/runbook.md").read_text()
+SETTINGS = manual.page("reference/operator-settings.md")
+CONDITIONS = manual.page("reference/conditions.md")
 
 
 def first_words(call: ast.Call, at: int) -> Iterator[str]:
@@ -43,7 +45,7 @@ def reasons() -> set[str]:
 
 def told() -> set[str]:
     """The reasons that stand in the first column of the tables."""
-    rows = [line.split("|")[1] for line in RUNBOOK.splitlines() if re.match(r"\| (True|False|Unknown)", line)]
+    rows = [line.split("|")[1] for line in CONDITIONS.splitlines() if re.match(r"\| (True|False|Unknown)", line)]
     return {reason for row in rows for reason in re.findall("`([A-Za-z]+)`", row)}
 
 
@@ -60,7 +62,7 @@ def test_no_reason_is_explained_that_there_is_not() -> None:
 
 def test_every_setting_is_listed_with_its_default() -> None:
     for name, field in Settings.model_fields.items():
-        row = re.search(rf"\| `OARLOCK_OPERATOR_{name.upper()}` \| (.*?) \|", PAGE)
-        assert row, f"{name} is not in docs/operator.md"
+        row = re.search(rf"\| `OARLOCK_OPERATOR_{name.upper()}` \| (.*?) \|", SETTINGS)
+        assert row, f"{name} is not in docs/reference/operator-settings.md"
         if field.default_factory is None and field.default != "":
             assert row[1] == f"`{field.default}`"

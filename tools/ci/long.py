@@ -84,7 +84,6 @@ def main() -> int:
         datetime.datetime.now(datetime.UTC).date().isoformat(),
         "passed" if all(result["passed"] for result in results.values()) else "failed",
         summed(results),
-        tuple(test for result in results.values() for test in result.get("tests", ())),
     )
     evidence.write(ended)
     if ended.outcome == "passed":
@@ -121,7 +120,7 @@ def summed(results: Mapping[str, Result]) -> str:
     figures = ", ".join([*(f"{count:,} {what}" for what, count in counts.items()), f"{minutes:.0f} minutes"])
     if pauses := [(seconds, name) for result in results.values() for seconds, name in result.get("pauses", ())]:
         median, (longest, cause) = statistics.median(seconds for seconds, _ in pauses), max(pauses)
-        figures += f"; pause of clients: {median:.1f} s in the median, {longest:.1f} s at most ({cause})"
+        figures += f"; median client pause {median:.1f} s, longest {longest:.1f} s ({cause})"
     repeated: dict[str, list[str]] = {}
     for name, result in results.items():
         if result["passed"] and "repeated_on" in result:
@@ -197,7 +196,7 @@ def rights() -> Result:
     )
     print(*(f"never used: {right}" for right in found.unused), sep="\n", flush=True)
     passed = found.sound and len(logs) == len(E2E)
-    return {"passed": passed, "seconds": 0, "tests": ["tools/ci/long.py::rights"] * passed, "counts": {}}
+    return {"passed": passed, "seconds": 0, "counts": {}}
 
 
 def alerts() -> Result:

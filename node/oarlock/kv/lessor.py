@@ -4,8 +4,8 @@ Rules of this module:
 * A lease never ends early. Every doubt (a new leader, a pause of this process, a command under way) gives it time.
 * The log says which leases there are; here is only when each would end, in seconds of the leader's monotonic clock.
 * While a command for a lease is under way, nothing is answered about it: what is answered must still hold afterwards.
-* A keepalive does not wait until unrelated commands are applied (pending_lease_changes.py). A lease does not expire while one
-  waits.
+* A keepalive does not wait until unrelated commands are applied (pending_lease_changes.py). A lease does not expire
+  while one waits.
 
 The remainder of a lease longer than a minute is written to the log every minute, and a new leader grants that: or daily
 restarts would keep a key for ever. A keepalive takes it back, before it is answered.

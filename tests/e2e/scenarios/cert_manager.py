@@ -16,6 +16,7 @@ from tests.e2e.cluster import ROOT, Kubernetes, Object, until
 from tests.e2e.load_trial import Trial, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
+from tests.support import manual
 from tools.kube import cert_manager
 
 from oarlock.tls import certificate_infos, id_of
@@ -31,7 +32,7 @@ def controllers(kube: Kubernetes) -> Iterator[None]:
 
 def documented(cluster: str) -> dict[str, Object]:
     """Returns the manifests of the manual by kind and name, with the cluster's name replaced."""
-    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/tls.md").read_text(), re.DOTALL)
+    (text,) = (one for one in manual.code_blocks(manual.page("guides/tls.md"), "yaml") if "cert-manager.io" in one)
     manifests = yaml.safe_load_all(text.replace("three", cluster))
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in manifests}
 

@@ -8,25 +8,17 @@ from collections.abc import Mapping
 from functools import partial
 
 import pytest
-from tests.e2e.cluster import NEXT, ROOT, until
+from tests.e2e.cluster import NEXT, until
 from tests.e2e.raftcluster import RaftCluster
 from tests.e2e.shell import Shell
+from tests.support import manual
 
-PAGE = ROOT / "docs/operations.md"
+PAGE = manual.page("guides/manage-clusters.md")
 SETTLED_SECONDS = 240.0
 
 
-def sections(text: str) -> Mapping[str, list[str]]:
-    """Title -> its commands, by those that stand together."""
-    found = {}
-    for section in text.split("\n## ")[1:]:
-        blocks = re.findall(r"(?:^    .*\n)+", section, re.MULTILINE)
-        found[section.partition("\n")[0]] = [re.sub("^    ", "", block, flags=re.MULTILINE) for block in blocks]
-    return found
-
-
-SECTIONS = sections(PAGE.read_text())
-ELSEWHERE = {"Lost quorum", "All disks lost"}  # need a cluster that has lost them: recovery.py, backups.py
+SECTIONS = {title: manual.code_blocks(text, "sh") for title, text in manual.sections(PAGE).items()}
+ELSEWHERE = {"Recover a lost quorum", "Recover from the loss of all disks"}  # See recovery.py and backups.py.
 
 
 def filled(commands: str, what: Mapping[str, str]) -> str:

@@ -18,12 +18,13 @@ import time
 from collections.abc import Iterator
 
 import pytest
+from tests.support import manual
 from tests.support.process_cluster import Cluster, cluster
 
 from oarlock.client import Client, uuid7
 
-PAGE = (pathlib.Path(__file__).resolve().parents[3] / "docs/recipes.md").read_text()
-PROGRAMS = {re.match(r'"""(\w+)\.py', text)[1]: text for text in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)}  # type: ignore[index]
+BLOCKS = manual.code_blocks(manual.page("guides/recipes.md"), "python")
+PROGRAMS = {re.match(r'"""(\w+)\.py', text)[1]: text for text in BLOCKS}  # type: ignore[index]
 SECONDS = float(os.environ.get("OARLOCK_RECIPES_SECONDS", "12"))
 PATIENCE_SECONDS = 120.0
 

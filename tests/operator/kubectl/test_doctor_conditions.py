@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from tests.operator.kubectl.test_doctor_and_status import STALE, changed, condition, dependent, drawn, having, stamp
-from tests.operator.test_docs import RUNBOOK
+from tests.support import manual
 
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import Kubectl, KubectlResult
@@ -24,8 +24,8 @@ def codes(seen: ObservedCluster) -> list[str]:
 
 
 def documented(section: str, status: str) -> set[str]:
-    """Returns the reasons that a section of the runbook lists with this status."""
-    text = RUNBOOK.split(f"\n## {section}\n")[1].split("\n## ")[0]
+    """Returns the reasons that a section of the condition reference lists with this status."""
+    text = manual.sections(manual.page("reference/conditions.md"))[section]
     rows = [line.split("|")[1] for line in text.splitlines() if line.startswith(f"| {status} ")]
     assert rows
     return {reason for row in rows for reason in re.findall("`([A-Za-z]+)`", row)} - HEALTHY_REASONS
@@ -41,7 +41,7 @@ def test_every_documented_fault_of_a_cluster_is_a_finding(type_: str, status: st
 
 
 @pytest.mark.parametrize(
-    ("section", "kind", "type_"), [("RaftBackup", "RaftBackup", "Succeeded"), ("RaftUsers", "RaftUser", "Ready")]
+    ("section", "kind", "type_"), [("RaftBackup", "RaftBackup", "Succeeded"), ("RaftUser", "RaftUser", "Ready")]
 )
 def test_every_documented_fault_of_a_backup_or_user_is_a_finding(section: str, kind: str, type_: str) -> None:
     for reason in documented(section, "False"):

@@ -275,9 +275,3 @@ def test_systemd_unit_names_only_settings_that_exist() -> None:
     parser.read_string(text)
     assert parser["Service"]["ExecStart"].split()[1:] == ["serve"]
     assert int(parser["Service"]["TimeoutStopSec"]) > STOP_SECONDS
-
-
-def test_docs_name_every_command() -> None:
-    page = (Path(__file__).parents[3] / "docs/cli.md").read_text()
-    for name in WANTED:
-        assert f"`{name}`" in page or f"`{name.split()[-1]}`" in page, name

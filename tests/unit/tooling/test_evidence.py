@@ -14,9 +14,7 @@ from charts import alerts
 
 FAULTS = evidence.ROOT / "tests/alerts/scenarios.py"
 SOAK = evidence.Run("soak", "0123456789ab", "2026-01-02", "passed", "7 stories, 0 failed")
-CHAOS = evidence.Run(
-    "chaos", "ba9876543210", "2026-01-03", "failed", "1 scenario", ("tests/chaos/test_a.py::test_b[c-d e]",)
-)
+CHAOS = evidence.Run("chaos", "ba9876543210", "2026-01-03", "failed", "1 scenario")
 
 
 @pytest.fixture

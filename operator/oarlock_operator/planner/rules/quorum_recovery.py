@@ -7,7 +7,8 @@ The request is the annotation `oarlock.dev/recover` with the uid of this very ob
 of it stands in `status.recovery` for as long as the annotation does. Nobody is frozen before every place is accounted
 for: the member in it answers, or its disk is gone for good.
 
-The same request detaches a copy from its original, and makes a cluster on restored volumes manageable (`wait_for_detach.py`).
+The same request detaches a copy from its original, and makes a cluster on restored volumes manageable
+(`wait_for_detach.py`).
 """
 
 from __future__ import annotations

@@ -1,0 +1,95 @@
+"""Generates the reference pages of `oarlock` and `kubectl raft` from the commands' own help texts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import typer
+from tools.markdown import GENERATED, cell, escape, table
+
+from oarlock.cli.app import make
+from oarlock_kubectl.app import app as kubectl_app
+
+
+def oarlock_page() -> str:
+    guides = (
+        "For walkthroughs, see [Use the command line](../guides/command-line.md) and "
+        "[Run without Kubernetes](../guides/run-without-kubernetes.md)."
+    )
+    return page("oarlock", make(), guides)
+
+
+def kubectl_page() -> str:
+    guide = "For installation and permissions, see [Use the kubectl plugin](../guides/kubectl-plugin.md)."
+    return page("kubectl raft", kubectl_app, guide)
+
+
+def page(program: str, app: typer.Typer, introduction: str) -> str:
+    commands = dict(_leaves(program, typer.main.get_command(app)))
+    index = table(
+        ("Command", "Purpose"),
+        ((f"[`{name}`](#{name.replace(' ', '-')})", cell(_summary(command))) for name, command in commands.items()),
+    )
+    head = f"This page lists every command and option of `{program}`. `--help` prints the same text. {introduction}"
+    sections = (_section(name, command) for name, command in commands.items())
+    return "\n\n".join((GENERATED, f"# {program} command reference", head, index, *sections)) + "\n"
+
+
+def _leaves(name: str, command: Any) -> Iterator[tuple[str, Any]]:
+    """Yields each visible command below a group, with its full name."""
+    if not hasattr(command, "commands"):
+        yield name, command
+        return
+    for word, child in command.commands.items():
+        if not child.hidden:
+            yield from _leaves(f"{name} {word}", child)
+
+
+def _summary(command: Any) -> str:
+    """Returns the first sentence of a command's help text."""
+    return re.split(r"(?<=\.)\s", command.help, maxsplit=1)[0]
+
+
+def _section(name: str, command: Any) -> str:
+    context = command.context_class(command)
+    usage = " ".join((name, *command.collect_usage_pieces(context)))
+    records = [record for parameter in command.params if (record := parameter.get_help_record(context))]
+    parts = [f"## {name}", f"```text\n{usage}\n```", *_paragraphs(command.help)]
+    if records:
+        parts.append(table(("Argument or option", "Description"), (_row(name, *record) for record in records)))
+    return "\n\n".join(parts)
+
+
+def _paragraphs(text: str) -> list[str]:
+    """Converts a help text to Markdown. Consecutive indented paragraphs are examples, and become one code block."""
+    parts: list[str] = []
+    for paragraph in text.split("\n\n"):
+        if not paragraph.startswith("  "):
+            parts.append(escape(" ".join(paragraph.split())))
+            continue
+        example = re.sub(r"^  ", "", paragraph, flags=re.MULTILINE).replace("\n  ", " \\\n  ")
+        if parts and parts[-1].endswith("```"):
+            parts[-1] = f"{parts[-1].removesuffix('```')}{example}\n```"
+        else:
+            parts.append(f"```sh\n{example}\n```")
+    return parts
+
+
+def _row(command: str, signature: str, help_: str) -> tuple[str, str]:
+    """Converts a help record. Typer appends notes such as `[env var: X; default: Y]` to the description."""
+    description, notes = re.fullmatch(r"(?s)(.*?)(?:(?:^|  )\[([^\n]*)\])?", help_).groups("")  # type: ignore[union-attr]
+    if not description:
+        raise ValueError(f"`{command}` has no help text for {signature}")
+    sentences = [description, *(_note(note) for note in notes.split("; ") if note)]
+    return f"`{signature.partition(' <')[0]}`", cell(" ".join(sentences))
+
+
+def _note(note: str) -> str:
+    label, _, value = note.partition(": ")
+    if label == "env var":
+        return f"Environment variable: `{value}`."
+    if label == "default":
+        return f"Default: {value[1:-1]}." if value.startswith("(") else f"Default: `{value}`."
+    return "Required." if note == "required" else f"Range: `{note}`."
