@@ -22,12 +22,12 @@ SOURCES = (  # what a long test tests, or is made of
 _HEAD = """\
 # Long test results
 
-`make test-long PART=...` runs the tests that take too long for CI, and records the result on this page when the part has
-finished. Each result applies only to the commit that it names. `git log COMMIT..` lists what has changed since.
+`make test-long PART=...` runs the tests that take too long for CI, and records the result on this page.
+Each result applies only to the commit that it names. `git log COMMIT..` lists what has changed since.
 
-* **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real Kubernetes cluster with three Nodes.
+* **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
 * **chaos** injects process, network, disk and clock faults into real members under load.
-* **alerts** causes a real fault for each alert, waits until Prometheus fires it, and follows the runbook until it clears.
+* **alerts** causes a real fault for each alert, waits until the alert fires, and follows the runbook until it clears.
 * **mutants** introduces known bugs into the sources, one at a time, and checks that the tests detect each of them.
 * **soak** runs complete clusters in the simulator, with new random faults in each run.
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import pathlib
-import re
 import subprocess
 import time
 
 import pytest
 import yaml
-from tests.e2e.cluster import ROOT, Kubernetes, until
+from tests.e2e.cluster import Kubernetes, until
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
 from tests.support import manual

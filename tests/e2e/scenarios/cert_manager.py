@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import re
 import socket
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
 import pytest
 import yaml
-from tests.e2e.cluster import ROOT, Kubernetes, Object, until
+from tests.e2e.cluster import Kubernetes, Object, until
 from tests.e2e.load_trial import Trial, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
