@@ -1,7 +1,9 @@
-"""The configurations that the log holds, so that a truncation can bring back the one before (thesis 4.1).
+"""Tracks the configurations in the log, so that a truncation can restore the previous configuration (thesis 4.1).
 
-Two rules of this module: the latest *appended* configuration is in force, committed or not (rule 14); the first of the
-list stands at or before the log's start, so there is always one to fall back to, a snapshot's included.
+Invariants:
+* The latest *appended* configuration is active, whether or not it is committed (safety rule 14, joint consensus).
+* The oldest tracked configuration is at or before the start of the log, and may come from a snapshot. A truncation
+  therefore always has a configuration to fall back to.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from oarlock.raft.errors import RemoteError
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOTHING_PLACED = PlacedConfiguration(0, 0, Configuration())
-"""Before any configuration: a member with an empty log takes part in nothing."""
+"""The configuration of a member whose log is empty. Such a member does not participate in any cluster."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Configuration)
@@ -25,7 +27,7 @@ def encode(configuration: Configuration) -> bytes:
 
 
 def placed_of(entry: Entry) -> PlacedConfiguration:
-    """The configuration of a CONFIGURATION entry. Raises RemoteError when its data is none that can be in force."""
+    """Decodes a CONFIGURATION entry. Raises RemoteError if the data is malformed or lists no voters."""
     try:
         configuration = _decoder.decode(entry.data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -44,19 +46,19 @@ class Configurations:
 
     def __init__(self, base: PlacedConfiguration, later: Iterable[PlacedConfiguration]) -> None:
         self._placed = [base, *later]
-        self.latest = self._placed[-1]  # no property: each turn reads it
+        self.latest = self._placed[-1]  # An attribute is faster than a property, and every loop iteration reads this.
 
     @property
     def previous(self) -> PlacedConfiguration:
-        """The one before the latest; the latest itself when nothing older is known."""
+        """The configuration before the latest, or the latest if no older configuration is known."""
         return self._placed[-2] if len(self._placed) > 1 else self._placed[-1]
 
     def newest_first(self) -> Iterator[PlacedConfiguration]:
         return reversed(self._placed)
 
     def at(self, index: int) -> PlacedConfiguration:
-        """The one in force when the log ended at `index`; for a commit index, the committed one."""
-        if self._placed[-1].index <= index:  # nearly always
+        """Returns the configuration that was active at `index`. At the commit index, that is the committed one."""
+        if self._placed[-1].index <= index:  # This is the common case.
             return self._placed[-1]
         for placed in reversed(self._placed):
             if placed.index <= index:
@@ -68,7 +70,7 @@ class Configurations:
         self.latest = placed
 
     def truncate(self, index: int) -> bool:
-        """Drop those of entries from `index` on. Returns whether the latest changed."""
+        """Drops the configurations at or after `index`. Returns whether the latest configuration changed."""
         before = self.latest
         while len(self._placed) > 1 and self._placed[-1].index >= index:
             self._placed.pop()

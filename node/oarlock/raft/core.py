@@ -1,12 +1,15 @@
-"""The consensus core: inputs, the consequences they have, and the `Ready` that carries them out.
+"""Defines `Core`, which takes the inputs of one Raft member and returns the resulting work as a `Ready`.
 
-Three rules of this module: every input goes through the same three steps (take the time, record the fact, draw the
-consequences), so that nothing hangs on who calls whom; no clock but `now`, no randomness but the given `rng`; what a
-peer sent never raises out of here, except InvariantViolated, after which the core must not be used again.
+Invariants:
+* Every input goes through the same three steps: store the current time, update the state, and run `_settle` to take
+  the actions that the new state allows. The result therefore does not depend on which handler calls which.
+* The only clock is the `now` argument, and the only source of randomness is `rng`.
+* A peer's message never causes the core to raise an exception other than InvariantViolated. After InvariantViolated,
+  the core must not be used again.
 
-    step, tick, propose, ...  ──>  handlers record facts  ──>  _settle  ──>  ready()
-                                   (election, following,       commit, membership, transfer,
-                                    replication, reads, ...)   reads, appends: whatever follows
+    step, tick, propose, ...  ──>  handlers update the state  ──>  _settle  ──>  ready()
+                                   (election, following,           (commit, membership, transfer,
+                                    replication, reads, ...)        reads, appends)
 """
 
 from __future__ import annotations
@@ -47,7 +50,8 @@ from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
 
 MAX_NUMBER = 2**62
-"""No honest index, term or round comes near; beyond it a number could not be stored."""
+"""The limit for an index, term or round in a message. Real values stay far below it, and larger values could not be
+stored."""
 
 HANDLERS: dict[type, Callable[[RaftState, Any], None]] = {
     PreVote: election.on_pre_vote,
@@ -65,21 +69,22 @@ HANDLERS: dict[type, Callable[[RaftState, Any], None]] = {
     ReadIndexReply: reads.on_read_index_reply,
 }
 
-_NUMBERS: dict[type, Callable[[RaftMessage], tuple[int, ...]]] = {  # "term" twice, or one field would give no tuple
+# "term" is listed twice, because attrgetter does not return a tuple for a single field.
+_NUMBERS: dict[type, Callable[[RaftMessage], tuple[int, ...]]] = {
     kind: attrgetter("term", *(field.name for field in msgspec.structs.fields(kind) if field.type is int))
     for kind in HANDLERS
 }
 
 
 class Core(Views):
-    """One member. `now` is any monotonic clock in seconds, the same in all calls and never going back.
+    """The consensus state of one member. `now` is in seconds, and all calls must use the same monotonic clock.
 
-    All of the recovered state must be durable already: `hard_state`, the newest `snapshot`, and the `entries` that
-    continue it. `applied` is what the machine holds already (the snapshot's index unless said otherwise). A member
-    without any of it takes part in nothing until a leader's log reaches it. The first member of a cluster starts with
-    one entry, a CONFIGURATION at index 1 of term 1, and HardState(term=1, commit=1).
+    The recovered state must already be durable. It consists of `hard_state`, the newest `snapshot`, and the `entries`
+    after that snapshot. `applied` is the last index that the state machine has applied, and defaults to the snapshot
+    index. A member without recovered state does not participate until a leader replicates its log to it. The first
+    member of a cluster starts with HardState(term=1, commit=1) and one CONFIGURATION entry at index 1 of term 1.
 
-    Raises LocalError when the recovered state does not fit together.
+    Raises LocalError if the recovered state is inconsistent.
     """
 
     __slots__ = ()
@@ -101,9 +106,9 @@ class Core(Views):
         log = Log(*start, entries)
         applied = start[0] if applied is None else applied
         if not start[0] <= applied <= log.last_index:
-            raise LocalError(f"applied {applied} is outside of the log, {start[0]}..{log.last_index}")
+            raise LocalError(f"the applied index {applied} is outside the log range {start[0]}..{log.last_index}")
         if hard_state.term < log.last_term:
-            raise LocalError(f"the log is of term {log.last_term}, beyond the stored term {hard_state.term}")
+            raise LocalError(f"the last log term {log.last_term} is higher than the stored term {hard_state.term}")
         state = RaftState(
             id=node_id,
             rng=rng,
@@ -114,7 +119,8 @@ class Core(Views):
             durability=Durability(hard_state.term, hard_state.vote, log.last_index),
             term=hard_state.term,
             vote=hard_state.vote,
-            # The machine applies only what is committed; and a commit index ahead of the log (its tail was cut) waits.
+            # Applied entries are always committed. The stored commit index can be ahead of the log if a torn tail was
+            # truncated, so it is capped at the last index.
             commit=max(min(hard_state.commit, log.last_index), applied),
             handed_out=applied,
             applied=applied,
@@ -124,13 +130,13 @@ class Core(Views):
         state.notice_removal()
         state.draw_election_deadline()
         if state.halves == ((node_id,),):
-            state.election_deadline = now  # the only voter has nobody to wait for
+            state.election_deadline = now  # The only voter can campaign immediately.
         super().__init__(state)
 
     # -- inputs ---------------------------------------------------------------------------------------------------
 
     def step(self, message: RaftMessage, now: float) -> None:
-        """A message of a peer. What no correct peer sends is counted in `remote_errors` and dropped."""
+        """Handles a message from a peer. An invalid message is dropped and counted in `remote_errors`."""
         state = self._state
         state.now = now
         try:
@@ -142,7 +148,7 @@ class Core(Views):
         self._settle()
 
     def tick(self, now: float) -> None:
-        """Time has passed; to be called at `deadline`, and harmless at any other time."""
+        """Handles expired timers. Call this method at `deadline`; calling it at any other time is harmless."""
         state = self._state
         state.now = now
         reads.expire(state)
@@ -161,33 +167,37 @@ class Core(Views):
         self._settle()
 
     def propose(self, data: bytes, now: float, kind: int = EntryKind.COMMANDS) -> tuple[int, int]:
-        """Append an entry; returns its (index, term), which decide its outcome (rule 8).
+        """Appends an entry and returns its (index, term), which determine its outcome (safety rule 8, write outcomes).
 
-        Raises NotLeader, or Busy while leadership is handed over or the log that is not committed, or not yet on this
-        member's disk, is at its bound (rule 6). The bound never refuses the first such entry, nor one that is not a
-        client's. CONFIGURATION entries are change_configuration's alone: LocalError.
+        Raises NotLeader if this member is not the leader, and Busy during a leadership transfer. Also raises Busy if
+        the entries that are uncommitted, or not yet on this member's disk, would exceed their size limit (safety
+        rule 6, segment deletion). That limit applies only to client commands, and never to the first pending entry.
+        Raises LocalError for a CONFIGURATION entry, which only `change_configuration` may append.
         """
         state = self._state
         state.now = now
         if kind == EntryKind.CONFIGURATION:
-            raise LocalError("a configuration is changed by change_configuration")
+            raise LocalError("a CONFIGURATION entry cannot be proposed; use change_configuration")
         if state.role is not Role.LEADER:
             raise NotLeader(state.leader)
         if state.transferring != NOBODY:
-            raise Busy("leadership is being handed over")
+            raise Busy("a leadership transfer is in progress; retry shortly")
         if kind == EntryKind.COMMANDS:
             room = state.options.max_uncommitted_bytes - size_of(Entry(0, 0, kind, 0, data))
             if 0 < state.uncommitted_bytes > room:
-                raise Busy("too much is waiting to be committed")
-            if 0 < state.durability.owed_bytes > room:  # faster disks than this one may have committed it already
-                raise Busy("too much is waiting for the leader's disk")
+                raise Busy("too much data is waiting to be committed; retry shortly")
+            if 0 < state.durability.owed_bytes > room:  # Followers with faster disks may have committed these entries.
+                raise Busy("too much data is waiting to be written to the leader's disk; retry shortly")
         entry = replication.append_entry(state, kind, data)
         self._settle()
         return entry.index, entry.term
 
     def read(self, context: int, now: float) -> None:
-        """Ask for a linearizable read index on any member; `context` is the caller's own number, answered by a
-        ReadReady, once. All reads of one turn should share one. Raises NotLeader when no leader is known, Busy."""
+        """Requests a read index for a linearizable read. Any member can do this.
+
+        `context` is a number that the caller chooses, and exactly one ReadReady returns it. All reads of one event loop
+        iteration should share a context. Raises NotLeader if no leader is known, or Busy if too many reads are waiting.
+        """
         state = self._state
         state.now = now
         reads.read(state, context)
@@ -196,10 +206,10 @@ class Core(Views):
     def change_configuration(
         self, voters: Sequence[Member], learners: Sequence[Member], if_config: str, now: float
     ) -> tuple[int, int]:
-        """Begin a change from the configuration with the id `if_config`; returns the (index, term) of its first entry.
-        It is done when a configuration that is not joint is committed at or after that index.
+        """Starts a change from the configuration with ID `if_config`. Returns the (index, term) of its first entry.
 
-        Raises NotLeader, Busy, ConfigurationRefused; nothing is appended then.
+        The change is complete when a non-joint configuration is committed at or after that index.
+        Raises NotLeader, Busy or ConfigurationRefused without appending anything.
         """
         state = self._state
         state.now = now
@@ -208,14 +218,17 @@ class Core(Views):
         return place
 
     def transfer(self, target: NodeId, now: float) -> None:
-        """Hand leadership to `target`; gives up after one election timeout. Raises NotLeader, TransferRefused."""
+        """Starts a leadership transfer to `target`, which is aborted after one election timeout.
+
+        Raises NotLeader or TransferRefused.
+        """
         state = self._state
         state.now = now
         transfer.start(state, target)
         self._settle()
 
     def persisted(self, token: PersistToken, now: float) -> None:
-        """Everything handed out up to and including `token` is durable."""
+        """Records that every Ready up to and including the Ready with `token` is durable."""
         state = self._state
         state.now = now
         if not state.durability.persisted(token, state.term, now):
@@ -229,38 +242,47 @@ class Core(Views):
         self._settle()
 
     def applied(self, index: int) -> None:
-        """The machine has applied everything up to `index` (and installed the snapshot before it)."""
+        """Records that the state machine has applied the log up to `index`, including any snapshot installation."""
         state = self._state
         if index > state.handed_out:
-            raise LocalError(f"applied {index}, but only {state.handed_out} was handed out")
+            raise LocalError(
+                f"index {index} was reported as applied, but entries were delivered only up to {state.handed_out}"
+            )
         state.applied = max(state.applied, index)
         if state.installing is not None and index >= state.installing.index:
             state.installing = None
 
     def snapshot_taken(self, meta: SnapshotMeta) -> None:
-        """A local snapshot is durable: offers name the newest, of two at one index the one that was taken last. Raises
-        LocalError if it covers what is not applied."""
+        """Records that a local snapshot is durable.
+
+        The leader offers the snapshot with the highest index. If two have the same index, it offers the snapshot that
+        was taken last. Raises LocalError if the snapshot covers entries that have not been applied.
+        """
         state = self._state
         if meta.index > state.applied:
-            raise LocalError(f"a snapshot at {meta.index}, but only {state.applied} is applied")
+            raise LocalError(f"the snapshot index {meta.index} is higher than the applied index {state.applied}")
         if state.snapshot is None or meta.index >= state.snapshot.index:
             state.snapshot = meta
 
     def compact(self, index: int) -> None:
-        """Drop the log in memory up to `index`. Raises LocalError beyond the newest snapshot, or what is applied.
+        """Drops the in-memory log up to `index`. Raises LocalError if `index` is not applied or not in a snapshot.
 
-        While a peer is in the state `snapshot`, the log after the snapshot it fetches (`peers[id].snapshot`) should be
-        kept within bounds, else it is offered another as soon as it is done (rule 19); that is the caller's choice.
+        While a peer is fetching a snapshot (`peers[id].snapshot`), the caller should keep the log after that snapshot,
+        up to a size limit. Otherwise the peer is offered another snapshot as soon as it has installed the first (safety
+        rule 19, snapshot retention). The core does not enforce this.
         """
         state = self._state
         if state.snapshot is None or index > min(state.snapshot.index, state.applied):
-            raise LocalError(f"no applied snapshot covers {index}")
+            raise LocalError(f"cannot compact the log up to index {index}: no applied snapshot covers it")
         state.log.compact(index)
         state.configurations.compact(index)
 
     def install(self, meta: SnapshotMeta, now: float) -> bool:
-        """A fetched snapshot is verified and durable. True: the next Ready names it, before anything after it.
-        False: it is no longer useful, the log is enough."""
+        """Installs a fetched snapshot, which must be verified and durable.
+
+        Returns True if the next Ready will carry the snapshot, ahead of any later entries. Returns False if the
+        snapshot is not needed because the log is sufficient.
+        """
         state = self._state
         state.now = now
         useful = snapshots.install(state, meta)
@@ -268,7 +290,7 @@ class Core(Views):
         return useful
 
     def refuse_snapshot(self, meta: SnapshotMeta, now: float) -> None:
-        """An offered snapshot could not be fetched or verified: the leader shall offer again."""
+        """Reports that an offered snapshot could not be fetched or verified, so that the leader makes a new offer."""
         state = self._state
         state.now = now
         snapshots.reject(state, meta)
@@ -288,19 +310,22 @@ class Core(Views):
         self._settle()
 
     def peer_gone(self, peer: NodeId, now: float) -> None:
-        """The process of `peer` has ended, as far as its machine says. It may be another one's turn to lead."""
+        """Reports that the host of `peer` refuses connections, so its process has probably exited.
+
+        If `peer` was the leader, this member campaigns early.
+        """
         state = self._state
         state.now = now
         election.on_gone(state, peer)
         self._settle()
 
-    # -- consequences ---------------------------------------------------------------------------------------------
+    # -- follow-up actions ----------------------------------------------------------------------------------------
 
     def _settle(self) -> None:
-        """Draw every consequence of what is known now.
+        """Takes every action that the current state allows.
 
-        Each step looks at the state as it is, not at what has just changed, so a step that could not be taken when its
-        cause came is taken later by itself. This runs after every input: the conditions here only save calls.
+        Each step examines the current state rather than the latest change, so a step that was blocked earlier runs as
+        soon as it becomes possible. This method runs after every input, and its conditions only avoid needless calls.
         """
         state = self._state
         if state.role is not Role.LEADER:
@@ -309,7 +334,7 @@ class Core(Views):
             if state.commit < state.log.last_index:
                 replication.advance_commit(state)
             if not state.at_rest and membership.advance(state):
-                continue  # the new configuration may commit what the old could not
+                continue  # The new configuration may commit entries that the old configuration could not.
             if state.transferring != NOBODY:
                 transfer.advance(state)
             if state.role is Role.LEADER:
@@ -335,7 +360,7 @@ class Core(Views):
         )
 
     def ready(self, now: float) -> Ready:
-        """Take everything there is to do; see effects.py for the order that is permitted."""
+        """Returns all pending work and clears it. See effects.py for the order in which it must be carried out."""
         state = self._state
         state.now = now
         durability = state.durability
@@ -350,12 +375,12 @@ class Core(Views):
             ready.hard_state = HardState(state.term, state.vote, state.commit)
         for message in state.promises:
             if message.term < state.term:
-                continue  # promised in a term that has ended before it could leave: void
+                continue  # The message's term ended before it could be sent, so it is dropped.
             if self._is_durable(message):
                 ready.messages.append(message)
             elif ready.token is not None:
                 ready.messages_after_persist.append(message)
-            else:  # it depends on a frame that is still on its way to the disk
+            else:  # The message depends on an earlier frame that is still being written.
                 state.held.append((durability.last_sequence, message))
         if state.commit > state.handed_out:
             ready.committed = state.log.entries(state.handed_out + 1, state.commit)
@@ -374,7 +399,7 @@ class Core(Views):
 
 
 def _check_numbers(state: RaftState, message: RaftMessage) -> None:
-    """Raises RemoteError for a message that is not for this member, or names a number that cannot be."""
+    """Raises RemoteError if the message has the wrong recipient, an invalid sender, or an out-of-range number."""
     if message.to != state.id:
         raise RemoteError("not for this member")
     if message.sender in (NOBODY, state.id):

@@ -1,6 +1,6 @@
-"""What can be seen of a core: properties that cost nothing, and change nothing.
+"""Provides cheap, read-only access to the state of the consensus core.
 
-The `Core` is these views and the inputs that move them (core.py).
+`Core` in core.py inherits these properties and adds the methods that change the state.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Entry, Member, NodeId, PlacedConfiguration, SnapshotMeta
 
 Outline: TypeAlias = tuple[NodeId, int, PlacedConfiguration, PlacedConfiguration, int, bool]
-"""Leader and term; the configuration in force and the committed one; how many peers are told of the log; and whether
-this member was removed."""
+"""The leader, the term, the active configuration, the committed configuration, the number of peers that this member
+replicates to, and whether this member was removed."""
 
 
 class Views:
@@ -27,7 +27,7 @@ class Views:
 
     @property
     def deadline(self) -> float:
-        """When `tick` wants to be called next."""
+        """The time at which `tick` should be called next."""
         state = self._state
         if state.role is not Role.LEADER:
             oldest = next(iter(state.asked.values()), None)
@@ -67,18 +67,18 @@ class Views:
 
     @property
     def known_commit(self) -> int | None:
-        """How far the cluster had committed when a leader last said so; None until one has, in this process."""
+        """The highest commit index that a leader has reported to this process, or None if none has been reported."""
         return self._state.known_commit
 
     @property
     def awaited_snapshot(self) -> SnapshotMeta | None:
-        """What a leader offered and the machine does not hold yet."""
+        """The snapshot that is being fetched from a leader or installed in the state machine, if any."""
         fetching = self._state.fetching
         return self._state.installing or (fetching[1] if fetching is not None else None)
 
     @property
     def leader_contact_at(self) -> float | None:
-        """When a leader was last heard of; None on the leader itself, and before the first."""
+        """The time of the last message from a leader. It is None on the leader and before the first such message."""
         return self._state.leader_contact_at
 
     @property
@@ -107,17 +107,17 @@ class Views:
 
     @property
     def snapshot(self) -> SnapshotMeta | None:
-        """The newest snapshot known to be durable here."""
+        """The newest snapshot that is known to be durable on this member."""
         return self._state.snapshot
 
     @property
     def placed(self) -> PlacedConfiguration:
-        """The configuration in force: the latest appended."""
+        """The active configuration, which is the latest in the log."""
         return self._state.configurations.latest
 
     @property
     def place(self) -> tuple[int, NodeId]:
-        """Term and leader."""
+        """The current term and leader."""
         return self._state.term, self._state.leader
 
     @property
@@ -126,7 +126,7 @@ class Views:
 
     @property
     def outline(self) -> Outline:
-        """What seldom changes, to be compared after each turn."""
+        """The values that rarely change. The caller compares them after each event loop iteration."""
         state = self._state
         placed = committed = state.configurations.latest
         if placed.index > state.commit:
@@ -135,32 +135,35 @@ class Views:
 
     @property
     def removed(self) -> bool:
-        """A committed configuration has dropped this member for ever."""
+        """Whether a committed configuration has permanently removed this member."""
         return self._state.removed
 
     @property
     def cluster_time_ms(self) -> int:
-        """Of the last entry."""
+        """The cluster time of the last log entry."""
         return self._state.log.last_time_ms
 
     @property
     def next_time_ms(self) -> int:
-        """What this leader's next entry would carry (rule 28)."""
+        """The cluster time that this leader's next entry would have (safety rule 28, cluster time)."""
         return self._state.cluster_time_ms()
 
     @property
     def uncommitted_bytes(self) -> int:
-        """On the leader; 0 elsewhere."""
+        """The size of the leader's uncommitted entries. It is 0 on other members."""
         return self._state.uncommitted_bytes
 
     @property
     def unwritten_bytes(self) -> int:
-        """Of entries that are on their way to this member's own disk."""
+        """The size of the entries that are still being written to this member's disk."""
         return self._state.durability.owed_bytes
 
     @property
     def noop_committed(self) -> bool:
-        """This member leads, and has committed an entry of its term: it may answer reads and change members."""
+        """Whether this member is the leader and has committed an entry in its term.
+
+        Only then may it serve reads and change the membership.
+        """
         return self._state.noop_committed
 
     @property
@@ -169,17 +172,17 @@ class Views:
 
     @property
     def peers(self) -> dict[NodeId, PeerProgress]:
-        """The leader's view of the others, to be read only; empty elsewhere."""
+        """The replication progress of each peer, which callers must not modify. It is empty except on the leader."""
         return self._state.peers
 
     def contacts(self) -> dict[NodeId, bool]:
-        """On the leader: whether each other member of the configuration answers; empty elsewhere."""
+        """Returns whether each other member of the configuration is responding. It is empty except on the leader."""
         state = self._state
         return {node: replication.in_contact(state, node) for node, peer in state.peers.items() if not peer.leaving}
 
     @property
     def failure_tolerance(self) -> int:
-        """On the leader: how many more voters may fail before there is no quorum."""
+        """The number of additional voters that can fail without losing quorum. It is valid only on the leader."""
         return quorum.tolerance(self._state.halves, lambda node: replication.in_contact(self._state, node))
 
     @property
@@ -199,19 +202,22 @@ class Views:
         return self._state.leader_changes
 
     def participants(self) -> dict[NodeId, Member]:
-        """All to whom a connection is wanted, this member included: those of the latest configuration, of any since the
-        committed one, and those dropped whom the leader has not told yet. It changes only when `placed` or
-        `committed_placed` does, or when a peer leaves `peers`."""
+        """Returns the members to stay connected to, including this member.
+
+        These are the members of the committed configuration and of every later configuration, plus removed members
+        that the leader has not notified yet. The result changes only when `placed` or `committed_placed` changes, or
+        when a peer is deleted from `peers`.
+        """
         return self._state.participants()
 
     def is_caught_up(self, node: NodeId) -> bool:
-        """On the leader: whether a learner could be made a voter now (rule 13)."""
+        """Returns whether the leader could promote this learner now (rule 13, unique peer URLs and promotion)."""
         return membership.is_caught_up(self._state, node)
 
     def term_at(self, index: int) -> int | None:
-        """None for an index that is compacted or beyond the end."""
+        """Returns the term of the entry at `index`, or None if the index is compacted or beyond the end of the log."""
         return self._state.log.term_at(index)
 
     def entries(self, low: int, high: int) -> list[Entry]:
-        """The entries from `low` to `high`, both included. Raises LocalError when some of them are not held."""
+        """Returns the entries from `low` to `high` inclusive. Raises LocalError if any of them is not in the log."""
         return self._state.log.entries(low, high)

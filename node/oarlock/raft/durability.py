@@ -1,8 +1,10 @@
-"""What is durable here: tokens handed out with what is to be written, and what came back.
+"""Tracks which entries, term and vote are durable on this member, by issuing a persist token for each write.
 
-Three rules of this module (rule 7): tokens are cumulative and come back in order; one of an older term is ignored; a
-truncation caps what every outstanding token can still vouch for. The last closes the ABA case: entries 5..9 are written
-under token 1, a new leader replaces 6..9, and token 1 coming back must not vouch for the new 6..9.
+Invariants (safety rule 7, ordered persistence):
+* Tokens are cumulative and are acknowledged in order.
+* A token from an older term is ignored.
+* A truncation caps the log index that each outstanding token can confirm. This prevents an ABA problem: if entries 5..9
+  are written under token 1 and a new leader replaces 6..9, then token 1 must not mark the new 6..9 as durable.
 """
 
 from __future__ import annotations
@@ -37,9 +39,9 @@ class Durability:
     def __init__(self, term: int, vote: NodeId, last_index: int) -> None:
         self.durable_index = last_index
         self.durable_sequence = 0
-        self.owed_bytes = 0  # of entries that are on their way to the disk
+        self.owed_bytes = 0  # The size of the entries that are still being written.
         self._sequence = 0
-        self.issued_state = (term, vote)  # durable, or on its way to the disk
+        self.issued_state = (term, vote)  # The term and vote that are durable or being written.
         self._state_sequence = 0
         self._answered_at: float | None = None
         self._outstanding: deque[Outstanding] = deque()
@@ -50,8 +52,11 @@ class Durability:
 
     @property
     def owed_since(self) -> float | None:
-        """Since when the disk owes an answer, None if it owes none. What was issued while others were written before it
-        waited for its turn: a disk that answers again and again is slow, and does not hang."""
+        """The time since which this member has been waiting for the disk, or None if no write is outstanding.
+
+        Time that a write spent queued behind earlier writes does not count, because a disk that keeps completing writes
+        is slow rather than hung.
+        """
         if not self._outstanding:
             return None
         issued_at = self._outstanding[0].issued_at
@@ -71,7 +76,10 @@ class Durability:
         return token
 
     def persisted(self, token: PersistToken, term: int, now: float) -> bool:
-        """Whether anything became durable. A newer term has always issued a newer token, which covers the log too."""
+        """Acknowledges `token` and all earlier tokens. Returns whether anything became durable.
+
+        A token from an older term can be ignored, because a new term always issues a token that covers the log too.
+        """
         self._answered_at = now
         if token.term < term:
             return False
@@ -85,7 +93,7 @@ class Durability:
         return news
 
     def cap(self, last_index: int) -> None:
-        """Nothing after `last_index` is what it was: neither durable nor on its way."""
+        """Records that the entries after `last_index` were discarded, so that no outstanding token confirms them."""
         self.durable_index = min(self.durable_index, last_index)
         for waiting in self._outstanding:
             waiting.last_index = min(waiting.last_index, last_index)

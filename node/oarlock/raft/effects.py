@@ -1,9 +1,11 @@
-"""What the core wants done. The driver takes a `Ready` and may only persist, send and apply, in the order it permits.
+"""Defines `Ready`, which lists what the driver must persist, send and apply on behalf of the core.
 
-* `messages` may leave at once, `messages_after_persist` only when `token` is durable.
-* Persisting is FIFO: frames are written in the order of their tokens; `Core.persisted(token)` reports up to and
-  including that token (rule 7). A Ready that persists nothing has `token` None and no `messages_after_persist`.
-* `committed` entries are applied in order, each once, across all Readys; `install` stands before them.
+The driver must follow these ordering rules:
+* `messages` may be sent immediately. `messages_after_persist` may be sent only when `token` is durable.
+* Frames are written in the order of their tokens, and `Core.persisted(token)` acknowledges everything up to and
+  including that token (safety rule 7, ordered persistence). If a Ready has nothing to persist, its `token` is None and
+  `messages_after_persist` is empty.
+* Across all Readys, each `committed` entry is applied once and in order. `install` is carried out before the entries.
 """
 
 from __future__ import annotations
@@ -20,7 +22,11 @@ class PersistToken(Struct, frozen=True):
 
 
 class ReadReady(Struct, frozen=True):
-    """Reads under `context` may be answered once the machine has applied `index`; -1: they failed, ask again."""
+    """The result of a read index request.
+
+    The reads with this `context` may be served once the state machine has applied `index`. An index of -1 means that
+    the request failed and should be retried.
+    """
 
     context: int
     index: int
@@ -28,12 +34,15 @@ class ReadReady(Struct, frozen=True):
 
 class Ready(Struct):
     token: PersistToken | None = None
-    hard_state: HardState = HardState()  # whole; valid whenever token is given
-    entries: tuple[Entry, ...] = ()  # to append; replaces what the log holds from entries[0].index on
-    install: SnapshotMeta | None = None  # log restarts after it: marker first, then swap the machine, then applied()
+    hard_state: HardState = HardState()  # The complete hard state. It is valid only if `token` is set.
+    entries: tuple[Entry, ...] = ()  # Entries to append. They replace the log from entries[0].index onward.
+    # A snapshot after which the log restarts. Persist the marker, swap the state machine, and then call applied().
+    install: SnapshotMeta | None = None
     messages: list[RaftMessage] = []
     messages_after_persist: list[RaftMessage] = []
     committed: list[Entry] = []
     reads: list[ReadReady] = []
-    fetch: tuple[NodeId, SnapshotMeta] | None = None  # a leader's offer worth fetching; answer with install or refuse
-    doubted: SnapshotMeta | None = None  # own snapshot that a peer refused: is the file sound? If not, take another
+    # A snapshot to download from the leader. Report the result with install() or refuse_snapshot().
+    fetch: tuple[NodeId, SnapshotMeta] | None = None
+    # A local snapshot that a peer rejected. Verify its file, and take a new snapshot if the file is damaged.
+    doubted: SnapshotMeta | None = None

@@ -1,8 +1,10 @@
-"""Elections: pre-vote, vote, and the counting of both (paper 5.2 and 5.4.1, thesis 9.6).
+"""Implements leader election with pre-vote (paper 5.2 and 5.4.1, thesis 9.6).
 
-Three rules of this module: votes are never refused for want of membership (rule 10), only this member's own candidacy
-depends on it; a vote is counted when it is durable, this member's own like any other; answers to a pre-vote are
-never taken for votes, nor those of one term for another's.
+Invariants:
+* Membership decides only whether this member may campaign. It is never a reason to deny a vote (safety rule 10,
+  membership never blocks votes).
+* A vote counts only when it is durable. This includes a candidate's vote for itself.
+* A pre-vote reply is never counted as a vote, and a reply from one term is never counted in a different term.
 """
 
 from __future__ import annotations
@@ -18,11 +20,11 @@ from oarlock.raft.types import NOBODY, NodeId
 
 
 def may_campaign(state: RaftState) -> bool:
-    """A voter, of either half, with a whole state and a disk that answers.
+    """Returns whether this member is a voter in either half, is not installing a snapshot, and has a working disk.
 
-    One that only an *uncommitted* configuration leaves out may as well, and must (thesis 4.2.2). Example: voters a
-    become b. a has appended the final entry, b has not, and both restart. b needs a's vote and does not get it, its
-    log being shorter; a alone can win, and commit the configuration that drops it.
+    A voter that only an *uncommitted* configuration excludes must also be able to campaign (thesis 4.2.2). For example,
+    the only voter A is being replaced by B. A has appended the final entry, B has not, and both restart. B needs the
+    vote of A, but A denies it because B's log is shorter. Only A can win and commit the configuration that removes A.
     """
     committed = quorum.halves(state.configurations.at(state.commit).configuration)
     has_seat = state.is_voter(state.id) or any(state.id in half for half in committed)
@@ -30,7 +32,7 @@ def may_campaign(state: RaftState) -> bool:
 
 
 def on_timeout(state: RaftState) -> None:
-    """No leader was heard of for an election timeout."""
+    """Starts a pre-vote, if this member may campaign, after an election timeout without a message from a leader."""
     if may_campaign(state):
         become_pre_candidate(state)
         state.votes[state.id] = True
@@ -41,9 +43,12 @@ def on_timeout(state: RaftState) -> None:
 
 
 def on_gone(state: RaftState, peer: NodeId) -> None:
-    """The process of `peer` has ended. Whoever follows it need not wait for an election timeout: no promise hangs on
-    that, and a wrong alarm ends with the leader's next heartbeat, or with pre-votes that are refused. This is told
-    again and again: those who refuse now may learn of it later."""
+    """Brings the election forward if `peer` was this member's leader and its process has exited.
+
+    Safety does not depend on waiting for the election timeout. After a false alarm, the leader's next heartbeat arrives
+    or the other voters deny the pre-vote. This function is called repeatedly while the peer is down, because voters
+    that deny the pre-vote now may detect the failure later.
+    """
     if state.role is Role.FOLLOWER and state.leader == peer:
         become_follower(state, state.term, NOBODY)
     if state.role in (Role.FOLLOWER, Role.PRE_CANDIDATE) and state.leader == NOBODY and state.last_leader == peer:
@@ -51,13 +56,13 @@ def on_gone(state: RaftState, peer: NodeId) -> None:
 
 
 def on_connected(state: RaftState) -> None:
-    """After a restart of all members, nobody leads, and everybody would wait in vain."""
+    """Brings the election forward if this voter has never seen a leader, as happens after all members restart."""
     if state.role is Role.FOLLOWER and state.last_leader == NOBODY and state.is_voter(state.id):
         state.hurry_election()
 
 
 def on_timeout_now(state: RaftState, message: TimeoutNow) -> None:
-    """The leader hands over (thesis 3.10): campaign at once, without pre-vote."""
+    """Campaigns immediately, without a pre-vote, because the leader is transferring leadership (thesis 3.10)."""
     if state.role is Role.FOLLOWER and state.leader in (NOBODY, message.sender) and may_campaign(state):
         _campaign(state, transfer=True)
 
@@ -65,7 +70,7 @@ def on_timeout_now(state: RaftState, message: TimeoutNow) -> None:
 def _campaign(state: RaftState, *, transfer: bool) -> None:
     become_candidate(state)
     for voter in _others(state):
-        # A promise: its own vote must be durable before anyone can answer, else a restart could vote twice in the term.
+        # The request waits until this member's own vote is durable. Otherwise it could vote twice after a restart.
         state.promise(Vote(state.id, voter, state.term, state.log.last_index, state.log.last_term, transfer))
 
 
@@ -74,7 +79,7 @@ def _others(state: RaftState) -> list[NodeId]:
 
 
 def conclude(state: RaftState) -> None:
-    """See how the election stands."""
+    """Counts the votes, and changes the role if the pre-vote or the election is decided."""
     if state.role is Role.PRE_CANDIDATE:
         match quorum.verdict(state.halves, state.votes):
             case VoteOutcome.WON:
@@ -99,13 +104,15 @@ def conclude(state: RaftState) -> None:
 
 
 def _is_up_to_date(state: RaftState, message: PreVote | Vote) -> bool:
-    """The paper's order: the last term decides, the length only among equals."""
+    """Compares logs as the paper does: by the last term first, and by length only if the terms are equal."""
     return (message.last_term, message.last_index) >= (state.log.last_term, state.log.last_index)
 
 
 def on_pre_vote(state: RaftState, message: PreVote) -> None:
-    """Nothing changes here, neither term nor vote nor timer. A grant names the term asked about, a refusal this
-    member's own, from which a candidate that is behind learns it."""
+    """Responds to a pre-vote without changing this member's term, vote or election timer.
+
+    A grant carries the requested term. A denial carries this member's term, so that an outdated candidate learns it.
+    """
     granted = (
         not state.has_leader_lease
         and (message.term > state.term or (message.term == state.term and _vote_is_free_for(state, message.sender)))
@@ -130,7 +137,7 @@ def on_vote(state: RaftState, message: Vote) -> None:
     state.promise(VoteReply(state.id, message.sender, state.term, granted))
 
 
-# -- answers -------------------------------------------------------------------------------------------------------
+# -- replies -------------------------------------------------------------------------------------------------------
 
 
 def on_pre_vote_reply(state: RaftState, message: PreVoteReply) -> None:

@@ -1,4 +1,8 @@
-"""Two kinds of wrong (after h11): you misused the core, or a peer misbehaved. A peer never raises out of the core."""
+"""Defines the exceptions of the consensus core.
+
+As in h11, LocalError means that the caller made an invalid request, and RemoteError means that a peer violated the
+protocol. A RemoteError never propagates out of the core.
+"""
 
 from __future__ import annotations
 
@@ -24,26 +28,30 @@ REMOTE_ERRORS: tuple[RemoteErrorKind, ...] = get_args(RemoteErrorKind)
 
 
 class LocalError(Exception):
-    """The caller asked for what cannot be now; nothing has changed. Subclasses say what to do."""
+    """The request is not possible in the current state, and nothing has changed. Subclasses identify the cause."""
 
 
 class NotLeader(LocalError):
     def __init__(self, leader: NodeId = NOBODY) -> None:
-        super().__init__(f"not the leader; the leader is {leader or 'unknown'}")
+        super().__init__(f"this member is not the leader; the leader is {leader or 'unknown'}")
         self.leader = leader
 
 
 class Busy(LocalError):
-    """The uncommitted log is at its bound, or leadership is being handed over: try again shortly."""
+    """Too many entries or reads are pending, or a leadership transfer is in progress. The caller can retry shortly."""
 
 
 class ConfigurationRefused(LocalError):
-    """A membership change that must not be appended. `code` is stable and machine readable, one of:
+    """A membership change was rejected, and nothing was appended.
 
-    `bad_request` (no voters, an id twice, a malformed id), `precondition_failed` (another, uncommitted or joint
-    configuration, or no entry of this leader's term committed), `not_caught_up` (a voter that is neither a voter nor a
-    caught-up learner), `tombstoned` (an id that was dropped before), `address_taken` (by another voter),
-    `would_lose_quorum`.
+    `code` is stable and machine-readable:
+    * `bad_request`: there are no voters, or a node ID is duplicated or malformed.
+    * `precondition_failed`: the latest configuration is not the expected one, is uncommitted or is joint, or the leader
+      has not yet committed an entry in its term.
+    * `not_caught_up`: a requested voter is neither a current voter nor a caught-up learner.
+    * `tombstoned`: a node ID was removed earlier.
+    * `address_taken`: another voter has the same peer URL.
+    * `would_lose_quorum`: the leader is not in contact with a majority of the requested voters.
     """
 
     def __init__(self, code: str, why: str) -> None:
@@ -52,18 +60,18 @@ class ConfigurationRefused(LocalError):
 
 
 class TransferRefused(LocalError):
-    """The target is unknown, a learner, or this member."""
+    """The target of a leadership transfer is unknown, is a learner, or is already the leader."""
 
 
 class InvariantViolated(Exception):
-    """The core found itself in a state that Raft excludes (e.g. a conflict below the commit index).
+    """The core reached a state that Raft rules out, such as a conflict below the commit index.
 
-    The driver stops taking part (state `Corrupt`); it must not go on, and must not overwrite anything.
+    The driver must stop participating and must not overwrite any data. The member's state becomes `Corrupt`.
     """
 
 
 class RemoteError(Exception):
-    """A peer sent what no correct peer sends. Raised and caught inside the core: counted, and the message dropped."""
+    """A peer violated the protocol. The core catches this error, counts it, and drops the message."""
 
     def __init__(self, kind: RemoteErrorKind) -> None:
         super().__init__(kind)

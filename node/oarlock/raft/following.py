@@ -1,8 +1,10 @@
-"""The follower's side of replication (paper, figure 2, AppendEntries).
+"""Implements the follower's side of log replication (paper, figure 2, AppendEntries).
 
-Three rules of this module: nothing is truncated unless an entry really conflicts, since a late or repeated append must
-not undo what was acknowledged; nothing at or below the commit index is ever replaced, a member that would have to is
-`Corrupt`; the commit index follows only as far as this very message proves that the logs agree.
+Invariants:
+* The log is truncated only where an entry conflicts, because a delayed or duplicated append must not remove entries
+  that were acknowledged.
+* An entry at or below the commit index is never replaced. A member that would have to replace one becomes `Corrupt`.
+* A message advances the commit index only as far as that message proves that the two logs match.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ def on_append(state: RaftState, message: Append) -> None:
     state.hear_of_commit(message.commit)
     previous, previous_term, entries = message.prev_index, message.prev_term, message.entries
     if previous < state.commit:
-        # A repeated or late append. What it says of the committed part must be what we have; only the rest is news.
+        # The append is duplicated or delayed. Its committed entries must match the log, and only the rest can be new.
         skipped = entries[: state.commit - previous]
         _must_match(state, skipped)
         if len(skipped) < state.commit - previous or len(entries) == len(skipped):
@@ -31,7 +33,8 @@ def on_append(state: RaftState, message: Append) -> None:
     if not state.log.matches(previous, previous_term):
         if previous == state.commit:
             raise InvariantViolated(
-                f"{previous_term}.{previous} was sent, but {previous} is committed with another term"
+                f"the leader has term {previous_term} at log index {previous}, but this member committed an entry with"
+                " a different term at that index"
             )
         hint_index, hint_term = state.log.last_not_above(previous, previous_term)
         state.promise(
@@ -45,7 +48,7 @@ def on_append(state: RaftState, message: Append) -> None:
 
 
 def _check(message: Append) -> None:
-    """Raises RemoteError for what no leader sends."""
+    """Raises RemoteError if the append is malformed."""
     index, term, time_ms = message.prev_index, message.prev_term, 0
     if term > message.term or (index == 0) != (term == 0):
         raise RemoteError("impossible anchor of an append")
@@ -60,17 +63,18 @@ def _must_match(state: RaftState, entries: Sequence[Entry]) -> None:
         known = state.log.term_at(entry.index)
         if known is not None and known != entry.term:
             raise InvariantViolated(
-                f"entry {entry.term}.{entry.index} was sent, but {entry.index} is committed with term {known}"
+                f"the leader has term {entry.term} at log index {entry.index}, but this member committed an entry with"
+                f" term {known} at that index"
             )
 
 
 def _take(state: RaftState, entries: Sequence[Entry]) -> None:
-    """Append what is new; truncate first where an entry conflicts."""
+    """Appends the entries that are new. If an entry conflicts with the log, the log is first truncated at its index."""
     for position, entry in enumerate(entries):
         known = state.log.term_at(entry.index)
         if known == entry.term:
             continue
-        placed = placed_in(entries[position:])  # may raise, so before anything has changed
+        placed = placed_in(entries[position:])  # This can raise, so it runs before the state is changed.
         changed = bool(placed)
         if known is not None:
             state.durability.cap(entry.index - 1)

@@ -1,7 +1,9 @@
-"""The log in memory: everything after a start, which a snapshot covers.
+"""Holds the Raft log in memory. Everything up to the start index is covered by a snapshot.
 
-Three rules of this module: indices are contiguous from `start_index` + 1; what is at or below the start is gone, only
-its last term and time are known; each entry is handed out for persisting once, unless a truncation replaced it.
+Invariants:
+* Log indexes are contiguous from `start_index` + 1.
+* Entries at or below `start_index` are discarded. Only the term and cluster time at `start_index` are kept.
+* Each index is returned for persisting once, unless a truncation replaces its entry.
 
     start_index          next_to_persist        last_index
         |  e  e  e  e  e  e  |  e  e  e  e  e  e  |
@@ -15,7 +17,7 @@ from oarlock.raft.errors import LocalError
 from oarlock.raft.types import Entry
 
 ENTRY_OVERHEAD_BYTES = 24
-"""What an entry costs beside its data, on the wire and on disk; so that many empty entries are not free."""
+"""The size of an entry on the network and on disk, excluding its data. It makes empty entries count toward limits."""
 
 
 def size_of(entry: Entry) -> int:
@@ -26,7 +28,7 @@ class Log:
     __slots__ = ("_entries", "last_index", "next_to_persist", "start_index", "start_term", "start_time_ms")
 
     def __init__(self, start_index: int, start_term: int, start_time_ms: int, entries: Sequence[Entry]) -> None:
-        """All of `entries` are durable already. Raises LocalError when they do not continue the start."""
+        """`entries` must already be durable. Raises LocalError if they do not directly follow `start_index`."""
         self.start_index = start_index
         self.start_term = start_term
         self.start_time_ms = start_time_ms
@@ -48,7 +50,7 @@ class Log:
         return self._entries[-1].time_ms if self._entries else self.start_time_ms
 
     def term_at(self, index: int) -> int | None:
-        """None when the index is compacted or beyond the end."""
+        """Returns the term of the entry at `index`, or None if the index is compacted or beyond the end of the log."""
         offset = index - self.start_index
         if offset == 0:
             return self.start_term
@@ -60,10 +62,10 @@ class Log:
         return self.term_at(index) == term
 
     def last_not_above(self, index: int, term: int) -> tuple[int, int]:
-        """The largest place at or below `index` whose term is at most `term`, and its term (0 when compacted).
+        """Returns the highest index up to `index` whose term is at most `term`, and that term (0 if compacted).
 
-        The one step that makes repairing a log cost one probe per term instead of one per entry (etcd's
-        findConflictByTerm). Example: terms 1 1 2 2 2 asked for (5, 1) give (2, 1).
+        This lets a leader repair a follower's log with one probe per term instead of one per entry, like etcd's
+        findConflictByTerm. For example, if the log has the terms 1 1 2 2 2, then the result for (5, 1) is (2, 1).
         """
         place = min(index, self.last_index)
         while place > self.start_index and self._entries[place - self.start_index - 1].term > term:
@@ -71,17 +73,19 @@ class Log:
         return place, self.term_at(place) or 0
 
     def entries(self, low: int, high: int) -> list[Entry]:
-        """The entries from `low` to `high`, both included. Raises LocalError when some of them are not held."""
+        """Returns the entries from `low` to `high` inclusive. Raises LocalError if any of them is not in the log."""
         if low > high:
             return []
         if low <= self.start_index or high > self.last_index:
-            raise LocalError(f"entries {low}..{high} asked for, {self.first_index}..{self.last_index} held")
+            raise LocalError(
+                f"entries {low}..{high} were requested, but the log has only {self.first_index}..{self.last_index}"
+            )
         return self._entries[low - self.start_index - 1 : high - self.start_index]
 
     def batch(self, low: int, max_bytes: int) -> tuple[Entry, ...]:
-        """A contiguous run from `low`, at most `max_bytes` long, at least one entry if there is one."""
+        """Returns up to `max_bytes` of consecutive entries from `low`. The first entry is included at any size."""
         offset = low - self.start_index - 1
-        if low == self.last_index:  # the common case: one new entry
+        if low == self.last_index:  # The common case is a single new entry.
             return (self._entries[offset],)
         taken: list[Entry] = []
         room = max_bytes
@@ -100,13 +104,13 @@ class Log:
             self.last_index = entry.index
 
     def truncate(self, index: int) -> None:
-        """Drop `index` and everything after it."""
+        """Drops the entry at `index` and all later entries."""
         del self._entries[index - self.start_index - 1 :]
         self.last_index = index - 1
         self.next_to_persist = min(self.next_to_persist, index)
 
     def compact(self, index: int) -> None:
-        """Drop everything up to and including `index`; the caller knows that a snapshot covers it."""
+        """Drops the entries up to and including `index`. The caller must ensure that a snapshot covers them."""
         if index <= self.start_index:
             return
         last = self._entries[index - self.start_index - 1]
@@ -114,7 +118,7 @@ class Log:
         self.start_index, self.start_term, self.start_time_ms = index, last.term, last.time_ms
 
     def restart(self, index: int, term: int, time_ms: int) -> None:
-        """Drop all of it: a snapshot at `index` takes its place."""
+        """Drops all entries and restarts the log after a snapshot at `index`."""
         self._entries.clear()
         self.start_index, self.start_term, self.start_time_ms = index, term, time_ms
         self.last_index = index

@@ -1,11 +1,16 @@
-"""Membership: one change at a time, by joint consensus whenever the voters change (thesis 4, rules 12 to 15).
+"""Implements membership changes, one at a time. Any change to the voters uses joint consensus (thesis 4).
 
     old ──append──> joint (majorities of old and new) ──committed──> final (majority of new) ──committed──> done
-                      │ active when appended, rolled back when truncated          │
-                      └ any leader goes on from here, once its own no-op and the joint entry are committed
+                      │ active when appended, rolled back when truncated
+                      └ any leader continues from here once its own no-op and the joint entry are committed
 
-Three rules of this module: only a committed configuration is changed; every step is taken from the log alone, so that
-whichever leader comes next can take it; who is dropped becomes a tombstone, and tombstones never return.
+Invariants:
+* Only a committed configuration can be changed.
+* Every step is derived from the log alone, so that any later leader can continue the change.
+* The ID of a removed member becomes a tombstone and can never be added again.
+
+See safety rules 12 (conditional membership changes), 13 (unique peer URLs and promotion), 14 (joint consensus) and
+15 (IDs are never reused).
 """
 
 from __future__ import annotations
@@ -27,14 +32,14 @@ MAX_TOMBSTONES = 4096
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*-[0-9a-f]{16}")
 
 
-# -- what a change appends: pure functions of configurations ----------------------------------------------------------
+# -- computing the next configuration (pure functions) ----------------------------------------------------------------
 
 
 def first_step(old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> Configuration:
-    """The entry that begins the way from `old` to the given members: joint if the voters change, final if not.
+    """Returns the first configuration of a change from `old`. It is joint if the voters change, and final otherwise.
 
-    Dropped learners become tombstones here: they have no vote that the old half could still need. Dropped voters stand
-    in `outgoing` and become tombstones in the final entry.
+    Removed learners become tombstones immediately, because the old half does not need their votes. Removed voters are
+    listed in `outgoing`, and become tombstones in the final configuration.
     """
     new_voters = tuple(msgspec.structs.replace(voter, promote=False) for voter in voters)
     same_voters = sorted(_ids(new_voters)) == sorted(_ids(old.voters))
@@ -50,7 +55,7 @@ def first_step(old: Configuration, voters: Sequence[Member], learners: Sequence[
 
 
 def last_step(joint: Configuration) -> Configuration:
-    """The final configuration that a joint one leads to."""
+    """Returns the final configuration that follows a joint configuration."""
     present = _ids((*joint.voters, *joint.learners))
     dropped = [id for id in _ids(joint.outgoing) if id not in present]
     return msgspec.structs.replace(joint, outgoing=(), tombstones=_with(joint.tombstones, dropped))
@@ -64,18 +69,19 @@ def _ids(members: Iterable[Member]) -> list[NodeId]:
     return [member.id for member in members]
 
 
-# -- the request ------------------------------------------------------------------------------------------------------
+# -- handling a request -----------------------------------------------------------------------------------------------
 
 
 def change(state: RaftState, voters: Sequence[Member], learners: Sequence[Member], if_config: str) -> tuple[int, int]:
-    """Append the first step, and return its (index, term); those of the configuration in force if it is already so.
+    """Appends the first entry of a change and returns its (index, term).
 
-    Raises NotLeader, Busy (leadership is being handed over), ConfigurationRefused.
+    If the request changes nothing, returns the (index, term) of the active configuration instead.
+    Raises NotLeader, ConfigurationRefused, or Busy during a leadership transfer.
     """
     if state.role is not Role.LEADER:
         raise NotLeader(state.leader)
     if state.transferring != NOBODY:
-        raise Busy("leadership is being handed over")
+        raise Busy("a leadership transfer is in progress; retry shortly")
     _check_form(voters, learners)
     _check_precondition(state, if_config)
     latest = state.configurations.latest
@@ -90,27 +96,40 @@ def change(state: RaftState, voters: Sequence[Member], learners: Sequence[Member
 def _check_form(voters: Sequence[Member], learners: Sequence[Member]) -> None:
     ids = _ids((*voters, *learners))
     if not voters:
-        raise ConfigurationRefused("bad_request", "a configuration needs a voter")
+        raise ConfigurationRefused("bad_request", "a configuration must have at least one voter")
     for id in ids:
         if not _ID.fullmatch(id):
-            raise ConfigurationRefused("bad_request", f"{id!r} is not <name>-<16 hex digits>")
+            raise ConfigurationRefused(
+                "bad_request", f"the node ID {id!r} does not have the form <name>-<16 hex digits>"
+            )
         if ids.count(id) > 1:
-            raise ConfigurationRefused("bad_request", f"{id} is named twice")
+            raise ConfigurationRefused("bad_request", f"the node ID {id} is listed more than once")
 
 
 def _check_precondition(state: RaftState, if_config: str) -> None:
     latest = state.configurations.latest
     if not state.noop_committed:
-        raise ConfigurationRefused("precondition_failed", "this leader has not committed an entry of its term yet")
+        raise ConfigurationRefused(
+            "precondition_failed", "the leader has not yet committed an entry in its term; retry shortly"
+        )
     if latest.index > state.commit or latest.configuration.outgoing:
-        raise ConfigurationRefused("precondition_failed", "another change of configuration is under way")
+        raise ConfigurationRefused(
+            "precondition_failed", "another membership change is in progress; retry when it has finished"
+        )
     if latest.id != if_config:
-        raise ConfigurationRefused("precondition_failed", f"the configuration is {latest.id}, not {if_config}")
+        raise ConfigurationRefused(
+            "precondition_failed",
+            f"the current configuration is {latest.id}, but the request expects {if_config}; read the"
+            " configuration again and retry",
+        )
 
 
 def _shared_addresses(voters: Iterable[Member], learners: Iterable[Member]) -> set[frozenset[NodeId]]:
-    """Pairs of members with one peer URL, of those that vote or shall: one process cannot be both. A plain learner may
-    wait at the address of the voter whose place it takes."""
+    """Returns the pairs of voters, or learners marked for promotion, that share a peer URL.
+
+    One process cannot serve as two voters. A learner that is not marked for promotion may share the URL of the voter
+    that it will replace.
+    """
     at: dict[str, list[NodeId]] = {}
     for member in (*voters, *(learner for learner in learners if learner.promote)):
         at.setdefault(member.peer_url.lower(), []).append(member.id)
@@ -118,8 +137,11 @@ def _shared_addresses(voters: Iterable[Member], learners: Iterable[Member]) -> s
 
 
 def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> None:
-    """A log may hold pairs that an older version let in: those may stay, or nothing could be changed any more. So may
-    members that have exchanged their addresses, since each is moved by a change of its own."""
+    """Raises ConfigurationRefused if a new voter, or a learner newly marked for promotion, has a duplicate peer URL.
+
+    Duplicates that an older version accepted may remain, because otherwise no further change would be possible.
+    Existing voters may also share a URL, because two members that swap addresses are updated in separate changes.
+    """
     present = {*_ids(old.voters), *(learner.id for learner in old.learners if learner.promote)}
     for pair in _shared_addresses(voters, learners) - _shared_addresses(old.voters, old.learners):
         if pair <= present:
@@ -127,8 +149,8 @@ def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Seq
         newcomer, there = sorted(pair, key=lambda id: id in _ids(old.voters))
         url = next(member.peer_url for member in (*voters, *learners) if member.id == there)
         why = (
-            f"{there} has the address {url} already. If {newcomer} takes its place, for instance because its disk was"
-            f" lost, replace it: oarlock member replace {there} {url}"
+            f"{there} already has the peer URL {url}. If {newcomer} is its replacement, for example because its disk"
+            f" was lost, run: oarlock member replace {there} {url}"
         )
         raise ConfigurationRefused("address_taken", why)
 
@@ -136,24 +158,36 @@ def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Seq
 def _check_members(state: RaftState, old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> None:
     for member in (*voters, *learners):
         if member.id in old.tombstones:
-            raise ConfigurationRefused("tombstoned", f"{member.id} was dropped before; its data must be reset")
+            raise ConfigurationRefused(
+                "tombstoned",
+                f"{member.id} was removed from the cluster and cannot rejoin with that ID; reset its data first",
+            )
     _check_addresses(old, voters, learners)
     old_voters, new_voters = _ids(old.voters), _ids(voters)
     for id in new_voters:
         if id not in old_voters and not (id in _ids(old.learners) and is_caught_up(state, id)):
-            raise ConfigurationRefused("not_caught_up", f"{id} is neither a voter nor a caught-up learner")
+            raise ConfigurationRefused(
+                "not_caught_up",
+                f"{id} is neither a voter nor a caught-up learner; it must join as a learner and catch up first",
+            )
     if sorted(old_voters) != sorted(new_voters) and not _would_keep_quorum(state, new_voters):
-        raise ConfigurationRefused("would_lose_quorum", "less than a majority of the new voters is in contact")
+        raise ConfigurationRefused(
+            "would_lose_quorum",
+            "the change would lose quorum, because the leader is not in contact with a majority of the new voters",
+        )
 
 
 def is_caught_up(state: RaftState, node: NodeId) -> bool:
-    """Whether it holds what was committed one heartbeat ago: as close as a member under load can come (rule 13)."""
+    """Returns whether `node` is responding and has all entries that were committed one heartbeat ago.
+
+    A member cannot get closer than that under load. See safety rule 13 (unique peer URLs and promotion).
+    """
     peer = state.peers.get(node)
     return peer is not None and state.within_election_timeout(peer.contact_at) and peer.match >= state.caught_up_from
 
 
 def _would_keep_quorum(state: RaftState, voters: Sequence[NodeId]) -> bool:
-    """Whether a majority of them has answered lately; here a peer that never answered has no time to begin."""
+    """Returns whether a majority of `voters` responded recently. Unlike `in_contact`, it has no grace period."""
     return quorum.agreed(
         (tuple(voters),),
         lambda node: (
@@ -162,13 +196,13 @@ def _would_keep_quorum(state: RaftState, voters: Sequence[NodeId]) -> bool:
     )
 
 
-# -- what a leader does of itself -------------------------------------------------------------------------------------
+# -- steps that the leader takes automatically ------------------------------------------------------------------------
 
 
 def advance(state: RaftState) -> bool:
-    """Take the next step that the committed configuration asks for. Returns whether an entry was appended.
+    """Takes the next step that the committed configuration requires. Returns whether an entry was appended.
 
-    Asked after every input, so that nothing is forgotten when a step could not be taken at once; until `at_rest`.
+    The core calls this function after every input until `at_rest` is set, so that a blocked step is retried.
     """
     latest = state.configurations.latest
     _say_farewell(state)
@@ -187,7 +221,10 @@ def advance(state: RaftState) -> bool:
 
 
 def _promote(state: RaftState, old: Configuration) -> bool:
-    """All learners that shall become voters, together, so that no even size is passed through (rule 13)."""
+    """Promotes all marked learners in one change, to avoid passing through an even number of voters.
+
+    See safety rule 13 (unique peer URLs and promotion).
+    """
     ready = tuple(learner for learner in old.learners if learner.promote)
     if not ready or not all(is_caught_up(state, learner.id) for learner in ready):
         return False
@@ -205,7 +242,7 @@ def _best_voter(state: RaftState) -> NodeId:
 
 
 def _say_farewell(state: RaftState) -> None:
-    """Forget members that were dropped, once they know it or an election timeout after the commit."""
+    """Stops tracking a removed member once it knows of its removal, or one election timeout after the commit."""
     for node, peer in list(state.peers.items()):
         if not peer.leaving or peer.leaving > state.commit:
             continue

@@ -1,6 +1,7 @@
-"""What members say to each other. One frozen Struct per message; `sender` and `to` are node ids, `term` the sender's.
+"""Defines the Raft messages that members exchange, each as a frozen Struct.
 
-CONTROL messages are small and travel on a stream of their own, never behind appended data (rule 11).
+`sender` and `to` are node IDs, and `term` is the sender's term. All messages except Append are small control messages.
+They use a separate stream, so that they never wait behind log data (safety rule 11, heartbeats before data).
 """
 
 from __future__ import annotations
@@ -19,20 +20,26 @@ class Message(Struct, frozen=True, array_like=True):
 
 
 class PreVote(Message, frozen=True, tag=1):
-    """Would you vote for me in `term` (my term + 1)? Changes nothing at the receiver (thesis 9.6)."""
+    """Asks whether the receiver would vote for the sender in `term`, which is the sender's term plus one.
+
+    The request does not change the receiver's state (thesis 9.6).
+    """
 
     last_index: int
     last_term: int
 
 
 class PreVoteReply(Message, frozen=True, tag=2):
-    """`term` is the requested one when granted, the answering member's own when not."""
+    """The reply to a PreVote. `term` is the requested term if `granted` is true, and the sender's term otherwise."""
 
     granted: bool
 
 
 class Vote(Message, frozen=True, tag=3):
-    """Paper, figure 2, RequestVote. `transfer`: the leader asked for it, so the lease does not refuse (thesis 3.10)."""
+    """The RequestVote RPC (paper, figure 2).
+
+    `transfer` means that the leader requested this election, so the receiver ignores its leader lease (thesis 3.10).
+    """
 
     last_index: int
     last_term: int
@@ -44,7 +51,7 @@ class VoteReply(Message, frozen=True, tag=4):
 
 
 class Append(Message, frozen=True, tag=5):
-    """Paper, figure 2, AppendEntries. `entries` are contiguous and start at `prev_index` + 1."""
+    """The AppendEntries RPC (paper, figure 2). `entries` are contiguous and start at `prev_index` + 1."""
 
     prev_index: int
     prev_term: int
@@ -53,8 +60,12 @@ class Append(Message, frozen=True, tag=5):
 
 
 class AppendReply(Message, frozen=True, tag=6):
-    """Accepted: everything up to `index` matches and is durable. Refused: `index` is the refused `prev_index`, and
-    `hint_index`/`hint_term` the highest place at which the follower's log could agree (fast backtracking)."""
+    """The reply to an Append.
+
+    If `accepted` is true, the follower's log matches the leader's and is durable up to `index`. Otherwise, `index` is
+    the rejected `prev_index`, and `hint_index` and `hint_term` identify the last entry at which the logs could match,
+    which lets the leader backtrack quickly.
+    """
 
     accepted: bool
     index: int
@@ -63,7 +74,7 @@ class AppendReply(Message, frozen=True, tag=6):
 
 
 class Heartbeat(Message, frozen=True, tag=7):
-    """Keeps leadership, carries a commit index capped at the receiver's match, and confirms read round `round`."""
+    """Maintains leadership and confirms the read round `round`. `commit` is capped at the receiver's match index."""
 
     commit: int
     round: int
@@ -74,29 +85,29 @@ class HeartbeatReply(Message, frozen=True, tag=8):
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):
-    """The log does not reach back: fetch this file from me, then install it."""
+    """Asks a follower to fetch and install a snapshot, because the leader has compacted the entries that it needs."""
 
     meta: SnapshotMeta
 
 
 class SnapshotRefusal(Message, frozen=True, tag=10):
-    """The offered snapshot could not be fetched or verified; `index` names it. Success is an AppendReply."""
+    """Reports that the snapshot at `index` could not be fetched or verified. An AppendReply reports success."""
 
     index: int
 
 
 class TimeoutNow(Message, frozen=True, tag=11):
-    """Campaign at once (thesis 3.10)."""
+    """Asks the receiver to campaign immediately (thesis 3.10)."""
 
 
 class ReadIndex(Message, frozen=True, tag=12):
-    """A follower's reads, `context` its own number for them (thesis 6.4)."""
+    """Asks the leader for a read index. The follower uses `context` to identify its reads (thesis 6.4)."""
 
     context: int
 
 
 class ReadIndexReply(Message, frozen=True, tag=13):
-    """`index` to wait for, or -1: refused, ask again."""
+    """The reply to a ReadIndex. `index` must be applied before reading; -1 means that the follower should retry."""
 
     context: int
     index: int
@@ -119,4 +130,4 @@ RaftMessage: TypeAlias = (
 )
 
 DATA_MESSAGES = (Append,)
-"""Sent on the data stream; every other Raft message is control."""
+"""The messages that use the data stream. All other Raft messages use the control stream."""

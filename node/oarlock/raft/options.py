@@ -1,4 +1,4 @@
-"""The knobs of the consensus core. Seconds and bytes; no other unit occurs here."""
+"""Defines the tunable settings of the consensus core. All durations are in seconds, and all sizes are in bytes."""
 
 from __future__ import annotations
 
@@ -11,25 +11,27 @@ MIB = 1024 * KIB
 @dataclass(frozen=True, slots=True)
 class Options:
     election_timeout_seconds: float = 1.0
-    """The minimum: each wait is drawn from [T, 2T). Also the lease, the check-quorum window, a transfer's patience."""
+    """The minimum election timeout T. Each actual timeout is chosen randomly from [T, 2T). T is also the duration of
+    the leader lease, the check-quorum window, and the time limit of a leadership transfer."""
 
     heartbeat_seconds: float = 0.1
 
     commit_notice_seconds: float = 0.01
-    """A commit that no append carried to a follower by then brings the next heartbeat forward. Under load appends carry
-    it, so nothing is sent for it; when idle, followers hear of it now and not at the next heartbeat."""
+    """The delay after which the leader sends an extra heartbeat to announce a commit that no append has carried. Under
+    load, appends carry the commit index, so no extra message is sent. In an idle cluster, followers learn of the commit
+    without waiting for the next regular heartbeat."""
 
     max_append_bytes: int = 256 * KIB
-    """Of one Append. A single larger entry goes alone."""
+    """The size limit of one Append. An entry that exceeds the limit is sent alone."""
 
     max_inflight_appends: int = 256
     max_inflight_bytes: int = 8 * MIB
-    """The window per peer: what may be sent and not yet acknowledged (thesis 10.2.1)."""
+    """The flow control window, which limits the unacknowledged appends and bytes for each peer (thesis 10.2.1)."""
 
     max_uncommitted_bytes: int = 64 * MIB
-    """Of entries a leader holds and has not committed, and of those its own disk does not have yet; beyond either
-    proposals are refused."""
+    """The size limit of the leader's uncommitted entries, and separately of the entries that are not yet on its own
+    disk. Proposals that would exceed either limit are rejected."""
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_seconds < self.election_timeout_seconds:
-            raise ValueError("a heartbeat must be shorter than the election timeout, and both positive")
+            raise ValueError("the heartbeat interval must be positive and shorter than the election timeout")

@@ -1,10 +1,10 @@
-"""What a leader knows of one peer's log, and how it talks to it (etcd's tracker, thesis 10.2.1).
+"""Tracks the leader's replication progress for one peer, like etcd's tracker package (thesis 10.2.1).
 
-    PROBE      one append at a time, until the place where the logs agree is found
-    REPLICATE  a pipeline: `next` runs ahead of the acknowledgements, bounded by a window
-    SNAPSHOT   the log does not reach back; a snapshot is offered, and appends wait for it
+    PROBE      The leader sends one append at a time until it finds the index at which the logs match.
+    REPLICATE  The leader pipelines appends. `next` runs ahead of the acknowledgments, limited by a window.
+    SNAPSHOT   The entries that the peer needs are compacted. The leader offers a snapshot and pauses appends.
 
-Invariant: 0 <= match < next, and everything up to `match` is durable at the peer.
+Invariant: 0 <= match < next, and all entries up to `match` are durable on the peer.
 """
 
 from __future__ import annotations
@@ -29,29 +29,29 @@ class PeerProgress:
     created_at: float
     match: int = 0
     state: ProgressState = ProgressState.PROBE
-    paused: bool = False  # PROBE: one append is out, wait for its answer or for a heartbeat's
-    contact_at: float | None = None  # when it last answered anything in this term
-    acked_round: int = 0  # the highest heartbeat round it echoed
-    sent_commit: int = 0  # the highest commit index it was sent
-    offer: SnapshotMeta | None = None  # SNAPSHOT: what it is fetching
+    paused: bool = False  # In PROBE, the leader is waiting for an append reply or a heartbeat reply.
+    contact_at: float | None = None  # The time of the peer's last reply in this term.
+    acked_round: int = 0  # The highest heartbeat round that the peer acknowledged.
+    sent_commit: int = 0  # The highest commit index that was sent to the peer.
+    offer: SnapshotMeta | None = None  # In SNAPSHOT, the snapshot that the peer is fetching.
     offered_at: float = 0.0
-    declined: SnapshotMeta | None = None  # what it could not fetch or verify last
+    declined: SnapshotMeta | None = None  # The last snapshot that the peer failed to fetch or verify.
     declined_at: float = 0.0
-    leaving: int = 0  # index of the configuration that dropped it; 0: it takes part
-    farewell_round: int = 0  # the heartbeat round that told it so
-    leave_at: float | None = None  # when to stop trying to tell it
-    stalled: bool = False  # no acknowledgement between the last two regular heartbeats
+    leaving: int = 0  # The log index of the configuration that removed the peer, or 0 if it is still a member.
+    farewell_round: int = 0  # The heartbeat round that told the peer that its removal is committed.
+    leave_at: float | None = None  # The time at which the leader stops trying to notify the removed peer.
+    stalled: bool = False  # The peer is behind and made no progress between the last two regular heartbeats.
     match_at_heartbeat: int = 0
-    inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unanswered append
+    inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unacknowledged append
     inflight_bytes: int = 0
 
     @property
     def snapshot(self) -> int:
-        """The index of the offered snapshot; 0 when none is."""
+        """The index of the offered snapshot, or 0 if there is no offer."""
         return self.offer.index if self.offer else 0
 
     def become_probe(self) -> None:
-        """Doubt: forget what is in flight, and ask again from the last certain place."""
+        """Forgets the appends in flight and starts probing after the last index that is known to match."""
         self.state = ProgressState.PROBE
         self.next = self.match + 1
         self.paused = False
@@ -77,7 +77,7 @@ class PeerProgress:
         self.inflight_bytes = 0
 
     def sent(self, last_index: int, size_bytes: int) -> None:
-        """REPLICATE: an append up to `last_index` is on its way, and believed to arrive."""
+        """Records a pipelined append up to `last_index`, and advances `next` on the assumption that it will arrive."""
         self.inflight.append((last_index, size_bytes))
         self.inflight_bytes += size_bytes
         self.next = last_index + 1
@@ -86,7 +86,7 @@ class PeerProgress:
         return len(self.inflight) >= max_appends or self.inflight_bytes >= max_bytes
 
     def accepted(self, index: int) -> bool:
-        """An acknowledgement up to `index`; returns whether it is news. A late one changes nothing."""
+        """Records an acknowledgment up to `index`. Returns whether `match` advanced; a stale reply changes nothing."""
         while self.inflight and self.inflight[0][0] <= index:
             self.inflight_bytes -= self.inflight.popleft()[1]
         news = index > self.match
@@ -98,10 +98,10 @@ class PeerProgress:
         return news
 
     def refused(self, index: int, try_at: int) -> bool:
-        """A refusal of an append whose `prev_index` was `index`; probe at `try_at` next. False: it is stale.
+        """Handles the rejection of an append whose `prev_index` was `index`. Returns False if the rejection is stale.
 
-        Refusals may be reordered or repeated, so `next` moves only for the one that was asked, never to or below
-        `match` (etcd's MaybeDecrTo).
+        `try_at` is the index to probe next. Rejections can be reordered or duplicated, so only a rejection of the
+        current probe moves `next`, and `next` always stays above `match`. This follows etcd's MaybeDecrTo.
         """
         if self.state is ProgressState.REPLICATE:
             if index <= self.match:

@@ -1,7 +1,7 @@
-"""Majorities, as pure functions of the two halves of a configuration (thesis 4.3).
+"""Computes majorities for simple and joint configurations (thesis 4.3). All functions are pure.
 
-Two rules of this module: a joint configuration decides only what *both* its halves decide, and a member that stands in
-neither half counts nowhere, the leader itself included (rule 14).
+A joint configuration has two halves, the new voters and the old voters, and a decision needs a majority of *both*. A
+member that is in neither half is never counted, even if it is the leader (safety rule 14, joint consensus).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TypeAlias
 from oarlock.raft.types import Configuration, NodeId
 
 Halves: TypeAlias = tuple[tuple[NodeId, ...], ...]
-"""The ids of the new voters, and while joint those of the old: one or two halves, never an empty one."""
+"""The IDs of the new voters and, in a joint configuration, the IDs of the old voters. A half is never empty."""
 
 
 class VoteOutcome(StrEnum):
@@ -32,19 +32,19 @@ def majority(size: int) -> int:
 
 
 def agreed(groups: Halves, agrees: Callable[[NodeId], bool]) -> bool:
-    """Whether a majority of every half agrees. A configuration without voters agrees to nothing."""
+    """Returns whether a majority of every half agrees. Returns False for a configuration without voters."""
     return bool(groups) and all(sum(map(agrees, half)) >= majority(len(half)) for half in groups)
 
 
 def tolerance(groups: Halves, agrees: Callable[[NodeId], bool]) -> int:
-    """How many more may stop agreeing before a half has no majority; below 0 where one has none now."""
+    """Returns how many more voters can stop agreeing without a half losing its majority, or < 0 if a half has none."""
     return min((sum(map(agrees, half)) - majority(len(half)) for half in groups), default=0)
 
 
 def agreed_value(groups: Halves, values: Mapping[NodeId, int]) -> int:
-    """The largest number that a majority of every half has reached; 0 without voters. Who has no value is at 0.
+    """Returns the largest value that a majority of every half has reached, or 0 if there are no voters.
 
-    Example: values 7, 5, 4 give 5, since two of three are at 5 or beyond.
+    A voter without a value counts as 0. For example, the values 7, 5 and 4 give 5, because two of three are at least 5.
     """
     least: int | None = None
     for half in groups:
@@ -55,7 +55,7 @@ def agreed_value(groups: Halves, values: Mapping[NodeId, int]) -> int:
 
 
 def verdict(groups: Halves, votes: Mapping[NodeId, bool]) -> VoteOutcome:
-    """How an election stands: lost as soon as some half can no longer reach its majority."""
+    """Returns the outcome of an election so far. The election is lost as soon as any half cannot reach a majority."""
     if agreed(groups, lambda voter: votes.get(voter, False)):
         return VoteOutcome.WON
     if not groups or any(sum(votes.get(voter, True) for voter in half) < majority(len(half)) for half in groups):

@@ -1,4 +1,7 @@
-"""Linearizable reads: read rounds on the leader, ReadIndex from followers (thesis 6.4, rule 9).
+"""Implements linearizable reads with the ReadIndex protocol (thesis 6.4; safety rule 9, linearizable reads).
+
+The leader confirms its leadership for a batch of reads with one round of heartbeats. Followers request a read index
+from the leader.
 
     read A    read B, C          ack of 7 by a quorum
       |          |                      |
@@ -6,8 +9,9 @@
     round 7 ----------------------------+  round 8 (B, C) ------->
     sent after A arrived                   sent after B and C arrived
 
-Two rules of this module: a read joins the *next* round, so that the heartbeats that confirm it were sent after it
-arrived; nothing is answered before an entry of the leader's own term is committed, with one voter too.
+Invariants:
+* A read joins the *next* round, so that the heartbeats that confirm it are sent after it arrived.
+* No read is confirmed until the leader has committed an entry in its own term, even if it is the only voter.
 """
 
 from __future__ import annotations
@@ -22,20 +26,21 @@ from oarlock.raft.types import NOBODY
 
 FAILED = -1
 MAX_WAITING_READS = 4096
-"""Of one kind at one member. Callers put all reads of a turn under one context, so this is never reached in health."""
+"""The limit for each queue of waiting reads on a member. Callers use one context for all reads of an event loop
+iteration, so a healthy member never reaches it."""
 
 
 def read(state: RaftState, context: int) -> None:
-    """A read of this member's own. Raises NotLeader when no leader is known, Busy at the bound."""
+    """Starts a local read. Raises NotLeader if no leader is known, or Busy if too many reads are waiting."""
     if state.role is Role.LEADER:
         if len(state.forming) >= MAX_WAITING_READS:
-            raise Busy("too many reads wait for a round")
+            raise Busy("too many reads are waiting for confirmation by a quorum")
         state.forming.append(Read(state.id, context))
         return
     if state.leader == NOBODY:
         raise NotLeader(NOBODY)
     if len(state.asked) >= MAX_WAITING_READS:
-        raise Busy("too many reads wait for the leader")
+        raise Busy("too many reads are waiting for a response from the leader")
     state.asked[context] = state.now
     state.send(ReadIndex(state.id, state.leader, state.term, context))
 
@@ -53,7 +58,7 @@ def on_read_index_reply(state: RaftState, message: ReadIndexReply) -> None:
 
 
 def advance(state: RaftState) -> None:
-    """Answer the round in flight if a quorum confirmed it, and start the one that has formed."""
+    """Completes the round in flight if a quorum has confirmed it, and starts the next round if reads are waiting."""
     if not state.noop_committed:
         return
     while True:
@@ -71,7 +76,7 @@ def advance(state: RaftState) -> None:
 
 
 def _confirmed(state: RaftState, number: int) -> bool:
-    """Later rounds count too: they were sent later still. The leader counts itself where it is a voter, only."""
+    """Returns whether a quorum acknowledged this round or a later round. The leader counts only if it is a voter."""
     peers = state.peers
     return quorum.agreed(
         state.halves, lambda node: node == state.id or (node in peers and peers[node].acked_round >= number)
@@ -79,7 +84,7 @@ def _confirmed(state: RaftState, number: int) -> bool:
 
 
 def fail_all(state: RaftState) -> None:
-    """Leadership moved: no one here can say any more what is safe to read."""
+    """Fails all waiting reads. After a leadership change, this member cannot determine a safe read index for them."""
     waiting = [*(state.flight.reads if state.flight else ()), *state.forming]
     state.flight = None
     state.forming = []
@@ -89,9 +94,10 @@ def fail_all(state: RaftState) -> None:
 
 
 def expire(state: RaftState) -> None:
-    """A question or its answer may be lost; the caller asks again, under a new context."""
+    """Fails ReadIndex requests that timed out, because a message may be lost. The caller retries with a new context."""
     if state.asked:
-        patience = state.options.election_timeout_seconds  # added as `deadline` adds it: a rounding must not part them
+        # The timeout is added exactly as `deadline` adds it, so that rounding cannot make the two disagree.
+        patience = state.options.election_timeout_seconds
         _fail_asked(state, [context for context, at in state.asked.items() if state.now >= at + patience])
 
 

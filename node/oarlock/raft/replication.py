@@ -1,7 +1,10 @@
-"""The leader's side of replication: appending, sending, counting, and the heartbeat (paper 5.3, thesis 10.2).
+"""Implements the leader's side of log replication: appends, commits and heartbeats (paper 5.3, thesis 10.2).
 
-Three rules of this module: a leader only ever appends to its own log; only an entry of its own term is committed by
-counting, those before it follow (figure 8); a member counts where the configuration in force has it, nowhere else.
+Invariants:
+* A leader only appends to its log, and never overwrites or truncates it.
+* Only an entry of the leader's own term is committed by counting replicas. Earlier entries are committed along with it
+  (paper, figure 8).
+* A member counts toward a majority only in the halves of the active configuration that list it as a voter.
 """
 
 from __future__ import annotations
@@ -30,8 +33,7 @@ def append_entry(state: RaftState, kind: int, data: bytes) -> Entry:
 
 
 def send_appends(state: RaftState) -> None:
-    """To each peer all that its state allows. Called after every input, so it must find out quickly that there is
-    nothing to do."""
+    """Sends each peer the entries that it can take. This runs after every input, so the idle case must be fast."""
     for peer in state.peers.values():
         if peer.state is ProgressState.REPLICATE:
             if peer.next <= state.log.last_index:
@@ -50,7 +52,7 @@ def _send_pipelined(state: RaftState, peer: PeerProgress) -> None:
 
 
 def _send_append(state: RaftState, peer: PeerProgress, *, with_entries: bool) -> bool:
-    """One append from `peer.next`. False when the log does not reach back so far: a snapshot is offered, if any."""
+    """Sends one append from `peer.next`. If that entry is compacted, tries to offer a snapshot and returns False."""
     previous = peer.next - 1
     previous_term = state.log.term_at(previous)
     if previous_term is None:
@@ -71,9 +73,9 @@ def _send_append(state: RaftState, peer: PeerProgress, *, with_entries: bool) ->
 
 
 def send_heartbeats(state: RaftState) -> None:
-    """One round of heartbeats to every participant, with a number of its own (rule 9).
+    """Sends a new, numbered round of heartbeats to all peers (safety rule 9, linearizable reads).
 
-    The commit index is capped at what the receiver is known to hold: a heartbeat has no log match check.
+    The commit index is capped at each peer's match index, because a heartbeat has no log consistency check.
     """
     state.round += 1
     for peer in state.peers.values():
@@ -85,7 +87,7 @@ def send_heartbeats(state: RaftState) -> None:
 
 
 def regular_heartbeat(state: RaftState) -> None:
-    """The heartbeat of the clock; what is measured from one to the next is measured here."""
+    """Sends the periodic heartbeat, and updates the catch-up threshold and the stall detection for each peer."""
     send_heartbeats(state)
     state.next_heartbeat = state.now + state.options.heartbeat_seconds
     state.notice_at = None
@@ -97,17 +99,17 @@ def regular_heartbeat(state: RaftState) -> None:
 
 
 def notice_commit(state: RaftState) -> None:
-    """The notice is due: if some follower could know of the commit and was not told, heartbeats tell it."""
+    """Sends an extra round of heartbeats if a follower has committed entries but was not sent that commit index."""
     state.notice_at = None
     if state.owes_notice():
         send_heartbeats(state)
 
 
-# -- counting ------------------------------------------------------------------------------------------------------
+# -- commit and quorum checks --------------------------------------------------------------------------------------
 
 
 def advance_commit(state: RaftState) -> None:
-    """What a majority holds durably is committed. The leader itself counts only after its own disk said so."""
+    """Commits the entries that are durable on a majority. The leader counts itself only up to its own durable index."""
     commit = state.commit
     held = {state.id: state.durability.durable_index}
     further = int(held[state.id] > commit)
@@ -115,14 +117,14 @@ def advance_commit(state: RaftState) -> None:
         held[peer.id] = peer.match
         further += peer.match > commit
     if further < state.fewest:
-        return  # too few, whoever they are: this is asked after every input
+        return  # Too few members are past the commit index. This shortcut matters because it runs after every input.
     index = quorum.agreed_value(state.halves, held)
     if index > commit and state.log.term_at(index) == state.term:
         state.commit_to(index)
 
 
 def in_contact(state: RaftState, node: NodeId) -> bool:
-    """Whether `node` answered within an election timeout; one that is new has that long to begin."""
+    """Returns whether `node` responded within an election timeout. A new peer gets one timeout as a grace period."""
     if node == state.id:
         return True
     peer = state.peers.get(node)
@@ -135,31 +137,31 @@ def has_quorum_contact(state: RaftState) -> bool:
     return quorum.agreed(state.halves, lambda node: in_contact(state, node))
 
 
-# -- answers -------------------------------------------------------------------------------------------------------
+# -- replies -------------------------------------------------------------------------------------------------------
 
 
 def on_append_reply(state: RaftState, message: AppendReply) -> None:
     peer = state.peers.get(message.sender)
     if peer is None:
-        return  # dropped by a later configuration, and told
+        return  # The peer was removed from the configuration and is not tracked anymore.
     if message.accepted and message.index > state.log.last_index:
         raise RemoteError("acknowledges entries that were never sent")
     peer.contact_at = state.now
     if not message.accepted:
-        # The follower named the highest place with a term it can agree to; ours may be beyond that term too, and
-        # skipping it here costs nothing, so that a repair takes one probe for each term.
+        # The hint is the last entry at which the follower's log could match. The leader also skips its own entries
+        # with a higher term than the hint, so that a repair needs only one probe per term.
         try_at, _ = state.log.last_not_above(message.hint_index, message.hint_term)
         peer.refused(message.index, try_at)
         return
     news = peer.accepted(message.index)
     found = peer.state is ProgressState.PROBE and (news or message.index == peer.match)
-    # Even one at an older place than was offered will do, as long as the log goes on from there.
+    # A snapshot that is older than the offered snapshot is enough, as long as the leader's log continues from it.
     arrived = peer.state is ProgressState.SNAPSHOT and peer.match >= state.log.start_index
     if found or arrived:
         peer.become_replicate()
     elif peer.state is ProgressState.SNAPSHOT and peer.match >= peer.snapshot:
-        # It has what it was offered, and the log was cut beyond that meanwhile: it needs a newer one. Without this it
-        # would be offered the same one for ever.
+        # The peer installed the offered snapshot, but the log has since been compacted past it, so the peer needs a
+        # newer snapshot. Without this branch, the leader would repeat the same offer forever.
         peer.become_probe()
 
 
@@ -175,8 +177,8 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
     if peer.state is ProgressState.SNAPSHOT:
         snapshots.repeat_offer(state, peer)
     elif peer.stalled and peer.state is ProgressState.REPLICATE:
-        # It answers, yet acknowledges nothing: what filled the window may be lost, and with the window full or the log
-        # at its end nothing more would ever be sent. An empty append makes it say what it has.
+        # The peer responds to heartbeats but acknowledges no entries, so the appends in flight may have been lost. If
+        # the window is full or all entries were sent, nothing else would be sent. An empty append triggers a reply.
         peer.stalled = False
         _send_append(state, peer, with_entries=False)
 
@@ -185,7 +187,7 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
 
 
 def peer_connected(state: RaftState, node: NodeId) -> None:
-    """A stream to `node` opened: what was in flight before may be lost, an offered snapshot unheard."""
+    """Probes `node` after a stream to it opens, because earlier appends or a snapshot offer may have been lost."""
     peer = state.peers.get(node)
     if peer is not None:
         _doubt(peer)
@@ -196,9 +198,9 @@ def peer_disconnected(state: RaftState, node: NodeId) -> None:
     peer = state.peers.get(node)
     if peer is not None:
         _doubt(peer)
-        peer.paused = True  # until it is connected again, or a heartbeat is answered
+        peer.paused = True  # Probing resumes when the peer reconnects or responds to a heartbeat.
 
 
 def _doubt(peer: PeerProgress) -> None:
-    if peer.state is not ProgressState.PROBE:  # a search in progress keeps its place
+    if peer.state is not ProgressState.PROBE:  # A probe that is in progress keeps its position.
         peer.become_probe()

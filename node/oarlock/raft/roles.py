@@ -1,7 +1,9 @@
-"""Changes of role, each whole in one function, so that nothing of the old role is left behind.
+"""Implements role transitions. Each transition is one function, so that no state of the previous role is left behind.
 
-Two rules of this module: a term is never entered without forgetting the vote of the one before; and every change draws
-a new election timeout, so that a split vote is not repeated (paper 5.2).
+Invariants:
+* Entering a new term always discards the vote of the previous term.
+* Becoming a follower, pre-candidate or candidate picks a new random election timeout, so that a split vote is unlikely
+  to repeat (paper 5.2).
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ def become_follower(state: RaftState, term: int, leader: NodeId) -> None:
 
 
 def follow(state: RaftState, leader: NodeId) -> None:
-    """`leader` acted as the leader of this member's term. Raises RemoteError when another one leads it."""
+    """Handles a message from the leader of the current term. Raises RemoteError if the term has a different leader."""
     if state.role is Role.LEADER or state.leader not in (NOBODY, leader):
         raise RemoteError("a second leader in one term")
     if state.role is not Role.FOLLOWER or state.leader != leader:
@@ -39,7 +41,7 @@ def follow(state: RaftState, leader: NodeId) -> None:
 
 
 def become_pre_candidate(state: RaftState) -> None:
-    """Term and vote stay: until a majority would follow, nothing has happened (thesis 9.6)."""
+    """Starts a pre-vote. The term and the vote do not change until a majority has granted it (thesis 9.6)."""
     reads.fail_all(state)
     _leave_role(state)
     state.role = Role.PRE_CANDIDATE
@@ -76,7 +78,7 @@ def become_leader(state: RaftState) -> None:
 
 
 def _inherit_farewells(state: RaftState) -> None:
-    """An uncommitted configuration of an earlier leader may drop members: telling them is this leader's duty now."""
+    """Tracks the members that an earlier leader's uncommitted configuration removes, so that they are notified."""
     latest, previous = state.configurations.latest, state.configurations.previous
     if latest.index <= state.commit:
         return

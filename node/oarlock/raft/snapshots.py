@@ -1,7 +1,7 @@
-"""Snapshots: the leader's offer, the follower's fetch and install (paper section 7, rule 19).
+"""Implements how a leader offers a snapshot and a follower installs it (paper 7; safety rule 19, snapshot retention).
 
-The file itself travels outside of the core. An offer names it; the follower's answer is an accepted append at its
-index, whether it installed the file or found that it needs none of it.
+The snapshot file is transferred outside the core, and an offer only identifies it. The follower replies with an
+accepted AppendReply for the snapshot index, whether it installed the snapshot or found that it does not need it.
 
     leader                              follower
       | -- SnapshotOffer(meta) ---------> |  Ready.fetch; the driver downloads and verifies
@@ -21,8 +21,11 @@ from oarlock.raft.types import NOBODY, SnapshotMeta
 
 
 def offer(state: RaftState, peer: PeerProgress) -> None:
-    """Offer the newest snapshot to a peer that the log no longer reaches. Nothing to offer yet: it waits. What it
-    refused is not offered again in a loop: its disk may be full, or our file damaged."""
+    """Offers the newest snapshot to a peer that needs compacted entries. Does nothing if there is no usable snapshot.
+
+    A snapshot that the peer rejected is not offered again for one election timeout, because the peer's disk may be full
+    or the leader's file may be damaged.
+    """
     meta = state.snapshot
     if meta is None or meta.index < state.log.start_index or peer.leaving:
         return
@@ -33,7 +36,7 @@ def offer(state: RaftState, peer: PeerProgress) -> None:
 
 
 def repeat_offer(state: RaftState, peer: PeerProgress) -> None:
-    """An offer may be lost. The same one is repeated, since a newer would make the peer start its download again."""
+    """Repeats an offer in case it was lost. Offering a newer snapshot would make the peer restart its download."""
     if peer.offer is not None and not state.within_election_timeout(peer.offered_at):
         peer.offered_at = state.now
         state.send(SnapshotOffer(state.id, peer.id, state.term, peer.offer))
@@ -65,7 +68,7 @@ def on_offer(state: RaftState, message: SnapshotOffer) -> None:
 
 
 def _needless(state: RaftState, meta: SnapshotMeta) -> bool:
-    """Whether the log has all of it; a log that matches at the snapshot's place is proof that it is committed."""
+    """Returns whether the log already covers the snapshot. A match at the snapshot index also commits that entry."""
     if meta.index <= state.commit:
         return True
     if state.log.matches(meta.index, meta.term):
@@ -75,15 +78,15 @@ def _needless(state: RaftState, meta: SnapshotMeta) -> bool:
 
 
 def install(state: RaftState, meta: SnapshotMeta) -> bool:
-    """A file is here, verified and durable. False when it is no longer of use; the log is enough then."""
+    """Installs a snapshot that is downloaded, verified and durable. Returns False if the log makes it unnecessary."""
     state.fetching = None
     if state.role is Role.LEADER:
         return False
     if _needless(state, meta):
         acknowledge(state, min(meta.index, state.commit))
         return False
-    # Not even the entries before the snapshot may be kept: what conflicts at its place may conflict before.
-    # What was committed stays true, so that much of what is on its way to the disk still counts.
+    # The entries before the snapshot index are discarded too, because a log that conflicts at that index may conflict
+    # earlier. Committed entries remain valid, so outstanding writes still count up to the commit index.
     state.durability.cap(state.commit)
     state.log.restart(meta.index, meta.term, meta.time_ms)
     state.configurations.restart(meta.placed)
@@ -97,13 +100,13 @@ def install(state: RaftState, meta: SnapshotMeta) -> bool:
 
 
 def reject(state: RaftState, meta: SnapshotMeta) -> None:
-    """The file could not be fetched or verified."""
+    """Notifies the leader that the snapshot could not be fetched or verified."""
     state.fetching = None
     if state.leader not in (NOBODY, state.id):
         state.send(SnapshotRefusal(state.id, state.leader, state.term, meta.index))
 
 
 def acknowledge(state: RaftState, index: int) -> None:
-    """Tell the leader, whichever it is by now, that the log is right up to `index`."""
+    """Notifies the current leader, which may not have made the offer, that the log matches up to `index`."""
     if state.leader not in (NOBODY, state.id):
         state.promise(AppendReply(state.id, state.leader, state.term, True, index, 0, 0))

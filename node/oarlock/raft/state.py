@@ -1,8 +1,11 @@
-"""What a member knows, and the elementary steps every handler shares: queue a message, move the commit index, look at
-the configuration in force.
+"""Defines `RaftState`, the in-memory state of a member, and the basic operations that the handlers share.
 
-Three rules of this module: it decides nothing (the handlers do, see core.py); `now` is the time of the current input
-and the only clock; nothing here reads a set, so that equal inputs give equal outputs.
+These operations queue a message, advance the commit index, or inspect the active configuration.
+
+Invariants:
+* This module makes no protocol decisions. The handlers make them (see core.py).
+* `now` is the time of the current input, and there is no other clock.
+* Nothing iterates over a set, so that the same inputs always produce the same outputs.
 """
 
 from __future__ import annotations
@@ -33,14 +36,14 @@ class Role(StrEnum):
 
 
 class Read(Struct, frozen=True):
-    """A read that waits for a round on the leader; `origin` is who asked, the leader itself included."""
+    """A read that is waiting for a round on the leader. `origin` is the requesting member, which may be the leader."""
 
     origin: NodeId
     context: int
 
 
 class Round(Struct, frozen=True):
-    """A read round in flight: heartbeats numbered `number` and later confirm it; then `index` is safe to read at."""
+    """A read round in flight. Heartbeats numbered `number` or higher confirm that it is safe to read at `index`."""
 
     number: int
     index: int
@@ -59,26 +62,26 @@ class RaftState:
     term: int
     vote: NodeId
     commit: int
-    handed_out: int  # everything up to here was given to the machine
-    applied: int  # everything up to here the machine has reported
+    handed_out: int  # The last index that was delivered to the state machine.
+    applied: int  # The last index that the state machine reported as applied.
     snapshot: SnapshotMeta | None
 
     role: Role = Role.FOLLOWER
     leader: NodeId = NOBODY
     last_leader: NodeId = NOBODY
     leader_contact_at: float | None = None
-    known_commit: int | None = None  # the highest that a leader has told of, beyond this log or not; None: none has yet
+    known_commit: int | None = None  # The highest commit index that a leader reported. It can be beyond the local log.
     removed: bool = False
     halves: quorum.Halves = ()
-    fewest: int = 0  # members that a majority of any half takes
-    at_rest: bool = False  # a leader has found that the configuration in force asks for no further step
+    fewest: int = 0  # The size of the smallest majority of any half.
+    at_rest: bool = False  # The leader has found that the active configuration requires no further step.
 
-    # elections
+    # Election state
     votes: dict[NodeId, bool] = field(default_factory=dict)
     election_deadline: float = 0.0
-    has_voted: bool = False  # for another member, since a leader was known
+    has_voted: bool = False  # This member has voted for another member since it last knew a leader.
 
-    # a leader's
+    # Leader state
     peers: dict[NodeId, PeerProgress] = field(default_factory=dict)
     elected_at: float = 0.0
     time_base_ms: int = 0
@@ -87,7 +90,8 @@ class RaftState:
     next_heartbeat: float = 0.0
     notice_at: float | None = None
     notice_commit: int = 0
-    caught_up_from: int = 0  # the commit index one regular heartbeat earlier (rule 13)
+    # The commit index one regular heartbeat ago (safety rule 13, unique peer URLs and promotion).
+    caught_up_from: int = 0
     commit_at_heartbeat: int = 0
     uncommitted_bytes: int = 0
     transferring: NodeId = NOBODY
@@ -96,15 +100,15 @@ class RaftState:
     forming: list[Read] = field(default_factory=list)
     flight: Round | None = None
 
-    # a follower's
-    asked: dict[int, float] = field(default_factory=dict)  # read context -> when it was sent to the leader
+    # Follower state
+    asked: dict[int, float] = field(default_factory=dict)  # The time at which each read context was sent to the leader.
     fetching: tuple[NodeId, SnapshotMeta] | None = None
-    installing: SnapshotMeta | None = None  # handed to the machine, not yet applied
+    installing: SnapshotMeta | None = None  # A snapshot that was delivered to the state machine but is not applied yet.
 
-    # what goes out
+    # Output for the next Ready
     messages: list[RaftMessage] = field(default_factory=list)
-    promises: list[RaftMessage] = field(default_factory=list)  # they tell of durable state
-    held: list[tuple[int, RaftMessage]] = field(default_factory=list)  # promises that wait for an outstanding token
+    promises: list[RaftMessage] = field(default_factory=list)  # Messages that depend on durable state.
+    held: list[tuple[int, RaftMessage]] = field(default_factory=list)  # Promises that wait for an outstanding token.
     reads: list[ReadReady] = field(default_factory=list)
     fetch: tuple[NodeId, SnapshotMeta] | None = None
     install: SnapshotMeta | None = None
@@ -118,11 +122,11 @@ class RaftState:
     # -- sending --------------------------------------------------------------------------------------------------
 
     def send(self, message: RaftMessage) -> None:
-        """May leave at once."""
+        """Queues a message that may be sent immediately."""
         self.messages.append(message)
 
     def promise(self, message: RaftMessage) -> None:
-        """May leave only when what it tells is durable: the term and vote, and for an accepted append the log."""
+        """Queues a message that is sent only after the term, the vote and any entries that it accepts are durable."""
         self.promises.append(message)
 
     # -- time -----------------------------------------------------------------------------------------------------
@@ -132,15 +136,18 @@ class RaftState:
         self.election_deadline = self.now + timeout + self.rng.random() * timeout
 
     def hurry_election(self) -> None:
-        """Probably nobody leads: wait for a heartbeat of one who does, and so long that two seldom campaign at once.
-        Whoever has voted gives the one it voted for its time."""
+        """Brings the election deadline forward, because there is probably no leader.
+
+        The member still waits for one heartbeat interval in case there is a leader, plus a random delay that makes a
+        split vote unlikely. A member that has voted keeps its deadline, to give that candidate time to win.
+        """
         if self.has_voted:
             return
         soon = self.now + self.options.heartbeat_seconds + self.rng.random() * self.options.election_timeout_seconds / 4
         self.election_deadline = min(self.election_deadline, soon)
 
     def hear_of_commit(self, index: int) -> None:
-        """A leader said how far the cluster is, which may be further than this log reaches."""
+        """Records a commit index that a leader reported, which may be beyond the end of the local log."""
         self.known_commit = index if self.known_commit is None else max(self.known_commit, index)
 
     def within_election_timeout(self, moment: float | None) -> bool:
@@ -148,30 +155,33 @@ class RaftState:
 
     @property
     def disk_hangs(self) -> bool:
-        """The disk has owed an answer for an election timeout, and given none: this member should not lead."""
+        """Whether the disk has made no progress for an election timeout. If so, this member must not lead."""
         owed_since = self.durability.owed_since
         return owed_since is not None and not self.within_election_timeout(owed_since)
 
     @property
     def has_leader_lease(self) -> bool:
-        """Whether a leader was heard of so recently that a vote would be an intrusion (thesis 4.2.3)."""
+        """Whether a leader was in contact so recently that vote requests are treated as disruptive (thesis 4.2.3)."""
         if self.role is Role.LEADER:
-            return True  # check-quorum takes the role away in time
+            return True  # Check-quorum makes a leader step down if it loses contact with a majority.
         return self.leader != NOBODY and self.within_election_timeout(self.leader_contact_at)
 
     def cluster_time_ms(self) -> int:
-        """Of an entry appended now (rule 28): counts on from the log this leader was elected with."""
+        """Returns the cluster time for an entry that is appended now (safety rule 28, cluster time).
+
+        It is the time of the last entry when this leader was elected, plus the time that has elapsed since then.
+        """
         elapsed_ms = int((self.now - self.elected_at) * 1000)
         return max(self.log.last_time_ms, self.time_base_ms + elapsed_ms)
 
-    # -- membership in force --------------------------------------------------------------------------------------
+    # -- active configuration -------------------------------------------------------------------------------------
 
     def is_voter(self, node: NodeId) -> bool:
-        """Of either half."""
+        """Returns whether `node` is a voter in either half of the active configuration."""
         return any(node in half for half in self.halves)
 
     def members(self) -> dict[NodeId, Member]:
-        """All participants of the latest configuration, each once, in its order."""
+        """Returns the members of the latest configuration, in order and without duplicates."""
         configuration = self.configurations.latest.configuration
         found: dict[NodeId, Member] = {}
         for member in (*configuration.voters, *configuration.learners, *configuration.outgoing):
@@ -179,8 +189,11 @@ class RaftState:
         return found
 
     def participants(self) -> dict[NodeId, Member]:
-        """All whom this member may still have something to say to: those of the latest configuration, of any since the
-        committed one (it may be rolled back), and on a leader those dropped that do not know it yet."""
+        """Returns the members that this member may still need to contact.
+
+        These are the members of the committed configuration and of every later configuration, because those may be
+        rolled back. On a leader, the result also includes removed members that have not been notified yet.
+        """
         found = self.members()
         committed = self.configurations.at(self.commit).index
         for placed in self.configurations.newest_first():
@@ -191,7 +204,7 @@ class RaftState:
         return found
 
     def configuration_changed(self) -> None:
-        """To be called when the latest configuration is another: by append, truncation or snapshot."""
+        """Updates derived state. Call this after an append, truncation or snapshot changes the latest configuration."""
         self.halves = quorum.halves(self.configurations.latest.configuration)
         self.fewest = min([quorum.majority(len(half)) for half in self.halves], default=0)
         self.at_rest = False
@@ -199,7 +212,7 @@ class RaftState:
             self.match_peers()
 
     def match_peers(self) -> None:
-        """Give every participant a progress; those dropped keep theirs until they know."""
+        """Tracks the progress of every other member. Removed members stay tracked until they have been notified."""
         members = self.members()
         for node in members:
             if node == self.id:
@@ -225,7 +238,7 @@ class RaftState:
         return self.role is Role.LEADER and self.commit >= self.noop_index
 
     def commit_to(self, index: int) -> None:
-        """Move the commit index forward; never back."""
+        """Advances the commit index to `index`. The commit index never decreases."""
         if index <= self.commit:
             return
         if self.role is Role.LEADER:
@@ -233,20 +246,23 @@ class RaftState:
                 self.uncommitted_bytes = 0
             else:
                 self.uncommitted_bytes -= sum(map(size_of, self.log.entries(self.commit + 1, index)))
-            if self.notice_at is None or not self.owes_notice():  # under load, each commit postpones the notice
+            if self.notice_at is None or not self.owes_notice():  # Under load, each commit postpones the notice.
                 self.notice_at = self.now + self.options.commit_notice_seconds
                 self.notice_commit = index
         before, self.commit = self.commit, index
-        if self.configurations.latest.index > before:  # else the committed one stays
+        if self.configurations.latest.index > before:  # Otherwise the committed configuration cannot have changed.
             self.notice_removal()
 
     def owes_notice(self) -> bool:
-        """Could a follower know of `notice_commit`, and was not told?"""
+        """Returns whether a follower could advance its commit index and has not been sent `notice_commit` yet."""
         for peer in self.peers.values():
             if peer.sent_commit < self.notice_commit and peer.sent_commit < peer.match:
                 return True
         return False
 
     def notice_removal(self) -> None:
-        """Only a tombstone in a committed configuration removes; absence means nothing (rule 10)."""
+        """Sets `removed` if the committed configuration has a tombstone for this member.
+
+        Being absent from a configuration does not imply removal (safety rule 10, membership never blocks votes).
+        """
         self.removed = self.id in self.configurations.at(self.commit).configuration.tombstones

@@ -1,7 +1,8 @@
-"""The rules of terms, applied to every message before a handler sees it (paper 5.1).
+"""Checks the term of every incoming message before it reaches a handler (paper 5.1).
 
-Two rules of this module: no handler ever sees a message of another term than the member's own, the questions before an
-election apart; and no sender with an old term is left without an answer that could free it.
+Invariants:
+* Except for pre-votes and their replies, a handler receives only messages from this member's current term.
+* A request from an older term gets a reply with the current term, so that its sender does not get stuck.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ FROM_LEADERS = (Append, Heartbeat, SnapshotOffer)
 
 
 def admit(state: RaftState, message: RaftMessage) -> bool:
-    """Whether a handler shall see it. Raises RemoteError when two members lead one term."""
+    """Returns whether the message should be handled. Raises RemoteError if two members claim to lead the same term."""
     if message.__class__ is PreVote:
-        return True  # it asks about a future term and changes nothing here, whatever the answer
+        return True  # A pre-vote is about a future term, and never changes this member's state.
     if message.term > state.term:
         if isinstance(message, PreVoteReply) and message.granted:
-            return True  # it echoes the term asked about, which is not yet anyone's
+            return True  # A granted pre-vote echoes the requested term, which has not started yet.
         if isinstance(message, Vote) and not message.transfer and state.has_leader_lease:
-            return False  # not even its term is taken: a member cut off must not depose a healthy leader
+            return False  # The term is ignored too, because a partitioned member must not depose a healthy leader.
         become_follower(state, message.term, message.sender if isinstance(message, FROM_LEADERS) else NOBODY)
     elif message.term < state.term:
         _answer_old(state, message)
@@ -46,11 +47,11 @@ def admit(state: RaftState, message: RaftMessage) -> bool:
 
 
 def _answer_old(state: RaftState, message: RaftMessage) -> None:
-    """Our term, to whoever can use it.
+    """Rejects a request from an older term with a reply that carries the current term.
 
-    A leader whose follower has a higher term (it was cut off and campaigned, or was made to campaign) would otherwise
-    be ignored by it for ever, while pre-votes of the same follower are refused by everyone else: stuck. From the answer
-    the leader learns the term, steps down, and the next leader has a higher one (etcd, TestFreeStuckCandidate).
+    A follower can have a higher term than its leader if it campaigned during a partition or a leadership transfer.
+    Without a reply, the follower would ignore the leader forever, while all other members deny its pre-votes. The reply
+    makes the leader step down, and the next leader has a higher term. See TestFreeStuckCandidate in etcd.
     """
     me, to, term = state.id, message.sender, state.term
     match message:
@@ -65,4 +66,4 @@ def _answer_old(state: RaftState, message: RaftMessage) -> None:
         case ReadIndex():
             state.send(ReadIndexReply(me, to, term, message.context, -1))
         case _:
-            pass  # answers to what this member asked in an earlier term: void
+            pass  # Replies to this member's requests from an earlier term are ignored.

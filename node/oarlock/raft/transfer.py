@@ -1,7 +1,7 @@
-"""Handing leadership over (thesis 3.10).
+"""Implements leadership transfer (thesis 3.10).
 
-Two rules of this module: while it lasts nothing is appended, neither proposals nor changes of members, so that the
-target can catch up with the last entry; and it ends, by the target's election or after one election timeout.
+During a transfer, the leader appends neither proposals nor membership changes, so that the target can catch up with
+the last entry. A transfer ends when the target is elected, or after one election timeout.
 """
 
 from __future__ import annotations
@@ -14,13 +14,16 @@ from oarlock.raft.types import NOBODY, NodeId
 
 
 def start(state: RaftState, target: NodeId) -> None:
-    """Raises NotLeader, or TransferRefused for this member and for no voter. A second call replaces the first."""
+    """Starts a transfer to `target`, replacing any transfer to a different member.
+
+    Raises NotLeader, or TransferRefused if the target is this member or is not a voter.
+    """
     if state.role is not Role.LEADER:
         raise NotLeader(state.leader)
     if target == state.id:
-        raise TransferRefused("this member is the leader already")
+        raise TransferRefused("this member is already the leader")
     if target not in _heirs(state):
-        raise TransferRefused(f"{target} is not a voter")
+        raise TransferRefused(f"cannot transfer leadership to {target}, because it is not a voter")
     if target != state.transferring:
         begin(state, target)
 
@@ -32,7 +35,10 @@ def begin(state: RaftState, target: NodeId) -> None:
 
 
 def advance(state: RaftState) -> None:
-    """Tell the target as soon as it has everything, once. It is a voter still: no change of members goes on."""
+    """Sends TimeoutNow once, as soon as the target has all entries.
+
+    The target is still a voter, because the membership cannot change during a transfer.
+    """
     if state.transferring == NOBODY or state.transfer_sent:
         return
     if state.peers[state.transferring].match == state.log.last_index:
@@ -43,7 +49,7 @@ def advance(state: RaftState) -> None:
 
 
 def expire(state: RaftState) -> None:
-    """The target did not make it: lead on, or, with no seat in the configuration, leave it to an election."""
+    """Aborts a transfer that timed out. The leader keeps its role if it is a voter, and otherwise steps down."""
     if state.transferring != NOBODY and state.now >= state.transfer_deadline:
         state.transferring = NOBODY
         if leads_from_outside(state):
@@ -51,7 +57,10 @@ def expire(state: RaftState) -> None:
 
 
 def leads_from_outside(state: RaftState) -> bool:
-    """A leader that the committed configuration has no vote for (rule 14)."""
+    """Returns whether the latest configuration is committed and does not list this leader as a voter.
+
+    Such a leader must transfer leadership and step down (safety rule 14, joint consensus).
+    """
     latest = state.configurations.latest
     return latest.index <= state.commit and not state.is_voter(state.id)
 

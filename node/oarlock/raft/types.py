@@ -1,7 +1,7 @@
-"""The values of the consensus core: what is replicated, what is persisted, who takes part.
+"""Defines the value types of the consensus core: entries, hard state, configurations and snapshot metadata.
 
-Two rules of this module: every value is immutable, and every value that reaches the disk or a peer is a
-msgspec Struct encoded as an array, so that a field may be added at the end but never moved or removed.
+All values are immutable. Every value that is written to disk or sent to a peer is a msgspec Struct that is encoded as
+an array, so a field can be added at the end but must never be moved or removed.
 """
 
 from __future__ import annotations
@@ -12,26 +12,28 @@ from typing import TypeAlias
 from msgspec import Struct
 
 NodeId: TypeAlias = str
-"""`<name>-<incarnation>`: the incarnation is 16 random hex digits, made with the data directory (rule 15)."""
+"""A node ID has the form `<name>-<incarnation>`. The incarnation is 16 random hex digits that are generated with the
+data directory (safety rule 15, IDs are never reused)."""
 
 NOBODY: NodeId = ""
-"""No leader known, or no vote given."""
+"""The value that means that no leader is known, or that no vote was cast."""
 
 
 class EntryKind(IntEnum):
-    """What an entry's `data` holds. An entry of a kind that a member does not know stops it (rule 34)."""
+    """The type of an entry's `data`. A member stops at an entry of an unknown kind (safety rule 34, mixed versions)."""
 
-    COMMANDS = 0  # a batch for the state machine, opaque here
-    NOOP = 1  # a leader's first entry of its term; `data` is its node id in UTF-8
-    CONFIGURATION = 2  # a msgpack Configuration
-    VERSION = 3  # the cluster's version, a msgpack integer
-    MACHINE = 4  # a version of a user's machine, opaque here; only clusters that run such a machine have it
+    COMMANDS = 0  # A batch of state machine commands, which the core does not interpret.
+    NOOP = 1  # A leader's first entry in its term. `data` is the leader's node ID in UTF-8.
+    CONFIGURATION = 2  # A Configuration, encoded with msgpack.
+    VERSION = 3  # The cluster version, as a msgpack integer.
+    MACHINE = 4  # A version of a custom state machine, which the core does not interpret. Other clusters never use it.
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):
-    """One log entry. `kind` is a plain integer so that a newer member's kind can be decoded, and refused late.
+    """A log entry.
 
-    `time_ms` is the cluster time of the entry (rule 28): milliseconds, never wall clock, never decreasing.
+    `kind` is a plain integer, so that an entry of a newer kind can be decoded and is rejected only when it is applied.
+    `time_ms` is in milliseconds, never decreases, and is not wall-clock time (safety rule 28, cluster time).
     """
 
     index: int
@@ -42,7 +44,10 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
 
 
 class HardState(Struct, frozen=True, array_like=True, gc=False):
-    """What must be durable before a message that depends on it leaves (paper, figure 2; `commit` saves replay)."""
+    """The state that must be durable before a message that depends on it is sent (paper, figure 2).
+
+    Raft does not require `commit` to be durable. It is stored so that a restarted member knows how far it can replay.
+    """
 
     term: int = 0
     vote: NodeId = NOBODY
@@ -50,21 +55,24 @@ class HardState(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Member(Struct, frozen=True, array_like=True):
-    """One participant. The id is the identity; the addresses may change by a new configuration (rule 12)."""
+    """A cluster member. Its ID is permanent, but its URLs can change (rule 12, conditional membership changes)."""
 
     id: NodeId
     peer_url: str
     client_url: str
-    promote: bool = False  # a learner that the leader shall make a voter once it has caught up (rule 13)
+    # The leader makes this learner a voter once it has caught up (safety rule 13, unique peer URLs and promotion).
+    promote: bool = False
 
 
 class Configuration(Struct, frozen=True, array_like=True):
-    """Who takes part (thesis 4.3). Joint while `outgoing` is not empty: majorities of both halves are needed then.
+    """The membership of the cluster (thesis 4.3).
 
-    `voters` are the new voters, `outgoing` the old ones. A member that a joint change demotes stands in `learners`
-    and in `outgoing` at once: it votes in the old half until the final entry, and is a learner after that.
-    `tombstones` are ids that a configuration has dropped; they never return (rule 15). `min_voters` is the
-    bootstrap latch: writes are refused while it is not 0; a configuration with as many voters sets it to 0.
+    The configuration is joint if `outgoing` is not empty. Decisions then need a majority of both `voters` (the new
+    voters) and `outgoing` (the old voters). A voter that is being demoted is listed in both `learners` and `outgoing`.
+    It votes in the old half until the final entry, and is a learner after that.
+
+    `tombstones` lists the IDs of removed members (safety rule 15, IDs are never reused). `min_voters` is set at
+    bootstrap, and writes are rejected while it is not 0. The first configuration with that many voters resets it to 0.
     """
 
     voters: tuple[Member, ...] = ()
@@ -75,7 +83,10 @@ class Configuration(Struct, frozen=True, array_like=True):
 
 
 class PlacedConfiguration(Struct, frozen=True, array_like=True):
-    """A configuration with the place of its entry in the log; `id` is the precondition of the next change (rule 12)."""
+    """A configuration with the index and term of its log entry.
+
+    The next change must give `id` as its precondition (safety rule 12, conditional membership changes).
+    """
 
     index: int
     term: int
@@ -87,12 +98,15 @@ class PlacedConfiguration(Struct, frozen=True, array_like=True):
 
 
 class SnapshotMeta(Struct, frozen=True, array_like=True):
-    """What a snapshot covers: everything up to `index`, with the configuration *applied* there (rule 17)."""
+    """The metadata of a snapshot, which covers the log up to `index`.
+
+    `placed` is the configuration that was *applied* at that index (safety rule 17, applied configuration in snapshots).
+    """
 
     index: int
     term: int
-    time_ms: int  # cluster time of the entry at `index`
+    time_ms: int  # The cluster time of the entry at `index`.
     placed: PlacedConfiguration
     cluster_version: int
     size_bytes: int
-    digest: str  # lower-case hex SHA-256 of the file
+    digest: str  # The SHA-256 of the file, in lowercase hex.
