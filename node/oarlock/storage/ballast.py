@@ -1,4 +1,8 @@
-"""A file that only takes up space; given back when the disk is full, it lets the member work its way out (rule 5)."""
+"""Manages the ballast, a file that only reserves disk space.
+
+When the disk is full, the member deletes the ballast to get the space that it needs to recover (safety rule 5, disk
+failures and full disks).
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from oarlock.storage.filesystem import FileSystem
 
 
 class Ballast:
-    """The ballast at `path`. Methods may block, and may be called from any thread: `release` comes in a hurry."""
+    """The ballast file at `path`. Methods may block. Any thread may call them, because `release` can be urgent."""
 
     def __init__(self, path: Path, files: FileSystem) -> None:
         self._path = path
@@ -18,7 +22,7 @@ class Ballast:
         self._one_at_a_time = threading.Lock()
 
     def held_bytes(self) -> int:
-        """Raises OSError."""
+        """Returns the size of the ballast, or 0 if it does not exist. Raises OSError."""
         if not self._files.exists(self._path):
             return 0
         handle = self._files.open(self._path)
@@ -28,9 +32,10 @@ class Ballast:
             self._files.close(handle)
 
     def reserve(self, size_bytes: int) -> bool:
-        """Hold `size_bytes` of real space; False, and nothing held, if the disk has no room. Raises other OSErrors.
+        """Allocates `size_bytes` of disk space. Returns False and reserves nothing if there is not enough space.
 
-        Not synced: after a power loss a shorter ballast is found by `held_bytes` and reserved again.
+        The file is not synced. If a power failure shortens it, `held_bytes` reveals that and it is allocated again.
+        Raises OSError for any other failure.
         """
         with self._one_at_a_time:
             return self._reserve(size_bytes)
@@ -52,7 +57,7 @@ class Ballast:
         return True
 
     def release(self) -> int:
-        """Give the space back; the bytes freed. Raises OSError."""
+        """Deletes the ballast and returns the number of bytes freed. Raises OSError."""
         with self._one_at_a_time:
             return self._release()
 

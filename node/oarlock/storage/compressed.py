@@ -1,7 +1,11 @@
-"""A snapshot's file, compressed: `state.mdb.zst` in place of `state.mdb`, in frames that `zstd -d` reads (rule 19).
+"""Compresses and reads the state file of an older snapshot (safety rule 19, snapshot retention).
 
-Two rules: as long as the plain file exists, the compressed one counts for nothing; the plain file is deleted only when
-the compressed one is durable, and gives the snapshot's digest. Everything here blocks, with the GIL released.
+`state.mdb.zst` replaces `state.mdb`, and consists of standard frames that `zstd -d` can read. All functions block, and
+release the GIL while they do.
+
+Invariants:
+* The compressed file is ignored as long as the uncompressed file exists.
+* The uncompressed file is deleted only after the compressed file is durable and matches the snapshot's digest.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ if sys.version_info >= (3, 14):
 else:
     from backports import zstd
 
-STEP_BYTES = 4 << 20  # of the plain file in a frame
+STEP_BYTES = 4 << 20  # The number of uncompressed bytes in one zstd frame.
 _OPTIONS: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.CompressionParameter.checksum_flag: 1}
 
 
@@ -31,8 +35,11 @@ def beside(plain: Path) -> Path:
 
 
 class Compression:
-    """Of one published snapshot: `begin`, `step` until it says False, then `finish`. `abandon` may follow any of them.
-    No file stays open between two calls. All raise OSError."""
+    """Compresses one published snapshot in steps.
+
+    Call `begin`, then `step` until it returns False, and then `finish`. `abandon` may be called after any of them. No
+    file stays open between calls. All methods can raise OSError.
+    """
 
     def __init__(self, plain: Path, meta: SnapshotMeta, files: FileSystem) -> None:
         self._plain, self._path, self._meta, self._files = plain, beside(plain), meta, files
@@ -40,24 +47,24 @@ class Compression:
         self._read = self._written = 0
 
     def begin(self) -> None:
-        self.abandon()  # what an earlier try left
+        self.abandon()  # Delete the output of an earlier attempt.
         self._files.close(self._files.create(self._path))
 
     def step(self) -> bool:
-        """False: that was the end of the file."""
+        """Compresses the next part of the file. Returns False when it has reached the end."""
         with closing(_File(self._plain, self._files)) as plain:
             part = self._files.read(plain.handle, STEP_BYTES, self._read)
         frame = zstd.compress(part, options=_OPTIONS)
-        self._digest.update(zstd.decompress(frame))  # what a reader will get
+        self._digest.update(zstd.decompress(frame))  # Hash the bytes that a reader will get.
         with closing(_File(self._path, self._files)) as file:
             self._files.write(file.handle, (frame,), self._written)
-            self._files.sync(file.handle)  # each step: the log never waits behind much of it
+            self._files.sync(file.handle)  # Syncing each step keeps log writes from waiting behind a large sync.
         self._read += len(part)
         self._written += len(frame)
         return len(part) == STEP_BYTES
 
     def finish(self) -> None:
-        """Raises Corrupt if the plain file was damaged; it stays then."""
+        """Deletes the uncompressed file. If that file is damaged, keeps it and raises Corrupt."""
         if (self._digest.hexdigest(), self._read) != (self._meta.digest, self._meta.size_bytes):
             raise Corrupt(f"{self._plain} does not match its digest")
         self._files.sync_directory(self._path.parent)
@@ -69,13 +76,13 @@ class Compression:
 
 
 def discard_unfinished(plain: Path, files: FileSystem) -> None:
-    """Deletes a compressed file that counts for nothing. Raises OSError."""
+    """Deletes the compressed file if the uncompressed file still exists. Raises OSError."""
     if files.exists(beside(plain)) and files.exists(plain):
         files.unlink(beside(plain))
 
 
 def decompress(path: Path, files: FileSystem) -> Iterator[bytes]:
-    """The plain file, in parts. Raises Corrupt, OSError."""
+    """Yields the uncompressed content in chunks. Raises Corrupt or OSError."""
     with closing(_File(path, files)) as file, zstd.ZstdFile(file) as plain:
         try:
             while part := plain.read(CHUNK_BYTES):
@@ -85,7 +92,7 @@ def decompress(path: Path, files: FileSystem) -> Iterator[bytes]:
 
 
 def matches(path: Path, meta: SnapshotMeta, files: FileSystem) -> bool:
-    """Does it give the digest and size of `meta`? Raises OSError."""
+    """Returns whether the uncompressed content has the digest and size in `meta`. Raises OSError."""
     digest, size = hashlib.sha256(), 0
     try:
         for part in decompress(path, files):
@@ -97,7 +104,7 @@ def matches(path: Path, meta: SnapshotMeta, files: FileSystem) -> bool:
 
 
 class _File:
-    """An open file of a FileSystem, as ZstdFile reads one."""
+    """Adapts a file of a FileSystem to the interface that ZstdFile reads from."""
 
     def __init__(self, path: Path, files: FileSystem) -> None:
         self.handle, self._files, self._offset = files.open(path), files, 0
@@ -111,7 +118,7 @@ class _File:
         return False
 
     def seek(self, offset: int, /) -> int:
-        raise io.UnsupportedOperation("it is read once, from its beginning")
+        raise io.UnsupportedOperation("the file can only be read sequentially")
 
     def close(self) -> None:
         self._files.close(self.handle)

@@ -1,10 +1,12 @@
-"""A member's data directory: who it is, that nobody else uses it, and how its last process ended.
+"""Manages a member's data directory, including its identity, its lock and its clean-stop marker.
 
     LOCK  identity  clean-stop  ballast  wal/  snapshots/  state/  quarantine-1/ ...  successor/
 
-Rules of this module: one process at a time; data without an identity is never adopted, and an identity that was wiped
-comes back as another incarnation; data leaves by quarantine only (quarantine.py says which may be
-deleted); the clean-stop marker counts once (rule 21).
+Invariants:
+* Only one process uses the directory at a time.
+* Data without an identity file is never adopted. A wiped directory gets a new incarnation, and so a new node ID.
+* Data is removed only by moving it into quarantine. quarantine.py defines which quarantines may be deleted.
+* The clean-stop marker is valid for only one start (safety rule 21, state file reuse).
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ def random_incarnation() -> str:
 
 
 class DataDirectory:
-    """Made by `open`, which see for what is raised."""
+    """A data directory that this process has locked. Use `open` to create an instance."""
 
     def __init__(
         self,
@@ -59,10 +61,10 @@ class DataDirectory:
         self.files = files
         self.ballast = Ballast(path / "ballast", files)
         self._lock = lock
-        self.identity = identity  # as it is on the disk: `save` changes it
+        self.identity = identity  # This mirrors the identity file. Use `save` to change it.
         self._stopped_cleanly = stopped_cleanly
         self._new_incarnation = new_incarnation
-        self._moving = threading.Lock()  # of quarantines: one is made, or deleted
+        self._moving = threading.Lock()  # Held while a quarantine is created, measured or deleted.
 
     @classmethod
     def open(
@@ -73,9 +75,9 @@ class DataDirectory:
         *,
         new_incarnation: Callable[[], str] = random_incarnation,
     ) -> DataDirectory:
-        """Take the directory for this process; an absent or empty one becomes a new incarnation of `name`.
+        """Locks the directory for this process. A missing or empty directory gets a new incarnation of `name`.
 
-        Raises DirectoryInUse, IdentityMismatch, NewerFormat, Corrupt, ValueError (a bad name), OSError.
+        Raises DirectoryInUse, IdentityMismatch, NewerFormat, Corrupt, OSError, or ValueError for an invalid name.
         """
         check_name(name)
         files = files or RealFiles()
@@ -85,7 +87,7 @@ class DataDirectory:
         except BlockingIOError:
             raise DirectoryInUse(f"{path} is in use by another process") from None
         try:
-            files.sync_directory(path)  # what is found shall stay: a process that was killed may not have come so far
+            files.sync_directory(path)  # A process that was killed may have left names that are not durable yet.
             identity = _load_or_create(path, name, files, new_incarnation)
             if identity.pending_quarantine is not None:
                 identity = _finish_quarantine(path, files, identity)
@@ -111,35 +113,39 @@ class DataDirectory:
 
     @property
     def successor(self) -> Path:
-        """Where log and snapshots of a new cluster are prepared. They count for nothing before `succeed`."""
+        """The directory in which a new cluster's log and snapshots are prepared. It has no effect until `succeed`."""
         return self.path / _SUCCESSOR
 
     def save(self, identity: Identity) -> None:
-        """Replace the identity, atomically and durably. Raises ValueError for another node's, OSError."""
+        """Replaces the identity atomically and durably. Raises OSError, or ValueError if the node ID would change."""
         if (identity.name, identity.node_id) != (self.identity.name, self.identity.node_id):
-            raise ValueError("a node id changes by quarantine only")
+            raise ValueError("the node ID can change only when the data is quarantined")
         replace_file(self.files, self.path / "identity", encode_identity(identity))
         self.identity = identity
 
     @property
     def stopped_cleanly(self) -> bool:
-        """Did the process before this one mark a clean stop? Then what is here is durable, and whole (rule 21)."""
+        """Whether the previous process stopped cleanly, leaving complete, durable data (rule 21, state file reuse)."""
         return self._stopped_cleanly
 
     def mark_clean_stop(self) -> None:
-        """The last thing a clean stop does, after everything is synced. The next `open` consumes it. Raises OSError."""
+        """Writes the clean-stop marker, which the next `open` consumes. Raises OSError.
+
+        This must be the last step of a shutdown, after all data is synced.
+        """
         replace_file(self.files, self.path / "clean-stop", b"")
 
     def quarantine(
         self, request_id: str = "", why: QuarantineCause = QuarantineCause.NOT_A_MEMBER, detail: str = ""
     ) -> Path:
-        """Put all data aside and become a new incarnation that belongs to no cluster; where the old data is now.
+        """Moves all data into quarantine and starts a new incarnation without a cluster. Returns the quarantine path.
 
-        The log and the environment must be closed. With `request_id` the reset is recorded in the new identity.
-        Crash-safe: the old id is gone for good before the first file moves, and the next `open` moves what is left.
-        Raises OSError.
+        The log and the LMDB environment must be closed. If `request_id` is given, the new identity records the reset.
+        The operation is crash-safe: the old node ID is permanently replaced before the first file is moved, and the
+        next `open` moves any remaining files. Raises OSError.
         """
-        self._stopped_cleanly = False  # also where it fails: who set out for a reset may have left its state unsynced
+        # This is cleared even if the reset fails, because the caller may have closed the state without syncing it.
+        self._stopped_cleanly = False
         with self._moving:
             return self._quarantine(request_id, why, detail)
 
@@ -162,7 +168,7 @@ class DataDirectory:
         return f"{self.identity.name}-{self._new_incarnation()}"
 
     def _begin_quarantine(self, why: QuarantineCause, detail: str) -> Path:
-        """With nothing in it yet but whose it will be."""
+        """Creates a quarantine directory that contains only the reason and a copy of the current identity."""
         old = self.identity
         reason = QuarantineReason(
             why=why, detail=detail, node_id=old.node_id, cluster_id=old.cluster_id, states_alike=old.states_alike
@@ -175,21 +181,22 @@ class DataDirectory:
         return target
 
     def _become(self, fresh: Identity) -> None:
-        """This is the step that counts: what is left to be moved, the next `open` moves."""
+        """Writes the new identity and moves the data. The write is the commit point; `open` finishes the move."""
         replace_file(self.files, self.path / "identity", encode_identity(fresh))
         self.identity = fresh
         self.identity = _finish_quarantine(self.path, self.files, fresh)
 
     def succeed(self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int, scope: str = "") -> None:
-        """Put all data aside, and become `node_id`, the first member of another cluster, with what `successor` holds.
+        """Quarantines all data and becomes `node_id`, the first member of a new cluster, with the data in `successor`.
 
-        Log and environment must be closed, and the successor's durable. Crash-safe as `quarantine` is. Raises OSError.
+        The log and the LMDB environment must be closed, and the data in `successor` must be durable. Like `quarantine`,
+        the operation is crash-safe. Raises OSError.
         """
         self._stopped_cleanly = False
         with self._moving:
             old = self.identity
             target = self._begin_quarantine(
-                QuarantineCause.RECOVERED, f"its cluster lost its quorum, and went on as {cluster_id}"
+                QuarantineCause.RECOVERED, f"its cluster lost its quorum, and was recovered as {cluster_id}"
             )
             fresh = Identity(
                 name=old.name,
@@ -208,27 +215,30 @@ class DataDirectory:
             self._become(fresh)
 
     def discard_successor(self) -> None:
-        """What was prepared, and did not come to anything. Raises OSError."""
+        """Deletes the data that was prepared for a quorum recovery that did not complete. Raises OSError."""
         _discard_successor(self.path, self.files)
 
     def quarantines(self, known: Sequence[Quarantine] = ()) -> tuple[Quarantine, ...]:
-        """What was set aside, oldest first. What is `known` is not measured again: it never changes. Raises OSError."""
+        """Returns all quarantines, oldest first. Raises OSError.
+
+        The quarantines in `known` are not measured again, because a quarantine never changes.
+        """
         before = {one.name: one for one in known}
         with self._moving:
             found = quarantine.names(self.path, self.files)
             return tuple(before.get(name) or quarantine.look(self.path, name, self.files) for name in found)
 
     def discard_quarantine(self, name: str) -> None:
-        """Deletes what nobody needs any more. Raises ValueError for any other quarantine, OSError."""
+        """Deletes an expendable quarantine. Raises OSError, or ValueError if the quarantine is not expendable."""
         with self._moving:
             quarantine.discard(self.path, name, self.files)
 
     def free_bytes(self) -> int:
-        """Space that this member may still use."""
+        """Returns the free disk space that is available to this member."""
         return self.files.free_bytes(self.path)
 
     def close(self) -> None:
-        """Give the directory up."""
+        """Releases the lock on the directory."""
         with self._moving:
             if self._lock >= 0:
                 self.files.close(self._lock)
@@ -236,15 +246,18 @@ class DataDirectory:
 
 
 def _make_directories(path: Path, files: FileSystem) -> None:
-    """At the first start; their names are durable when it returns. Those that were there are made durable as well, as
-    far as this process may: one that was killed may have left them."""
+    """Creates the data directory and its parents on the first start, and makes their names durable.
+
+    Existing parents are also synced where possible, because a killed process may have created them without a sync.
+    """
     if files.exists(path / "identity"):
         return
     for new in [one for one in reversed((path, *path.parents)) if not files.exists(one)]:
         files.mkdir(new)
         files.sync_directory(new.parent)
     for parent in path.parents:
-        with contextlib.suppress(OSError):  # others' directories; what is wrong with our disk is found in our own
+        # A parent may belong to another user. A real disk failure is detected when the data directory is synced.
+        with contextlib.suppress(OSError):
             files.sync_directory(parent)
 
 
@@ -252,7 +265,9 @@ def _load_or_create(path: Path, name: str, files: FileSystem, new_incarnation: C
     file = path / "identity"
     if not files.exists(file):
         if orphans := [part for part in _DATA if files.exists(path / part)]:
-            raise Corrupt(f"{path} holds {', '.join(orphans)} but no identity; it cannot be told whose data that is")
+            raise Corrupt(
+                f"{path} contains {', '.join(orphans)} but no identity file, so the owner of the data is unknown"
+            )
         identity = Identity(name=name, node_id=f"{name}-{new_incarnation()}")
         replace_file(files, file, encode_identity(identity))
         return identity
@@ -260,7 +275,7 @@ def _load_or_create(path: Path, name: str, files: FileSystem, new_incarnation: C
     if identity.name != name:
         raise IdentityMismatch(f"{path} belongs to the member {identity.name!r}, not to {name!r}")
     if identity.node_id.rpartition("-")[0] != name:
-        raise Corrupt(f"{path}: the node id {identity.node_id!r} is not one of {name!r}")
+        raise Corrupt(f"the node ID {identity.node_id!r} in {path} does not match the member name {name!r}")
     return identity
 
 
@@ -292,7 +307,7 @@ def _discard_successor(path: Path, files: FileSystem) -> None:
 
 
 def _consume_clean_stop(path: Path, files: FileSystem) -> bool:
-    """Was it marked? The mark is gone for good before anything else is written."""
+    """Returns whether the clean-stop marker exists, and deletes it durably before anything else is written."""
     marker = path / "clean-stop"
     if not files.exists(marker):
         return False

@@ -1,4 +1,4 @@
-"""What storage can refuse with. Each says what the caller may do next, and no two of them mean the same thing."""
+"""Defines the exceptions of the storage layer. The class of an error determines what the caller may do next."""
 
 from __future__ import annotations
 
@@ -9,40 +9,50 @@ SPACE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
 class StorageError(Exception):
-    """Anything the storage layer refuses with."""
+    """The base class of all storage errors."""
 
 
 class Corrupt(StorageError):
-    """Data that was durable is damaged. The member must not vote or count; it is replaced, never cut (rule 2)."""
+    """Data that was durable is damaged.
+
+    The member must not vote or count toward a quorum. It must be replaced, and its log must never be truncated to
+    repair it (safety rule 2, torn tail or corruption).
+    """
 
 
 class WalFailed(StorageError):
-    """A write, a sync or a read failed. Fatal for the process: what the disk holds is unknown (rule 5)."""
+    """A write, sync or read failed.
+
+    The process must exit, because the content of the disk is unknown (safety rule 5, disk failures and full disks).
+    """
 
 
 class OutOfSpace(StorageError):
-    """No room on the disk. Nothing of the call was acknowledged; the same call may be tried again later (rule 5)."""
+    """The disk is full.
+
+    Nothing from the call was acknowledged, and it can be retried later (safety rule 5, disk failures and full disks).
+    """
 
 
 class NewerFormat(StorageError):
-    """Written by a newer version of this software; nothing was touched (rule 34)."""
+    """A newer version of Oarlock wrote the data, which was left unchanged (safety rule 34, mixed versions)."""
 
 
 class DirectoryInUse(StorageError):
-    """Another process holds the data directory."""
+    """Another process has locked the data directory."""
 
 
 class IdentityMismatch(StorageError):
-    """The data directory belongs to a member of another name."""
+    """The data directory belongs to a member with a different name."""
 
 
 def out_of_space(error: OSError, path: Path) -> OutOfSpace | None:
-    """`error` as OutOfSpace if it is a lack of space (or of quota), else None."""
-    return OutOfSpace(f"no space for {path}") if error.errno in SPACE_ERRNOS else None
+    """Converts `error` to OutOfSpace if the disk is full or a quota is exceeded. Returns None otherwise."""
+    return OutOfSpace(f"not enough disk space for {path}") if error.errno in SPACE_ERRNOS else None
 
 
 def is_full_disk(error: BaseException) -> bool:
-    """Is it, or was it made of, a lack of space on the disk?"""
+    """Returns whether `error` reports a full disk, or was caused by an error that does."""
     if isinstance(error, OSError):
         return error.errno in SPACE_ERRNOS
     return isinstance(error, OutOfSpace) or (error.__cause__ is not None and is_full_disk(error.__cause__))

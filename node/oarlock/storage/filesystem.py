@@ -1,9 +1,12 @@
-"""The file system, as far as storage uses it. Every byte that storage keeps goes through here, so that a simulated
-disk can stand below the real code.
+"""Defines the file system interface of the storage layer, and implements it with real files.
 
-Rules of this module: a write is whole or raises OSError; nothing is durable before `sync` (contents) and
-`sync_directory` (names) have returned; nothing here retries, but for opening a file: as long as the kernel has none to
-spare, it waits, since nothing has been written then that could be lost.
+All storage I/O goes through this interface, so that the production code can also run on a simulated disk.
+
+Invariants:
+* A write either completes or raises OSError.
+* File contents are durable only after `sync` returns, and file names only after `sync_directory` returns.
+* Only opening a file or a directory is retried, for as long as the kernel is out of file descriptors or memory. That is
+  safe because nothing that could be lost has been written at that point.
 """
 
 from __future__ import annotations
@@ -21,58 +24,61 @@ from oarlock.event_logging import log
 
 CHUNK_BYTES = 1024 * 1024
 WRITE_BYTES = 64 << 10
-"""Of one write to a file that small writes will change later. Linux caches a file in pieces as large as the writes that
-made it, and each later write or sync goes through a whole piece: with 1 MiB, a sync takes half as long again."""
-FREE_BYTES = 4 << 20  # of a large file that is deleted, in one step
-FREE_SECONDS = 2.0  # then the rest goes at once: a stop, a transfer or a full disk may be waiting
-_NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # to spare, for this process or for all
-_NO_FILE_SECONDS = 0.1  # between two tries
+"""The size of one write to a file that small writes will modify later. Linux caches a file in units as large as the
+writes that created it, and each later write or sync processes a whole unit. With 1 MiB, a sync takes 50% longer."""
+FREE_BYTES = 4 << 20  # The number of bytes that are freed in one step when a large file is deleted.
+FREE_SECONDS = 2.0  # After this time, the rest is freed in one step. A shutdown, transfer or full disk may be waiting.
+_NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # The process or the host cannot open more files.
+_NO_FILE_SECONDS = 0.1  # The delay between attempts to open a file.
 
 T = TypeVar("T")
 
 
 class FileSystem(Protocol):
-    """Handles are integers. Every method may raise OSError; offsets, lengths and sizes are bytes."""
+    """The file operations that storage needs.
+
+    Handles are integers. Offsets, lengths and sizes are in bytes. Every method can raise OSError.
+    """
 
     def create(self, path: Path) -> int:
-        """Make a new empty file, mode 0600, for reading and writing; FileExistsError if there is one."""
+        """Creates an empty file with mode 0600 for reading and writing. Raises FileExistsError if it exists."""
         ...
 
     def open(self, path: Path) -> int:
-        """Open an existing file for reading and writing."""
+        """Opens an existing file for reading and writing."""
         ...
 
     def lock(self, path: Path) -> int:
-        """Make or open `path` and take its lock until closed; BlockingIOError if another holds it."""
+        """Creates or opens `path` and locks it until it is closed. Raises BlockingIOError if it is already locked."""
         ...
 
     def close(self, handle: int) -> None: ...
 
     def read(self, handle: int, length: int, offset: int) -> bytes:
-        """`length` bytes from `offset`, fewer only at the end of the file."""
+        """Returns `length` bytes from `offset`. The result is shorter only at the end of the file."""
         ...
 
     def write(self, handle: int, buffers: Sequence[bytes], offset: int) -> None: ...
 
     def write_durably(self, handle: int, buffers: Sequence[bytes], offset: int) -> None:
-        """`write`, durable when it returns. The file must have that space, and nothing else unsynced, already.
+        """Writes the buffers and makes them durable. The range must be allocated, and the file otherwise synced.
 
-        An error says nothing about what reached the disk: whoever goes on must write all of it anew.
+        After an error, it is unknown which bytes reached the disk, so a retry must write all of the data again.
         """
         ...
 
     def allocate(self, handle: int, length: int) -> None:
-        """Give the file real space for `length` bytes, which read as zeros."""
+        """Allocates disk space for `length` bytes, which read as zeros."""
         ...
 
     def truncate(self, handle: int, length: int) -> None: ...
 
     def sync(self, handle: int) -> None:
-        """Contents and size of the file are durable when this returns."""
+        """Makes the contents and the size of the file durable."""
         ...
 
     def write_back(self, handle: int, length: int, offset: int) -> None:
-        """Begin to write that part of the file to the disk, so that `sync` has less to do. Nothing is durable by it."""
+        """Starts writing the range to disk, so that a later `sync` is faster. This does not make the data durable."""
         ...
 
     def size(self, handle: int) -> int: ...
@@ -82,34 +88,34 @@ class FileSystem(Protocol):
     def is_directory(self, path: Path) -> bool: ...
 
     def mkdir(self, path: Path) -> None:
-        """Make one directory, mode 0700; nothing if it is there."""
+        """Creates one directory with mode 0700. Does nothing if it already exists."""
         ...
 
     def listdir(self, path: Path) -> list[str]:
-        """Names, sorted."""
+        """Returns the names in the directory in sorted order."""
         ...
 
     def rename(self, old: Path, new: Path) -> None:
-        """Atomic, within one directory or between two; replaces a file."""
+        """Renames atomically, within a directory or between directories. An existing file at `new` is replaced."""
         ...
 
     def unlink(self, path: Path) -> None: ...
 
     def unlink_gradually(self, path: Path) -> None:
-        """The same for a large file. It takes longer, and the disk serves the log meanwhile."""
+        """Deletes a large file in steps. This is slower than `unlink`, but lets log writes proceed in the meantime."""
         ...
 
     def rmdir(self, path: Path) -> None: ...
 
     def sync_directory(self, path: Path) -> None:
-        """Names made, renamed or removed directly in `path` are durable when this returns."""
+        """Makes the creation, renaming and removal of the names directly in `path` durable."""
         ...
 
     def free_bytes(self, path: Path) -> int: ...
 
 
 class RealFiles:
-    """The operating system's files."""
+    """Implements FileSystem with the operating system's files."""
 
     pause: ClassVar[Callable[[float], None]] = time.sleep
     _warned_of_weak_sync = False
@@ -183,7 +189,7 @@ class RealFiles:
         os.unlink(path)
 
     def unlink_gradually(self, path: Path) -> None:
-        # To free 400 MB at once stops every sync for 0.4 s where the file system discards what it frees.
+        # On a file system that discards freed blocks, freeing 400 MB in one step blocks every sync for 0.4 s.
         try:
             handle = os.open(path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
         except OSError:
@@ -191,15 +197,15 @@ class RealFiles:
             return
         try:
             os.unlink(path)
-            with contextlib.suppress(OSError):  # closing frees the rest
+            with contextlib.suppress(OSError):  # Closing the handle frees the remaining blocks.
                 if self.size(handle) > FREE_BYTES and _is_ours_alone(handle):
-                    self.sync_directory(path.parent)  # or a power loss could bring the name back, with half a file
+                    self.sync_directory(path.parent)  # Otherwise a power failure could bring back a truncated file.
                     self._shrink(handle)
         finally:
             os.close(handle)
 
     def _shrink(self, handle: int) -> None:
-        """After each step the disk is left alone for as long as the step took."""
+        """Truncates the file in steps, and pauses after each step for as long as that step took."""
         end = time.monotonic() + FREE_SECONDS
         for size in reversed(range(0, self.size(handle), FREE_BYTES)):
             began = time.monotonic()
@@ -231,7 +237,10 @@ class RealFiles:
                     raise
                 if not told:
                     log.warning(
-                        "open_files_exhausted", path=str(path), why=error.strerror, effect="storage waits for one"
+                        "open_files_exhausted",
+                        path=str(path),
+                        why=error.strerror,
+                        effect="storage is blocked until it can open the file",
                     )
                     told = True
             type(self).pause(_NO_FILE_SECONDS)
@@ -243,7 +252,7 @@ def _is_ours_alone(handle: int) -> bool:
 
 
 def read_file(files: FileSystem, path: Path) -> bytes:
-    """The whole of a file. Raises FileNotFoundError, OSError."""
+    """Returns the entire contents of a file. Raises FileNotFoundError or another OSError."""
     handle = files.open(path)
     try:
         return files.read(handle, files.size(handle), 0)
@@ -252,7 +261,7 @@ def read_file(files: FileSystem, path: Path) -> bytes:
 
 
 def write_file(files: FileSystem, path: Path, data: bytes) -> None:
-    """Make `path` with exactly `data`, contents durable; the name is not, until its directory is synced."""
+    """Creates `path` with `data` and syncs it. The file's name is not durable until its directory is synced."""
     handle = files.create(path)
     try:
         files.write(handle, (data,), 0)
@@ -262,9 +271,9 @@ def write_file(files: FileSystem, path: Path, data: bytes) -> None:
 
 
 def replace_file(files: FileSystem, path: Path, data: bytes) -> None:
-    """Replace `path` by `data` atomically and durably: temporary file, sync, rename, directory sync."""
+    """Replaces the contents of `path` atomically and durably, by syncing and renaming a temporary file."""
     temporary = path.with_name(path.name + ".tmp")
-    if files.exists(temporary):  # of a crash in here; never read
+    if files.exists(temporary):  # A crash left this file behind. It is never read.
         files.unlink(temporary)
     write_file(files, temporary, data)
     files.rename(temporary, path)
@@ -272,7 +281,7 @@ def replace_file(files: FileSystem, path: Path, data: bytes) -> None:
 
 
 def remove_tree(files: FileSystem, path: Path) -> None:
-    """Remove a file, or a directory with all it holds. Not durable before the parent is synced."""
+    """Removes a file or a directory tree. The removal is not durable until the parent directory is synced."""
     if not files.is_directory(path):
         files.unlink_gradually(path)
         return

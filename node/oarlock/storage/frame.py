@@ -1,8 +1,11 @@
-"""One frame of the write-ahead log: what it holds, and its bytes. Pure: no file is touched here.
+"""Encodes and decodes the frames of the write-ahead log. This module does not access any files.
 
-Rules of this module: a frame is taken for a frame only if it names its own place (segment nonce, sequence, offset), so
-that neither client bytes nor a block in the wrong place can imitate one (rule 2); every frame carries the whole hard
-state and the watermark (rule 1); a changed layout gets a new FORMAT_VERSION (rule 34).
+Invariants:
+* A frame is valid only if its header contains its own location: the segment's nonce, the segment's sequence number and
+  the offset. Neither client data nor a misplaced disk block can therefore pass as a frame (safety rule 2, torn tail or
+  corruption).
+* Every frame carries the complete hard state and the watermark (safety rule 1, durability watermark).
+* Any change to the layout requires a new FORMAT_VERSION (safety rule 34, mixed versions).
 
     header (96 bytes)                                         payload            padding
     magic version | nonce | flags count | place | follows |   msgpack of Frame   zeros, up to a multiple of 64
@@ -34,22 +37,26 @@ _KEEPS_TAIL = 1
 
 
 class LogPosition(NamedTuple):
-    """A place in the log, ordered. Always the end of a frame, or ORIGIN."""
+    """A position in the log, such as the boundary between two frames. Positions compare in log order."""
 
     segment: int
-    offset: int  # bytes from the start of the segment's file
+    offset: int  # The number of bytes from the start of the segment file.
 
     def __str__(self) -> str:
         return f"segment {self.segment}, byte {self.offset}"
 
 
 ORIGIN = LogPosition(0, 0)
-"""Before the first frame there ever was."""
+"""The position before the first frame of a new log."""
 
 
 class Frame(Struct, frozen=True, array_like=True, gc=False):
-    """What one Ready persists. Replayed in this order: `marker` (the log restarts there), then `entries`, which replace
-    what the log holds from entries[0].index on. Empty but for the hard state: a vote, or a new watermark (rule 3)."""
+    """The data that one Ready persists.
+
+    Replay first applies `marker`, which restarts the log at a snapshot. It then applies `entries`, which replace the
+    log from entries[0].index onward. A frame that has only the hard state records a vote, or advances the watermark
+    (safety rule 3, no silent truncation).
+    """
 
     hard_state: HardState
     entries: tuple[Entry, ...] = ()
@@ -57,15 +64,15 @@ class Frame(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Header(NamedTuple):
-    place: LogPosition  # of the header's first byte
-    follows: LogPosition  # where the frame before it ended; in another segment for the first of a segment
-    watermark: LogPosition  # everything before it was durable when this frame was written (rule 1)
-    previous_crc: int  # header CRC of the frame before it; 0 after ORIGIN
-    keeps_tail: bool  # of the marker: the log after it stays
+    place: LogPosition  # The position of the header's first byte.
+    follows: LogPosition  # The end of the previous frame. For a segment's first frame, it is in an earlier segment.
+    watermark: LogPosition  # All earlier data was durable when this frame was written (rule 1, durability watermark).
+    previous_crc: int  # The header CRC of the previous frame, or 0 after ORIGIN.
+    keeps_tail: bool  # Whether the entries after the marker's index are kept.
     entries: int
-    length: int  # payload bytes
+    length: int  # The size of the payload in bytes.
     payload_crc: int
-    crc: int  # of the header
+    crc: int  # The CRC of the header.
 
     @property
     def end(self) -> LogPosition:
@@ -79,7 +86,7 @@ encode_payload = _encoder.encode
 
 
 def frame_bytes(payload_length: int) -> int:
-    """Bytes on disk of a frame whose payload has `payload_length` bytes."""
+    """Returns the size on disk of a frame whose payload has `payload_length` bytes."""
     return -(-(HEADER_BYTES + payload_length) // ALIGNMENT_BYTES) * ALIGNMENT_BYTES
 
 
@@ -93,7 +100,7 @@ def encode_header(
     keeps_tail: bool,
     payload: bytes,
 ) -> tuple[bytes, int]:
-    """The header's bytes, and its CRC for the next frame's `previous_crc`."""
+    """Returns the encoded header and its CRC, which becomes the `previous_crc` of the next frame."""
     flags = _KEEPS_TAIL if keeps_tail else 0
     places = (*place, *follows, *watermark)
     sums = (previous_crc, len(payload), crc32c(payload))
@@ -103,7 +110,7 @@ def encode_header(
 
 
 def decode_header(data: bytes, offset: int, segment: int, nonce: bytes) -> Header | None:
-    """The header at `offset` of the segment whose bytes are `data`, or None if there is none that belongs there."""
+    """Decodes the header at `offset` in the segment `data`. Returns None unless it is valid for that location."""
     fixed_end = offset + _HEADER.size
     if fixed_end + _CRC.size > len(data):
         return None
@@ -121,7 +128,7 @@ def decode_header(data: bytes, offset: int, segment: int, nonce: bytes) -> Heade
 
 
 def decode_frame(data: bytes, header: Header) -> Frame | None:
-    """The frame under a valid header, or None if its payload is not what was written."""
+    """Decodes the payload that follows a valid header. Returns None if the payload is incomplete or damaged."""
     start = header.place.offset + HEADER_BYTES
     payload = data[start : start + header.length]
     if len(payload) != header.length or crc32c(payload) != header.payload_crc:
@@ -134,7 +141,7 @@ def decode_frame(data: bytes, header: Header) -> Frame | None:
 
 
 def headers_after(data: bytes, offset: int, segment: int, nonce: bytes) -> list[Header]:
-    """Every valid header at an aligned place in `data` from `offset` on, whether its payload is whole or not."""
+    """Returns every valid, aligned header in `data` from `offset` onward, whether or not its payload is intact."""
     found = []
     start = offset
     needle = _PREFIX.pack(_MAGIC, FORMAT_VERSION, nonce)

@@ -1,8 +1,12 @@
-"""Who a data directory is: a small file that a person can read, replaced atomically and checked by a CRC.
+"""Defines the identity file, which records the member and the cluster that a data directory belongs to.
 
-Rules of this module: a node id is minted once per directory and never returns (rule 15); an identity of a newer format
-is not read (rule 34), which also keeps an older version from waking a frozen member (rule 37), and from beginning a
-cluster empty that is to begin with a backup.
+The file is small, human-readable, protected by a CRC, and replaced atomically.
+
+Invariants:
+* A node ID is generated once for a data directory (safety rule 15, IDs are never reused).
+* An identity file with a newer format is not read (safety rule 34, mixed versions). This also prevents an older version
+  from running a frozen member (safety rule 37, quorum recovery), and from bootstrapping an empty cluster when the
+  cluster should be restored from a backup.
 """
 
 from __future__ import annotations
@@ -18,13 +22,13 @@ from oarlock.storage.errors import Corrupt, NewerFormat
 
 FORMAT_VERSION = 1
 FROZEN_FORMAT = 2
-"""Written only as long as a member is frozen, or a recovery or a restore has not put all data in its place."""
+"""The format that is written only while a member is frozen, or while a quorum recovery or a restore is incomplete."""
 INCARNATION_DIGITS = 16
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,109}[a-z0-9])?")
 
 
 class ResetRecord(Struct, frozen=True):
-    """A reset that was done, so that its repetition gets the same answer."""
+    """A completed reset. It is recorded so that a retry of the request gets the same response."""
 
     request_id: str
     old_node_id: NodeId
@@ -33,7 +37,7 @@ class ResetRecord(Struct, frozen=True):
 
 
 class RestoreRecord(Struct, frozen=True):
-    """What a new cluster began with. `backup`: as it was asked for, by digest, prefix, and whether tokens are kept."""
+    """The restored content of a new cluster. `backup` holds the request's digest, prefix and `keep_tokens` flag."""
 
     backup: tuple[str, str, bool]
     revision: int
@@ -42,17 +46,20 @@ class RestoreRecord(Struct, frozen=True):
 
 
 class BootstrapRecord(Struct, frozen=True):
-    """The request that minted the cluster id here; `done` once the log begins, so that it is never begun twice."""
+    """The bootstrap request that generated the cluster ID on this member.
+
+    `done` is set once the log has been initialized, so that it is never initialized twice.
+    """
 
     request_id: str
-    cluster_id: str  # as it was asked for, without the nonce
+    cluster_id: str  # The requested cluster ID, without the nonce.
     min_voters: int
     done: bool = False
     restored: RestoreRecord | None = None
 
 
 class SuccessionRecord(Struct, frozen=True):
-    """The recovery of a lost quorum that made this member the first of a new cluster, for its repetition."""
+    """The quorum recovery that made this member the first of a new cluster. It is recorded to recognize a retry."""
 
     request_id: str
     old_node_id: NodeId
@@ -61,32 +68,40 @@ class SuccessionRecord(Struct, frozen=True):
 
 
 class FreezeRecord(Struct, frozen=True):
-    """The latch of a frozen member."""
+    """The durable record that this member is frozen for a quorum recovery."""
 
-    request_id: str  # who froze it last
-    survivor: NodeId = ""  # whose data was chosen to go on: another cluster may have come of it
+    request_id: str  # The request that most recently froze the member.
+    survivor: NodeId = ""  # The member whose data was chosen. A new cluster may already have been created from it.
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    """`format` versions the whole directory; it is found out when the file is written. Fields that a later version adds
-    have defaults."""
+    """The content of the identity file.
+
+    `format` is the format version of the whole data directory, and is computed when the file is written. Fields that a
+    later version adds must have defaults.
+    """
 
     format: int = FORMAT_VERSION
     name: str
     node_id: NodeId
-    cluster_id: str | None = None  # effective (rule 16); None: Idle
+    cluster_id: str | None = None  # The effective cluster ID (rule 16, cluster ID binding), or None while Idle.
     bootstrap: BootstrapRecord | None = None
     pod_uid: str | None = None
     volume_uid: str | None = None
     reset_requests: tuple[ResetRecord, ...] = ()
-    pending_quarantine: str | None = None  # data of an older node id is still to be moved there
-    diverged: str | None = None  # why this member may never take part again under its id (rule 26)
-    access_at: int = 0  # the entry that turned access rights on or off last, as far as this member has heard
-    states_alike: bool | None = None  # False: there was an alarm once; None: no leader has compared them (rule 26)
+    pending_quarantine: str | None = None  # The quarantine to which the previous node ID's data must still be moved.
+    # The reason why this node ID may never participate again (safety rule 26, state hash comparison).
+    diverged: str | None = None
+    access_at: int = 0  # The log index of the latest known entry that enabled or disabled authentication.
+    # Whether the leader found all state hashes equal (safety rule 26, state hash comparison). It is False if a mismatch
+    # was ever reported, and None if no leader has reported a comparison.
+    states_alike: bool | None = None
     succession: SuccessionRecord | None = None
-    pending_successor: bool = False  # the data of this node id is still to be moved into its place
-    frozen: FreezeRecord | None = None  # it takes part in nothing (rule 37)
-    scope: str | None = None  # in which it joined its cluster (rule 38); releases ignore this field, and may drop it
+    pending_successor: bool = False  # The data of this node ID must still be moved out of `successor/`.
+    frozen: FreezeRecord | None = None  # While this is set, the member does not participate (rule 37, quorum recovery).
+    # The scope in which the member joined its cluster (safety rule 38, copy isolation). Earlier releases ignore this
+    # field and may drop it.
+    scope: str | None = None
 
     @property
     def incarnation(self) -> str:
@@ -101,17 +116,18 @@ def check_name(name: str) -> None:
     """Raises ValueError unless `name` can be the first part of a node id."""
     if not _NAME.fullmatch(name):
         raise ValueError(
-            f"{name!r} is no member name: up to 111 of a-z, 0-9, dash and dot, a letter or digit first and last"
+            f"{name!r} is not a valid member name: use up to 111 lowercase letters, digits, dashes and dots, and start"
+            " and end with a letter or digit"
         )
 
 
 def seal(line: bytes) -> bytes:
-    """One line of JSON, and its CRC32C in hexadecimal on a second one."""
+    """Returns one line of JSON followed by a second line with its CRC32C in hexadecimal."""
     return line + f"\n{crc32c(line):08x}\n".encode()
 
 
 def unseal(data: bytes, what: str) -> bytes:
-    """The line. Raises Corrupt."""
+    """Verifies the output of `seal` and returns the JSON line. Raises Corrupt if the checksum does not match."""
     line, _, crc = data.partition(b"\n")
     if crc != f"{crc32c(line):08x}\n".encode():
         raise Corrupt(f"{what} is damaged")
@@ -127,13 +143,14 @@ def encode_identity(identity: Identity) -> bytes:
 
 
 def decode_identity(data: bytes) -> Identity:
-    """Raises Corrupt, NewerFormat."""
+    """Decodes an identity file. Raises Corrupt or NewerFormat."""
     line = unseal(data, "the identity file")
     try:
         version = msgspec.json.decode(line, type=_Version).format
         if version > FROZEN_FORMAT:
             raise NewerFormat(
-                f"the data directory has format version {version}; this version reads up to {FROZEN_FORMAT}"
+                f"the data directory has format version {version}, but this version of Oarlock reads only formats up to"
+                f" {FROZEN_FORMAT}"
             )
         return msgspec.structs.replace(msgspec.json.decode(line, type=Identity), format=FORMAT_VERSION)
     except msgspec.MsgspecError as error:

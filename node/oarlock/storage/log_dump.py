@@ -1,6 +1,7 @@
-"""Reads a log for people and for tests: every frame that can be read, whether it still counts or not.
+"""Lists every readable frame of a write-ahead log for debugging and tests, including frames that were superseded.
 
-Rule of this module: it changes nothing and judges nothing; what a member may believe is said by `recovery` alone.
+This module never modifies the log and does not check its consistency. Only `recovery` decides which frames a member
+may use.
 """
 
 from __future__ import annotations
@@ -14,10 +15,12 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES, decode_segment_header,
 
 
 def scan(directory: Path, files: FileSystem | None = None) -> Iterator[tuple[int, int, Frame]]:
-    """(segment sequence, byte offset, frame) of the log in `directory`, in the order of the disk.
+    """Yields (segment sequence number, byte offset, frame) for the log in `directory`, in on-disk order.
 
-    Frames that were superseded, overwritten or follow a damaged place are given too; a segment that a running member
-    deletes meanwhile is passed over. Raises Corrupt for a damaged segment header, NewerFormat, OSError.
+    This includes frames that were superseded or overwritten, and frames after a damaged region. A segment that a
+    running member deletes during the scan is skipped.
+
+    Raises NewerFormat, OSError, or Corrupt if a segment header is damaged.
     """
     files = files or RealFiles()
     for sequence in list_segments(directory, files):

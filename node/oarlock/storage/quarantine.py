@@ -1,9 +1,11 @@
-"""Data that a member has set aside: `quarantine-N/`, with the identity that it belonged to and the reason for it.
+"""Manages the `quarantine-N/` directories, which hold a member's old data, its old identity and the reason for the
+move.
 
-Rules of this module: a quarantine may be the only correct copy of what a cluster holds. Only that of a member which a
-committed configuration has removed, and of whose cluster it is known that all states were alike, may ever be deleted
-without a person; one without a reason, or with a damaged one, never. What is deleted first loses its name, so that a
-crash leaves no half of a quarantine.
+A quarantine may be the only correct copy of a cluster's data. It may be deleted automatically only if a committed
+configuration removed the member, and the state hashes of all members were known to be equal. A quarantine whose reason
+file is missing or damaged is never deleted automatically.
+
+A quarantine is renamed before it is deleted, so that a crash cannot leave a partial quarantine behind.
 """
 
 from __future__ import annotations
@@ -26,33 +28,38 @@ _DISCARDED = "discarded-"
 
 
 class QuarantineCause(StrEnum):
-    REMOVED = "removed"  # by a committed configuration of its cluster
-    CORRUPT = "corrupt"  # damaged, or gone astray
-    STALE = "stale"  # the members at its address are of another cluster
-    NOT_A_MEMBER = "not-a-member"  # of the latest configuration that it knew
-    RECOVERED = "recovered"  # its cluster lost its quorum, and went on as another
+    REMOVED = "removed"  # A committed configuration removed the member.
+    CORRUPT = "corrupt"  # The data is damaged, or the state has diverged.
+    STALE = "stale"  # The members at the configured addresses belong to a different cluster.
+    NOT_A_MEMBER = "not-a-member"  # The member was not in the latest configuration that it knew.
+    RECOVERED = "recovered"  # The cluster lost its quorum and was recovered as a new cluster.
 
 
 class QuarantineReason(Struct, frozen=True, kw_only=True):
-    """The file `reason`: one line of JSON, and its checksum. `why` is one of QuarantineCause, or a newer version's."""
+    """The content of the `reason` file, which is one line of JSON followed by its checksum.
+
+    `why` is a QuarantineCause, or a value that a newer version has added.
+    """
 
     format: int = FORMAT_VERSION
     why: str
-    detail: str  # a sentence
+    detail: str  # A human-readable explanation.
     node_id: NodeId
     cluster_id: str | None
-    states_alike: bool | None  # as far as the leader told this member; None: it did not
+    states_alike: (
+        bool | None
+    )  # Whether the leader reported that all state hashes were equal; None if it never reported.
 
     @property
     def expendable(self) -> bool:
-        """May it be deleted without a person?"""
+        """Whether the quarantine may be deleted automatically."""
         known = self.format == FORMAT_VERSION and self.cluster_id is not None
         return known and self.why == QuarantineCause.REMOVED and self.states_alike is True
 
 
 class Quarantine(NamedTuple):
     name: str
-    reason: QuarantineReason | None  # None: of a version that kept none, or damaged
+    reason: QuarantineReason | None  # None if the file is damaged, or if an older version did not write it.
     size_bytes: int
 
     @property
@@ -61,7 +68,7 @@ class Quarantine(NamedTuple):
 
 
 def names(home: Path, files: FileSystem) -> list[str]:
-    """Oldest first; all but what a reset that failed has left: the next one uses that."""
+    """Returns the quarantine names, oldest first. It skips a directory left by a failed reset, which is reused."""
     found = [n for n in files.listdir(home) if n.startswith(_PREFIX) and n.removeprefix(_PREFIX).isdigit()]
     return sorted((n for n in found if files.exists(home / n / "identity")), key=_number)
 
@@ -71,12 +78,12 @@ def next_name(home: Path, files: FileSystem) -> str:
 
 
 def write_reason(quarantine: Path, files: FileSystem, reason: QuarantineReason) -> None:
-    """Durable when it returns. Raises OSError."""
+    """Writes the `reason` file durably. Raises OSError."""
     replace_file(files, quarantine / "reason", seal(msgspec.json.encode(reason)))
 
 
 def look(home: Path, name: str, files: FileSystem) -> Quarantine:
-    """Reads its reason, and measures it. Raises OSError."""
+    """Reads a quarantine's reason and measures its size. Raises OSError."""
     reason = None
     if files.exists(home / name / "reason"):
         try:
@@ -89,16 +96,16 @@ def look(home: Path, name: str, files: FileSystem) -> Quarantine:
 
 
 def discard(home: Path, name: str, files: FileSystem) -> None:
-    """Deletes an expendable quarantine. Raises ValueError for any other, OSError."""
+    """Deletes an expendable quarantine. Raises OSError, or ValueError if the quarantine is not expendable."""
     if not look(home, name, files).expendable:
-        raise ValueError(f"{name} may be the only correct copy of its data")
+        raise ValueError(f"cannot delete {name}, because it may be the only correct copy of its data")
     files.rename(home / name, home / f"{_DISCARDED}{name}")
     files.sync_directory(home)
     finish_discarding(home, files)
 
 
 def finish_discarding(home: Path, files: FileSystem) -> None:
-    """Also what a crash has left of it. Raises OSError."""
+    """Deletes the quarantines that were renamed for deletion, including any left by a crash. Raises OSError."""
     for name in files.listdir(home):
         if name.startswith(_DISCARDED + _PREFIX):
             remove_tree(files, home / name)

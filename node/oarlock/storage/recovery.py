@@ -1,15 +1,18 @@
-"""Reads a log back, and tells a torn tail from corruption. Reads only.
+"""Reads the write-ahead log at startup, and distinguishes a torn tail from corruption. This module never writes.
 
-Rules of this module:
-* A bad frame that any later valid frame vouches for (a watermark beyond it) is corruption; without one it is the end of
-  the log (rule 2). Later frames are looked for by scanning aligned headers with the segment's nonce.
-* Which segments make up the log is said by links alone: the first frame of a segment names the position it follows.
-  What stands after that position is superseded, valid or not, in its own segment and in any segment between. So a
-  recovery replaces a doubtful tail by publishing one file, and a crash at any moment leaves the one or the other:
+A frame is *confirmed* if a later valid frame has a watermark beyond it, which proves that it was durable.
 
-      segment 4 [ a b c | d e     ]    d, e: readable, not vouched for          before
+Invariants:
+* An invalid frame is corruption if it is confirmed. Otherwise it marks the end of the log (safety rule 2, torn tail or
+  corruption). Later frames are found by scanning for aligned headers that carry the segment's nonce.
+* Links alone determine which segments belong to the log: the first frame of a segment records the position that it
+  follows. Any data after that position is superseded, whether or not it is valid, both in the earlier segment and in
+  any segment in between. Recovery can therefore replace an unconfirmed tail by publishing one file, and a crash at any
+  point leaves either the old tail or the new tail:
+
+      segment 4 [ a b c | d e     ]    Before: d and e are readable but not confirmed.
       segment 5 [ f     ]
-      segment 6 [ d e f settle ]       its first frame follows the end of c     after: 4 ends there, 5 is not read
+      segment 6 [ d e f settle ]       After: the first frame follows c, so segment 4 ends at c and 5 is ignored.
 """
 
 from __future__ import annotations
@@ -39,8 +42,11 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Segment, decode_segmen
 
 @dataclass(frozen=True, slots=True)
 class RecoveredLog:
-    """The log as it stands. `entries` are contiguous and come after the marker, if its segment is still there; an
-    older log whose beginning was released starts at any index. `cut_bytes` were dropped as a torn tail."""
+    """The log after recovery.
+
+    `entries` are contiguous, and follow the marker if the marker's segment still exists. If the oldest segments were
+    deleted, the entries can start at any index. `cut_bytes` is the size of the torn tail that was dropped.
+    """
 
     hard_state: HardState
     marker: SnapshotMeta | None
@@ -50,19 +56,18 @@ class RecoveredLog:
 
 @dataclass(slots=True)
 class LogScan:
-    """What is on the disk. `segments` are the live ones, each ending (`end`) where its live frames end."""
+    """The result of scanning the log. `segments` lists the live segments, each with `end` after its last live frame."""
 
     recovered: RecoveredLog
     segments: list[Segment]
     outline: Outline
-    present: list[int]  # sequence numbers of every file, live or not
-    watermark: LogPosition = ORIGIN  # the highest
-    tail: list[tuple[Frame, bool]] = field(
-        default_factory=list
-    )  # live, not vouched for; whether the marker keeps the tail
-    tail_follows_crc: int = 0  # header CRC of the frame before the tail
-    marks: list[tuple[int, int]] = field(default_factory=list)  # (last index, bytes of frames up to there), sparse
-    frame_bytes: int = 0  # of all live frames
+    present: list[int]  # The sequence numbers of all segment files, live or not.
+    watermark: LogPosition = ORIGIN  # The highest watermark.
+    # The live frames that are not confirmed, each with its `keeps_tail` flag.
+    tail: list[tuple[Frame, bool]] = field(default_factory=list)
+    tail_follows_crc: int = 0  # The header CRC of the frame before the tail.
+    marks: list[tuple[int, int]] = field(default_factory=list)  # Sparse pairs of (log index, frame bytes up to it).
+    frame_bytes: int = 0  # The total size of the live frames.
 
 
 @dataclass(slots=True)
@@ -72,7 +77,7 @@ class _Head:
 
 
 def scan(directory: Path, files: FileSystem) -> LogScan:
-    """Raises Corrupt, NewerFormat, OSError."""
+    """Reads and validates the log in `directory`. Raises Corrupt, NewerFormat or OSError."""
     heads = {sequence: _read_head(directory, files, sequence) for sequence in list_segments(directory, files)}
     chain = _chain(heads)
     walk = _Walk(files)
@@ -88,7 +93,7 @@ def scan(directory: Path, files: FileSystem) -> LogScan:
     live = [heads[sequence].segment for sequence in chain]
     state = walk.replay
     hard = state.hard_state
-    # A leader may learn of a commit before its own entries are durable: `commit` may be ahead of the log.
+    # The stored commit index can be ahead of the log, because a leader can commit before its own write is durable.
     if state.last_index is not None:
         hard = HardState(hard.term, hard.vote, min(hard.commit, state.last_index))
     return LogScan(
@@ -117,32 +122,32 @@ def _read_head(directory: Path, files: FileSystem, sequence: int) -> _Head:
 
 
 def _chain(heads: dict[int, _Head]) -> list[int]:
-    """The live segments, oldest first: links followed back from the newest segment that holds a frame."""
+    """Returns the live segments, oldest first, by following the links back from the newest segment with a frame."""
     newest = max((sequence for sequence, head in heads.items() if head.first is not None), default=None)
     chain: list[int] = []
     link = newest
     while link is not None:
         chain.append(link)
         first = heads[link].first
-        if first is None:  # its first frame is damaged; a later frame vouches for it, which the walk finds
+        if first is None:  # The first frame is damaged. The scan later finds the frame that confirms it.
             break
         before = first.follows.segment
         if before >= link:
-            raise Corrupt(f"segment {link}: follows segment {before}")
+            raise Corrupt(f"log segment {link} claims to follow segment {before}, which is not an earlier segment")
         if before not in heads:
             if before >= min(heads) and before != ORIGIN.segment:
-                raise Corrupt(f"segment {before} is missing, and segment {link} follows it")
+                raise Corrupt(f"log segment {before} is missing, although segment {link} follows it")
             break
         link = before
     return chain[::-1]
 
 
 class _Walk:
-    """Reads frames in order and folds them into a replay."""
+    """Reads frames in order and adds them to a Replay."""
 
     def __init__(self, files: FileSystem) -> None:
         self._files = files
-        self._crc: int | None = None  # of the last frame's header; None: unknown, its segment was released
+        self._crc: int | None = None  # The header CRC of the previous frame, or None before the first frame is read.
         self._end: LogPosition | None = None
         self.bytes = 0
         self.replay = Replay()
@@ -151,7 +156,7 @@ class _Walk:
         self.marks: list[tuple[int, int]] = []
 
     def segment(self, segment: Segment, limit: int) -> LogPosition:
-        """Walk one segment up to `limit`; where its live frames end."""
+        """Reads one segment up to the offset `limit`. Returns the position at which its live frames end."""
         data = read_file(self._files, segment.path)
         offset = SEGMENT_HEADER_BYTES
         segment.end = offset
@@ -168,7 +173,7 @@ class _Walk:
             try:
                 self.replay.add(frame, header.keeps_tail)
             except Gap as gap:
-                raise Corrupt(f"{header.place}: {gap}") from gap
+                raise Corrupt(f"the log has a gap at {header.place}: {gap}") from gap
             self._take(header, end, frame, segment)
             offset = end.offset
         return LogPosition(segment.sequence, offset)
@@ -192,26 +197,29 @@ class _Walk:
 
 
 def _check_rest(heads: dict[int, _Head], files: FileSystem, end: LogPosition) -> int:
-    """Bytes after the end of the log at `end`. Raises Corrupt if a later frame vouches for what is missing there."""
+    """Returns the number of bytes written after `end`. Raises Corrupt if a later frame confirms data beyond `end`."""
     cut = 0
     for sequence, head in heads.items():
         if sequence < end.segment:
             continue
         start = end.offset if sequence == end.segment else SEGMENT_HEADER_BYTES
         data = _written_part(read_file(files, head.segment.path), start)
-        padded = data + bytes(HEADER_BYTES)  # a header may end in zeros itself
+        padded = data + bytes(HEADER_BYTES)  # Trailing zeros were stripped, but a header can end in zeros.
         for header in headers_after(padded, start, sequence, head.segment.nonce):
             if header.watermark > end:
                 raise Corrupt(
-                    f"{end}: not a valid frame, though the frame at {header.place} vouches for everything before "
-                    f"{header.watermark}"
+                    f"the log is damaged at {end}: there is no valid frame at that position, but the frame at "
+                    f"{header.place} shows that the log was durable up to {header.watermark}"
                 )
         cut += max(0, len(data) - start)
     return cut
 
 
 def _written_part(data: bytes, start: int) -> bytes:
-    """`data` without the zeros at its end, `start` bytes at the least: a segment is mostly zeros, and seldom read."""
+    """Returns `data` without its trailing zeros, but keeps at least `start` bytes.
+
+    A segment often consists mostly of zeros, so they are skipped in large chunks.
+    """
     zeros = bytes(CHUNK_BYTES)
     length = len(data)
     while length - CHUNK_BYTES >= start and data[length - CHUNK_BYTES : length] == zeros:
@@ -223,9 +231,9 @@ MARK_BYTES = 256 * 1024
 
 
 def add_mark(marks: list[tuple[int, int]], first: int, last: int, total: int) -> None:
-    """Note that `total` bytes were written when entry `last` was, at most one note each MARK_BYTES.
+    """Records that the log had `total` bytes after entry `last` was written. Marks are at least MARK_BYTES apart.
 
-    Entries from `first` on are replaced: notes about them go, so that the indices ascend.
+    The write replaced any entries from `first` onward, so their marks are removed to keep the indexes ascending.
     """
     while marks and marks[-1][0] >= first:
         marks.pop()
@@ -234,6 +242,9 @@ def add_mark(marks: list[tuple[int, int]], first: int, last: int, total: int) ->
 
 
 def bytes_at(marks: list[tuple[int, int]], index: int) -> int:
-    """Bytes written when entry `index` was, too low by at most MARK_BYTES; 0 for one before the first note."""
+    """Returns the size of the log when entry `index` was written, or 0 if that was before the first mark.
+
+    The result can be too low by up to MARK_BYTES.
+    """
     at = bisect_right(marks, (index, 2**63))
     return marks[at - 1][1] if at else 0

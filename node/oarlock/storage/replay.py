@@ -1,11 +1,15 @@
-"""What a sequence of frames amounts to: the hard state and the log they leave behind. Pure.
+"""Computes the hard state and the log that result from a sequence of frames. This module does not access any files.
 
-Rules of this module: an entry frame replaces the log from its first index on, at or below a snapshot too, so that a
-truncated entry never comes back. A marker keeps the tail after it only if the log agrees with the snapshot
-at its index (paper, figure 13). That is decided when the marker is written, with the whole log known, and is written
-with it: a recovery may lack the entry at that index, because its segment was released:
+Invariants:
+* A frame with entries replaces the log from its first index onward, even if that index is covered by a snapshot. A
+  truncated entry therefore never reappears.
+* A snapshot marker keeps the entries after it only if the log matches the snapshot at its index (paper, figure 13).
+  The writer decides this while it knows the whole log, and stores the decision with the marker. Recovery could not
+  decide it, because the segment with the entry at that index may have been deleted:
 
-    segment 1 [ 1 2 3 4 ]   segment 2 [ 5 6 | marker 4 | ... ]      Do 5 and 6 count? Without segment 1 nobody can tell.
+    segment 1 [ 1 2 3 4 ]   segment 2 [ 5 6 | marker 4 | ... ]
+
+  Without segment 1 or the stored decision, it is impossible to tell whether entries 5 and 6 are valid.
 """
 
 from __future__ import annotations
@@ -17,25 +21,25 @@ from oarlock.storage.frame import Frame
 
 
 class Gap(ValueError):
-    """A frame does not connect to the log before it."""
+    """A frame's entries are not contiguous with each other or with the preceding log."""
 
 
 def check_contiguous(entries: Sequence[Entry]) -> None:
-    """Raises Gap."""
+    """Raises Gap unless the entries have consecutive indexes."""
     for index, entry in enumerate(entries, entries[0].index):
         if entry.index != index:
-            raise Gap(f"entry {entry.index} stands where {index} belongs")
+            raise Gap(f"expected entry {index}, but found entry {entry.index}")
 
 
 class Outline:
-    """A log without its entries: which index has which term. It says whether a marker keeps the tail."""
+    """The term of each log index, without the entry data. It determines whether a marker keeps the entries after it."""
 
     __slots__ = ("_base", "_runs", "last_index")
 
     def __init__(self) -> None:
-        self._base: tuple[int, int] | None = None  # (index, term) of the last marker
-        self._runs: list[tuple[int, int]] = []  # (first index, term), ascending; the last one ends at last_index
-        self.last_index: int | None = None  # None: the log is empty, or its beginning is not known
+        self._base: tuple[int, int] | None = None  # The (index, term) of the last marker.
+        self._runs: list[tuple[int, int]] = []  # Ascending (first index, term) pairs. The last run ends at last_index.
+        self.last_index: int | None = None  # None if the log is empty or its start is unknown.
 
     def copy(self) -> Outline:
         twin = Outline()
@@ -43,7 +47,10 @@ class Outline:
         return twin
 
     def add(self, frame: Frame) -> bool:
-        """Follow `frame`; whether its marker keeps the tail. Raises Gap, and is of no use after that."""
+        """Applies `frame`, and returns whether its marker keeps the later entries.
+
+        Raises Gap, after which the outline must not be used.
+        """
         keeps = frame.marker is not None and self.restart_after(frame.marker)
         if frame.entries:
             self.replace(frame.entries)
@@ -61,11 +68,11 @@ class Outline:
         check_contiguous(entries)
         first = entries[0].index
         if self.last_index is not None and first > self.last_index + 1:
-            raise Gap(f"entry {first} follows entry {self.last_index}")
+            raise Gap(f"entry {first} cannot follow entry {self.last_index}")
         runs = self._runs
         while runs and runs[-1][0] >= first:
             runs.pop()
-        if entries[0].term == entries[-1].term:  # terms never fall
+        if entries[0].term == entries[-1].term:  # Terms never decrease, so all entries have this term.
             if not runs or runs[-1][1] != entries[0].term:
                 runs.append((first, entries[0].term))
         else:
@@ -75,7 +82,7 @@ class Outline:
         self.last_index = entries[-1].index
 
     def forget(self, index: int) -> None:
-        """Terms at or below `index` will not be asked for again, as far as they stand in runs of their own."""
+        """Drops the runs that end at or below `index`, because their terms will not be needed again."""
         while len(self._runs) > 1 and self._runs[1][0] <= index + 1:
             del self._runs[0]
 
@@ -88,7 +95,7 @@ class Outline:
 
 
 class Replay:
-    """A log under replay. `entries` are contiguous, and start after the marker if there is one."""
+    """A log that is being replayed. `entries` are contiguous, and start after the marker if there is one."""
 
     def __init__(self) -> None:
         self.hard_state = HardState()
@@ -96,7 +103,7 @@ class Replay:
         self.entries: list[Entry] = []
 
     def add(self, frame: Frame, keeps_tail: bool) -> None:
-        """Raises Gap."""
+        """Applies `frame` to the log. Raises Gap."""
         self.hard_state = frame.hard_state
         if frame.marker is not None:
             self._restart_after(frame.marker, keeps_tail)
@@ -105,13 +112,13 @@ class Replay:
 
     @property
     def last_index(self) -> int | None:
-        """None: nothing is known of the log yet; it is empty, or what it holds was released."""
+        """The last log index, or None if the log is empty or its earlier frames were deleted."""
         if self.entries:
             return self.entries[-1].index
         return self.marker.index if self.marker is not None else None
 
     def outline(self) -> Outline:
-        """Of the log as it stands."""
+        """Returns the outline of the log that has been replayed so far."""
         outline = Outline()
         if self.marker is not None:
             outline.restart_after(self.marker)
@@ -122,8 +129,8 @@ class Replay:
     def _restart_after(self, marker: SnapshotMeta, keeps_tail: bool) -> None:
         last = self.last_index
         self.entries = [entry for entry in self.entries if entry.index > marker.index] if keeps_tail else []
-        # With a tail that began in a released segment the marker's place is no longer the beginning of what is known; a
-        # snapshot beyond it covers what was released.
+        # If the kept entries began in a deleted segment, the known log does not start at the marker, so the marker is
+        # dropped. A later snapshot covers the deleted entries.
         hidden = keeps_tail and (last is None or bool(self.entries and self.entries[0].index > marker.index + 1))
         self.marker = None if hidden else marker
 
@@ -131,7 +138,7 @@ class Replay:
         check_contiguous(entries)
         first, last = entries[0].index, self.last_index
         if last is not None and first > last + 1:
-            raise Gap(f"entry {first} follows entry {last}")
+            raise Gap(f"entry {first} cannot follow entry {last}")
         if self.entries and (keep := first - self.entries[0].index) < len(self.entries):
             del self.entries[max(keep, 0) :]
         floor = self.marker.index if self.marker is not None else None

@@ -1,8 +1,11 @@
-"""Files of the log: names, the header of a segment, and how a segment comes to be.
+"""Defines the names and the header of the log's segment files, and creates new segments.
 
-Rules of this module: a segment gets its final name only when all of its bytes are durable, so that a segment with a bad
-header is corruption and never a torn write; a segment is zero-filled, so that a write inside it needs no new space
-(rule 5); a segment's nonce is random and never used twice (rule 2).
+Invariants:
+* A segment gets its final name only after all of its bytes are durable. An invalid segment header is therefore always
+  corruption, and never a torn write.
+* A segment is filled with zeros in advance, so that writing to it needs no additional disk space (safety rule 5, disk
+  failures and full disks).
+* A segment's nonce is random and is never reused (safety rule 2, torn tail or corruption).
 """
 
 from __future__ import annotations
@@ -32,13 +35,13 @@ def segment_path(directory: Path, sequence: int) -> Path:
 
 
 def list_segments(directory: Path, files: FileSystem) -> list[int]:
-    """Sequence numbers of the segments in `directory`, ascending."""
+    """Returns the sequence numbers of the segments in `directory` in ascending order."""
     names = (_NAME.fullmatch(name) for name in files.listdir(directory))
     return sorted(int(match[1], 16) for match in names if match)
 
 
 def remove_unfinished(directory: Path, files: FileSystem) -> None:
-    """Remove segments that never got their name; they hold nothing that anybody was told of."""
+    """Removes segments that never got their final name. They contain no acknowledged data."""
     for name in files.listdir(directory):
         if name.endswith(".tmp"):
             files.unlink(directory / name)
@@ -50,34 +53,37 @@ def encode_segment_header(sequence: int, nonce: bytes) -> bytes:
 
 
 def decode_segment_header(data: bytes, sequence: int) -> bytes:
-    """The nonce. Raises Corrupt, NewerFormat."""
+    """Validates a segment header and returns its nonce. Raises Corrupt or NewerFormat."""
     fixed = data[: _HEADER.size]
     whole = len(data) >= SEGMENT_HEADER_BYTES and _CRC.unpack_from(data, _HEADER.size)[0] == crc32c(fixed)
     if not whole or any(data[_HEADER.size + _CRC.size : SEGMENT_HEADER_BYTES]):
-        raise Corrupt(f"segment {sequence}: its header is damaged")
+        raise Corrupt(f"the header of log segment {sequence} is damaged")
     magic, version, _, nonce, own_sequence = _HEADER.unpack(fixed)
     if magic == _MAGIC and version > FORMAT_VERSION:
-        raise NewerFormat(f"segment {sequence} has format version {version}; this version reads up to {FORMAT_VERSION}")
+        raise NewerFormat(
+            f"log segment {sequence} has format version {version}, but this version of Oarlock reads only formats up to"
+            f" {FORMAT_VERSION}"
+        )
     if magic != _MAGIC or own_sequence != sequence:
-        raise Corrupt(f"segment {sequence}: its header is that of another file")
+        raise Corrupt(f"the header of log segment {sequence} belongs to a different file")
     return bytes(nonce)
 
 
 @dataclass(slots=True)
 class Segment:
-    """A segment that is part of the log, or made ready to be."""
+    """A segment that is part of the log, or is prepared to become part of it."""
 
     sequence: int
     path: Path
     nonce: bytes
-    size_bytes: int  # of the file
-    end: int = SEGMENT_HEADER_BYTES  # where the last frame ends
-    max_index: int = 0  # highest index that an entry or a marker in it names; overwritten ones count
-    anchored: bool = False  # a frame in it says where the log begins, whatever stood before it
-    handle: int | None = None  # None: not open
+    size_bytes: int  # The size of the file.
+    end: int = SEGMENT_HEADER_BYTES  # The offset at which the last frame ends.
+    max_index: int = 0  # The highest index of any entry or marker in the segment, including overwritten entries.
+    anchored: bool = False  # A frame in the segment establishes a log index without relying on earlier segments.
+    handle: int | None = None  # None if the file is not open.
 
     def note(self, frame: Frame, keeps_tail: bool) -> None:
-        """A frame is in this segment now."""
+        """Records that `frame` is stored in this segment."""
         if frame.entries and frame.entries[-1].index > self.max_index:
             self.max_index = frame.entries[-1].index
         if frame.marker is not None:
@@ -86,9 +92,9 @@ class Segment:
 
 
 class Preparation:
-    """A segment in the making, so that its zeros can be written and synced in slices between appends.
+    """Creates a segment incrementally, so that its zeros can be written and synced in slices between appends.
 
-    Raises OutOfSpace from `advance`, after which nothing of it is left; WalFailed when the disk fails.
+    `advance` raises WalFailed if the disk fails. If the disk is full, it removes the file and raises OutOfSpace.
     """
 
     def __init__(
@@ -102,12 +108,12 @@ class Preparation:
         self._written = 0
 
     def advance(self, max_bytes: int | None = None) -> Segment | None:
-        """Write about `max_bytes` more (default: all that is left) and sync them; the segment once it is complete."""
+        """Writes and syncs about `max_bytes` more (by default, the rest). Returns the segment once it is complete."""
         size = self._segment.size_bytes
         stop = size if max_bytes is None else min(size, self._written + max_bytes)
         try:
             if self._handle is None:
-                if self._files.exists(self._temporary):  # of an attempt that could not even be removed
+                if self._files.exists(self._temporary):  # An earlier attempt failed to remove this file.
                     self._files.unlink(self._temporary)
                 self._handle = self._files.create(self._temporary)
                 self._files.write(self._handle, (self._head,), 0)
@@ -119,7 +125,7 @@ class Preparation:
         except OSError as error:
             self.abandon()
             raise out_of_space(error, self._temporary) or WalFailed(
-                f"cannot make {self._temporary}: {error}"
+                f"cannot create {self._temporary}: {error}"
             ) from error
         try:
             self._files.sync(self._handle)
@@ -133,7 +139,7 @@ class Preparation:
         return self._segment
 
     def abandon(self) -> None:
-        """Close and remove what there is, as far as that goes."""
+        """Closes and removes the unfinished file, and ignores any errors."""
         with contextlib.suppress(OSError):
             if self._handle is not None:
                 handle, self._handle = self._handle, None

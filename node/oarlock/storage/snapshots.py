@@ -1,11 +1,14 @@
-"""Snapshots on disk: `<term>-<index>/` with the state file and `meta`, published whole by renaming the directory.
+"""Stores snapshots on disk. Each snapshot is a `<term>-<index>/` directory with the state file and a `meta` file.
 
-Rules of this module: a snapshot has its name only once its file and its meta are durable (rule 18); the latest is found
-by numbers, never by the order of names; a damaged one is set aside, never counted and never deleted in
-place of a sound one; two are kept, and every pinned one (rule 19).
+Invariants:
+* A snapshot is published by renaming its directory, and only after both files are durable (safety rule 18, snapshot
+  installation).
+* Snapshots are ordered numerically by term and index, never by name.
+* A damaged snapshot is renamed and is not counted, so it never causes a valid snapshot to be deleted.
+* The two newest snapshots and all pinned snapshots are kept (safety rule 19, snapshot retention).
 
-Methods belong to one thread, the snapshot thread, and may block; but `pin`, `unpin` and `path` are for any thread and
-never wait for the disk.
+The methods of SnapshotStore may block and must be called from the snapshot thread. The exceptions are `pin`, `unpin`
+and `path`, which any thread may call and which never wait for the disk.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem, read_file, remov
 
 FORMAT_VERSION = 1
 KEPT = 2
-SETTLING_BYTES = 1 << 20  # in a step: a sync of the log may wait behind so much
+SETTLING_BYTES = 1 << 20  # The size of one IncrementalSync step. A log sync may have to wait behind this much data.
 STATE_FILE = "state.mdb"
 META_FILE = "meta"
 _MAGIC = b"OarM"
@@ -38,7 +41,7 @@ _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 
 
 def digest_file(path: Path, files: FileSystem) -> tuple[str, int]:
-    """(hex SHA-256, size in bytes) of a file. Reads all of it, with the GIL released while hashing. Raises OSError."""
+    """Returns the hex SHA-256 and the size of a file. The GIL is released while hashing. Raises OSError."""
     digest, offset = hashlib.sha256(), 0
     handle = files.open(path)
     try:
@@ -51,8 +54,10 @@ def digest_file(path: Path, files: FileSystem) -> tuple[str, int]:
 
 
 class IncrementalSync:
-    """The same in steps, for a file that was just written: the disk begins to write what was read. Between two steps
-    the thread is free, and the disk has time for the log."""
+    """Hashes a newly written file in steps, and starts writeback for each part that it reads.
+
+    Between steps, the thread is free for other work and the disk can serve log writes.
+    """
 
     def __init__(self, path: Path, files: FileSystem) -> None:
         self._path, self._files = path, files
@@ -64,7 +69,7 @@ class IncrementalSync:
         return self._digest.hexdigest()
 
     def step(self) -> bool:
-        """False: that was the end of the file. Raises OSError."""
+        """Processes the next part of the file. Returns False when it has reached the end. Raises OSError."""
         handle = self._files.open(self._path)
         try:
             part = self._files.read(handle, SETTLING_BYTES, self.size)
@@ -87,13 +92,16 @@ def encode_meta(meta: SnapshotMeta) -> bytes:
 
 
 def decode_meta(data: bytes) -> SnapshotMeta:
-    """Raises Corrupt, NewerFormat."""
+    """Decodes a snapshot's `meta` file. Raises Corrupt or NewerFormat."""
     body, crc = data[:-4], data[-4:]
     if len(data) < 10 or _crc(body) != crc or body[:4] != _MAGIC:
         raise Corrupt("the meta file of a snapshot is damaged")
     version = int.from_bytes(body[4:6], "little")
     if version > FORMAT_VERSION:
-        raise NewerFormat(f"a snapshot has format version {version}; this version reads up to {FORMAT_VERSION}")
+        raise NewerFormat(
+            f"a snapshot has format version {version}, but this version of Oarlock reads only formats up to"
+            f" {FORMAT_VERSION}"
+        )
     try:
         return _meta_decoder.decode(body[6:])
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -117,22 +125,22 @@ def _order(meta: SnapshotMeta) -> tuple[int, int]:
 
 
 class SnapshotStore:
-    """The snapshots in `directory`, which is made if absent. Raises OSError where the disk fails."""
+    """The snapshots in `directory`, which is created if it does not exist. Methods raise OSError if the disk fails."""
 
     def __init__(self, directory: Path, files: FileSystem) -> None:
         self._directory = directory
         self._files = files
         self._pins: Counter[tuple[int, int]] = Counter()
-        self._guard = threading.Lock()  # of the pins, and of the choice of what is deleted; never held over a sync
+        self._guard = threading.Lock()  # Protects the pins and the choice of what to delete. Never held during a sync.
         if not files.exists(directory):
             files.mkdir(directory)
             files.sync_directory(directory.parent)
-        files.sync_directory(directory)  # a process that was killed may have left names that are not durable
+        files.sync_directory(directory)  # A process that was killed may have left names that are not durable yet.
 
     def metas(self) -> list[SnapshotMeta]:
-        """Of every published snapshot, ascending by (term, index). A damaged meta file sets its snapshot aside.
+        """Returns the metadata of all published snapshots, in ascending order of (term, index).
 
-        Raises NewerFormat.
+        A snapshot whose `meta` file is damaged or missing is marked as damaged and skipped. Raises NewerFormat.
         """
         found = []
         for name in self._files.listdir(self._directory):
@@ -140,7 +148,7 @@ class SnapshotStore:
                 try:
                     meta = decode_meta(read_file(self._files, self._directory / name / META_FILE))
                     if _order(meta) != (int(match[1]), int(match[2])):
-                        raise Corrupt(f"{name} holds the snapshot {meta.term}-{meta.index}")
+                        raise Corrupt(f"the directory {name} contains the snapshot {meta.term}-{meta.index}")
                 except (Corrupt, FileNotFoundError):
                     self._set_aside(name)
                     continue
@@ -148,11 +156,11 @@ class SnapshotStore:
         return sorted(found, key=_order)
 
     def path(self, meta: SnapshotMeta) -> Path:
-        """The published state file, unless it is compressed. It must not be changed."""
+        """Returns the path of the state file, which must not be modified. A compressed snapshot has no such file."""
         return self._home(meta) / STATE_FILE
 
     def compression(self, meta: SnapshotMeta) -> compressed.Compression:
-        """The work that compresses it; nothing of it is done yet."""
+        """Returns a Compression for the snapshot, without starting it."""
         return compressed.Compression(self.path(meta), meta, self._files)
 
     def is_compressed(self, meta: SnapshotMeta) -> bool:
@@ -166,24 +174,25 @@ class SnapshotStore:
             self._files.close(handle)
 
     def decompress(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """The state file of a compressed one, in parts. Raises Corrupt."""
+        """Yields the state file of a compressed snapshot in chunks. Raises Corrupt."""
         return compressed.decompress(compressed.beside(self.path(meta)), self._files)
 
     def staging(self, meta: SnapshotMeta) -> Path:
-        """Where to write the file that will be published as `meta`; what a broken transfer left there may be continued.
+        """Returns the path at which to write a snapshot before it is published. An interrupted download can resume
+        there.
 
-        A local copy, whose digest is not known yet, has "" for it.
+        For a local snapshot, whose digest is not known yet, `meta.digest` is "".
         """
         home = self._directory / f"{_PARTIAL}{meta.term}-{meta.index}-{meta.digest[:16] or 'local'}"
         self._files.mkdir(home)
         return home / STATE_FILE
 
     def publish(self, path: Path, meta: SnapshotMeta) -> SnapshotMeta:
-        """Make the staged file at `path` a snapshot: durable under its name when it returns. Older ones than two go.
+        """Durably publishes the staged file at `path` as a snapshot, and prunes all but the two newest snapshots.
 
-        `path` is what `staging` gave, and its contents are what `meta` says: the caller has computed or compared the
-        digest. If there is a sound one of that place already, that one stays and is returned (its file is read whole).
-        Raises OutOfSpace (try again later), WalFailed.
+        `path` must come from `staging`, and the caller must have checked that its content matches the digest in `meta`.
+        If a snapshot with the same term and index exists, its whole file is verified. If it is valid, it is kept and
+        returned instead. Raises WalFailed, or OutOfSpace if the caller should retry later.
         """
         home = self._home(meta)
         staged = path.parent
@@ -194,7 +203,7 @@ class SnapshotStore:
                     remove_tree(self._files, staged)
                     return present
                 self._set_aside(home.name)
-            if self._files.exists(staged / META_FILE):  # of a try that ran out of space
+            if self._files.exists(staged / META_FILE):  # An earlier attempt ran out of space.
                 self._files.unlink(staged / META_FILE)
             write_file(self._files, staged / META_FILE, encode_meta(meta))
             handle = self._files.open(path)
@@ -207,11 +216,11 @@ class SnapshotStore:
             self._files.sync_directory(self._directory)
             self.prune()
         except OSError as error:
-            raise out_of_space(error, path) or WalFailed(f"cannot publish {home}: {error}") from error
+            raise out_of_space(error, path) or WalFailed(f"cannot publish the snapshot {home}: {error}") from error
         return meta
 
     def verify(self, meta: SnapshotMeta) -> bool:
-        """Whether the published file has the digest and size of `meta`. Reads all of it."""
+        """Reads the whole published file, and returns whether it has the digest and size in `meta`."""
         if self.is_compressed(meta):
             return compressed.matches(compressed.beside(self.path(meta)), meta, self._files)
         try:
@@ -220,27 +229,28 @@ class SnapshotStore:
             return False
 
     def set_aside(self, meta: SnapshotMeta) -> None:
-        """Count a snapshot whose file does not verify no longer."""
+        """Marks a snapshot that failed verification as damaged, so that it is not used or counted."""
         self._set_aside(self._home(meta).name)
 
     def damaged(self) -> list[str]:
-        """Names of what was set aside; the files stay for a person to look at until the next `prune`."""
+        """Returns the names of the damaged snapshots. They are kept for inspection until `prune` deletes them."""
         return [name for name in self._files.listdir(self._directory) if name.startswith(_DAMAGED)]
 
     def pin(self, meta: SnapshotMeta) -> None:
-        """Keep `meta` from deletion until as many `unpin`."""
+        """Protects a snapshot from deletion until `unpin` has been called as many times as `pin`."""
         with self._guard:
             self._pins[_order(meta)] += 1
 
     def unpin(self, meta: SnapshotMeta) -> None:
-        """Takes effect at the next `prune`."""
+        """Releases one pin. The snapshot is not deleted until the next `prune`."""
         with self._guard:
             self._pins[_order(meta)] -= 1
 
     def prune(self, kept: int = KEPT) -> list[SnapshotMeta]:
-        """Delete all but the newest `kept` and the pinned ones, and say which; damaged ones too, if `kept` others stay.
+        """Deletes all snapshots except the newest `kept` and those that are pinned. Returns the deleted snapshots.
 
-        The newest always stays: whoever keeps that one alone has verified it.
+        Damaged snapshots are also deleted if at least `kept` other snapshots remain. The newest snapshot is always
+        kept. A caller that keeps only that snapshot must have verified it first.
         """
         assert kept > 0
         metas = self.metas()
@@ -249,7 +259,7 @@ class SnapshotStore:
             names = [self._home(meta).name for meta in gone]
             if len(metas) >= kept:
                 names += self.damaged()
-            # Under a name that counts for nothing first: a crash half-way must not leave a snapshot without its file.
+            # Rename first, so that a crash during the deletion cannot leave a published snapshot without its file.
             for name in names:
                 self._files.rename(self._directory / name, self._directory / f"{_PARTIAL}discarded-{name}")
         if names:
@@ -259,7 +269,7 @@ class SnapshotStore:
         return gone
 
     def discard_partial(self) -> None:
-        """Delete what unfinished copies, transfers and deletions left. For a start: nothing may be under way."""
+        """Deletes the remains of unfinished copies, downloads and deletions. Call it only at startup, when none run."""
         for name in self._files.listdir(self._directory):
             if name.startswith(_PARTIAL):
                 remove_tree(self._files, self._directory / name)

@@ -1,13 +1,14 @@
-"""The write-ahead log: frames in, durable when `append` returns.
+"""Implements the write-ahead log, which stores frames durably in segment files.
 
-Rules of this module:
-* One append is one write and one sync, and is durable before the next begins; so only the last append can be torn, and
-  every frame's watermark is simply where the append before it ended (rule 1).
-* After a failed write or sync nothing more is written, ever, and nothing is acknowledged (rule 5). A lack
-  of space is not such a failure: it leaves the log as it was.
-* What recovery could read but no watermark vouches for is written again and synced before it counts (rule 4).
+Invariants:
+* Each append is one write and one sync, and is durable before the next append starts. Only the last append can
+  therefore be torn, and a frame's watermark is the end of the previous append (safety rule 1, durability watermark).
+* After a failed write or sync, nothing more is written or acknowledged (safety rule 5, disk failures and full disks).
+  A full disk does not count as such a failure, because it leaves the log unchanged.
+* Frames that recovery can read, but that no watermark confirms, are written again and synced before they are used
+  (safety rule 4, rewrite after recovery).
 
-All methods but the views belong to one thread, and may block.
+Except for the read-only views, all methods may block and must be called from a single thread.
 """
 
 from __future__ import annotations
@@ -38,10 +39,10 @@ from oarlock.storage.replay import Outline
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Preparation, Segment, remove_unfinished, segment_path
 
 SEGMENT_BYTES = 64 * 1024 * 1024
-_SETTLE_BYTES = 1024  # kept free at the end of a segment: `settle` must never have to wait for a new one
+_SETTLE_BYTES = 1024  # Reserved at the end of each segment, so that `settle` never has to wait for a new segment.
 
-_Bytes: TypeAlias = bytes  # inside the class, `bytes` is a method
-_Flagged: TypeAlias = tuple[Frame, bool]  # whether the frame's marker keeps the tail
+_Bytes: TypeAlias = bytes  # Inside Wal, the name `bytes` refers to a method.
+_Flagged: TypeAlias = tuple[Frame, bool]  # A frame and its `keeps_tail` flag.
 NewNonce: TypeAlias = Callable[[], _Bytes]
 
 
@@ -50,23 +51,23 @@ def random_nonce() -> bytes:
 
 
 class Wal:
-    """Made by `open`."""
+    """The write-ahead log of one member. Use `open` to create an instance."""
 
     def __init__(self, directory: Path, files: FileSystem, segment_bytes: int, new_nonce: NewNonce) -> None:
         self._directory = directory
         self._files = files
         self._segment_bytes = segment_bytes
         self._new_nonce = new_nonce
-        self._segments: list[Segment] = []  # live, oldest first; the last one is written to
+        self._segments: list[Segment] = []  # The live segments, oldest first. Appends go to the last segment.
         self._preparation: Preparation | None = None
-        self._next: Segment | None = None  # complete, and still without a frame
+        self._next: Segment | None = None  # A fully prepared segment that has no frames yet.
         self._next_sequence = 1
-        self._end = ORIGIN  # everything before it is durable: the watermark of the next frame
-        self._crc = 0  # header CRC of the last frame
+        self._end = ORIGIN  # The log is durable up to this position, which is the watermark of the next frame.
+        self._crc = 0  # The header CRC of the last frame.
         self._hard_state = HardState()
         self._outline = Outline()
         self._settled = True
-        self._written_bytes = 0  # of frames, since the oldest one that recovery saw
+        self._written_bytes = 0  # The total size of all frames, starting with the oldest frame that recovery read.
         self._marks: list[tuple[int, int]] = []
         self._failure: str | None = None
 
@@ -79,9 +80,10 @@ class Wal:
         segment_bytes: int = SEGMENT_BYTES,
         new_nonce: NewNonce = random_nonce,
     ) -> tuple[Wal, RecoveredLog]:
-        """Read the log in `directory` (made if absent) and make all that was read durable (rule 4).
+        """Reads the log in `directory` and makes everything that it read durable (rule 4, rewrite after recovery).
 
-        Raises Corrupt, NewerFormat, OutOfSpace (nothing is lost: free some and call again), WalFailed.
+        The directory is created if it does not exist. Raises Corrupt, NewerFormat, WalFailed or OutOfSpace. After
+        OutOfSpace, no data is lost, and the caller can free some space and retry.
         """
         wal = cls(directory, files, segment_bytes, new_nonce)
         try:
@@ -89,12 +91,14 @@ class Wal:
                 files.mkdir(directory)
                 files.sync_directory(directory.parent)
             remove_unfinished(directory, files)
-            files.sync_directory(directory)  # what is built upon shall stay, also what a killed process has named
+            files.sync_directory(directory)  # A process that was killed may have left names that are not durable yet.
             found = scan(directory, files)
             wal._resume(found)
         except OSError as error:
             wal.close()
-            raise out_of_space(error, directory) or WalFailed(f"cannot recover {directory}: {error}") from error
+            raise out_of_space(error, directory) or WalFailed(
+                f"cannot recover the log in {directory}: {error}"
+            ) from error
         except BaseException:
             wal.close()
             raise
@@ -103,10 +107,11 @@ class Wal:
     # --- writing
 
     def append(self, frames: Sequence[Frame]) -> int:
-        """Write `frames` in order, with one write and one sync; the bytes written. Durable when it returns.
+        """Appends `frames` durably with one write and one sync. Returns the number of bytes written.
 
-        Raises OutOfSpace (nothing of it counts; call again with the same frames), WalFailed (fatal), ValueError for
-        frames that do not connect, which is the caller's mistake and changes nothing.
+        Raises OutOfSpace if the disk is full; nothing was appended, and the caller can retry with the same frames.
+        Raises WalFailed, which is fatal, if the disk fails. Raises ValueError without changing anything if the frames
+        do not continue the log, which is a bug in the caller.
         """
         self._refuse_if_failed()
         if not frames:
@@ -115,7 +120,7 @@ class Wal:
         term = self._hard_state.term
         for frame in frames:
             if frame.hard_state.term < term:
-                raise ValueError(f"term {frame.hard_state.term} after term {term}")
+                raise ValueError(f"a frame with term {frame.hard_state.term} cannot follow a frame with term {term}")
             term = frame.hard_state.term
         written = self._write([(frame, outline.add(frame)) for frame in frames], spare=_SETTLE_BYTES)
         self._outline = outline
@@ -123,16 +128,19 @@ class Wal:
         return written
 
     def begin(self) -> None:
-        """Give a log without a frame an empty one, durable when it returns: whoever does this before anything is said
-        in the log's name knows later that a log without one was lost. Raises OutOfSpace, WalFailed.
+        """Durably appends an empty frame if the log has no frames yet. Raises OutOfSpace or WalFailed.
+
+        A member calls this before it makes any commitment that depends on the log. If it later finds a log without
+        frames, it knows that the log was lost.
         """
         if not self.begun:
             self.append([Frame(self._hard_state)])
 
     def settle(self) -> None:
-        """Vouch for the last append with an empty frame, once; nothing if there is nothing new (rule 3).
+        """Confirms the last append by writing an empty frame after it (safety rule 3, no silent truncation).
 
-        Raises WalFailed.
+        Does nothing if the last append is already confirmed. Raises WalFailed, or OutOfSpace on a copy-on-write file
+        system.
         """
         self._refuse_if_failed()
         if not self._settled:
@@ -140,35 +148,35 @@ class Wal:
             self._settled = True
 
     def prepare(self, max_bytes: int | None = None) -> bool:
-        """Make the next segment ahead of need, at most about `max_bytes` of it; True once it is there (rule 5).
+        """Writes up to about `max_bytes` of the next segment in advance. Returns True once that segment is complete.
 
-        Called between appends with a small bound, it keeps the zero-filling off the path of an append.
-        Raises OutOfSpace (call again later), WalFailed.
+        Calling this between appends with a small limit keeps zero-filling off the append path (safety rule 5, disk
+        failures and full disks). Raises WalFailed, or OutOfSpace if the caller should retry later.
         """
         self._refuse_if_failed()
         if self._next is not None:
             return True
         if self._preparation is None:
-            # A segment that does not fit would take, if only for now, what others need.
+            # Starting a segment that cannot fit would temporarily use up space that other writers need.
             if self._files.free_bytes(self._directory) < self._segment_bytes:
-                raise OutOfSpace(f"no space for another segment in {self._directory}")
+                raise OutOfSpace(f"not enough disk space for another log segment in {self._directory}")
             self._preparation = self._new_segment(self._segment_bytes)
         self._next = self._advance(self._preparation, max_bytes)
         return self._next is not None
 
     def release(self, index: int) -> int:
-        """Delete the oldest segments that name no index above `index`; the bytes freed.
+        """Deletes the oldest segments that contain no index above `index`. Returns the number of bytes freed.
 
-        The caller promises that a durable snapshot covers `index` and that no transfer or peer needs what is at or
-        below it. A segment stays until a later one holds a durable frame (rule 6), and one that says where the log
-        begins: a log that lost its snapshot must be seen to have lost something. Raises WalFailed.
+        The caller guarantees that a durable snapshot covers `index`, and that no transfer or peer needs the entries up
+        to it. A segment is kept until a later segment has a durable frame (safety rule 6, segment deletion) that
+        establishes a log index, so that recovery can detect missing data if the snapshot is lost. Raises WalFailed.
         """
         self._refuse_if_failed()
         freed = 0
         for oldest in self._releasable(index):
             with self._fatal(f"cannot delete {oldest.path}"):
                 self._files.unlink(oldest.path)
-                # One at a time: unsynced deletions may come undone singly, and a gap would look like a lost segment.
+                # Sync each deletion. A crash could undo any unsynced deletion, and the gap would look like data loss.
                 self._files.sync_directory(self._directory)
             del self._segments[0]
             freed += oldest.size_bytes
@@ -178,7 +186,7 @@ class Wal:
         return freed
 
     def close(self) -> None:
-        """Close the files. Neither settles nor syncs."""
+        """Closes the files without calling `settle` or syncing."""
         if self._preparation is not None:
             self._preparation.abandon()
             self._preparation = None
@@ -186,27 +194,27 @@ class Wal:
             self._close(segment)
         self._failure = self._failure or "the log is closed"
 
-    # --- views, from any thread
+    # --- read-only views, which any thread may call
 
     @property
     def begun(self) -> bool:
-        """Whether the log holds a frame. Once it does, it always will."""
+        """Whether the log contains a frame. Once this is true, it stays true."""
         return bool(self._segments)
 
     def bytes(self) -> int:
-        """Size of all files of the log."""
+        """Returns the total size of the segment files."""
         ready = self._next
         return sum(segment.size_bytes for segment in tuple(self._segments)) + (ready.size_bytes if ready else 0)
 
     def releasable_bytes(self, index: int) -> int:
-        """What `release(index)` would free."""
+        """Returns the number of bytes that `release(index)` would free."""
         return sum(segment.size_bytes for segment in self._releasable(index))
 
     def bytes_since(self, index: int) -> int:
-        """Bytes of the frames written since entry `index` was (rule 20); too high by at most 256 KiB."""
+        """Returns the bytes written since entry `index`, plus up to 256 KiB (safety rule 20, snapshot scheduling)."""
         return self._written_bytes - bytes_at(self._marks.copy(), index)
 
-    # --- inside
+    # --- internals
 
     def _releasable(self, index: int) -> list[Segment]:
         segments = list(self._segments)
@@ -238,8 +246,8 @@ class Wal:
         try:
             self._files.write_durably(handle, buffers, segment.end)
         except OSError as error:
-            # A file system that copies on write can lack space even here. What was torn stands after the end of the log
-            # and links to nothing; the next try writes all of it anew.
+            # A copy-on-write file system can run out of space even in a preallocated segment. Any torn data is beyond
+            # the end of the log and is not linked to it, and the next attempt writes all of it again.
             if space := out_of_space(error, segment.path):
                 raise space from error
             raise self._poisoned(f"cannot write {segment.path}: {error}") from error
@@ -260,12 +268,13 @@ class Wal:
         return total
 
     def _room_for(self, need: int) -> Segment:
-        """The segment to write `need` bytes to: the last one, or a complete new one, which is then `_next`."""
+        """Returns a segment with `need` free bytes: the last segment, or a new segment that is stored in `_next`."""
         if self._segments and self._segments[-1].end + need <= self._segments[-1].size_bytes:
             return self._segments[-1]
         size = SEGMENT_HEADER_BYTES + need
         if self._next is None and size <= self._segment_bytes:
-            with contextlib.suppress(OutOfSpace):  # a short one may fit: deletes must go on (rule 5)
+            # A shorter segment may still fit, and deletes must keep working (rule 5, disk failures and full disks).
+            with contextlib.suppress(OutOfSpace):
                 self.prepare()
         if self._next is None or self._next.size_bytes < size:
             self._drop_unused()
@@ -304,10 +313,10 @@ class Wal:
         return segment
 
     def _resume(self, found: LogScan) -> None:
-        """Take over what `scan` found: publish the doubtful tail as one new segment, then drop what it supersedes.
+        """Resumes from a scan. Rewrites the unconfirmed tail as one new segment, and then drops the superseded data.
 
-        The segment is complete and durable before it has its name, with a settle frame at its end. So after a crash
-        there is either the old tail or the whole new one, and damage to the new one is known as corruption at once.
+        The new segment ends with a settle frame, and is complete and durable before it gets its name. A crash therefore
+        leaves either the old tail or the entire new tail, and any damage to the new tail is detected as corruption.
         """
         files, watermark = self._files, found.watermark
         recovered = found.recovered
@@ -343,7 +352,7 @@ class Wal:
         parts = []
         settle = Frame(found.tail[-1][0].hard_state)
         for frame, keeps_tail in (*found.tail, (settle, False)):
-            if frame is settle:  # true to whoever reads it: the name comes after the sync
+            if frame is settle:  # This watermark is valid for any reader, because the file is renamed after the sync.
                 watermark = follows
             payload = encode_payload(frame)
             length = frame_bytes(len(payload))
@@ -385,7 +394,7 @@ class Wal:
 
 
 class _Fatal(contextlib.AbstractContextManager[None]):
-    """An OSError in its block ends the log."""
+    """A context manager that permanently fails the log if its block raises OSError."""
 
     def __init__(self, wal: Wal, what: str) -> None:
         self._wal = wal

@@ -247,7 +247,7 @@ def test_the_model_notices_a_disk_that_lies() -> None:
     class OnLyingDisk(LogOnBadDisk):
         lying = True
 
-    with pytest.raises(BaseException, match=r"acknowledged|missing|damaged|vouches"):
+    with pytest.raises(BaseException, match=r"acknowledged|missing|damaged|was durable up to"):
         run_state_machine_as_test(OnLyingDisk, settings=settings(LIMITS, max_examples=40, phases=[Phase.generate]))
 
 
@@ -267,5 +267,7 @@ def test_the_model_notices_a_recovery_that_does_not_write_again(monkeypatch: pyt
         return None
 
     monkeypatch.setattr(Wal, "_resume", trusting)
-    with pytest.raises(BaseException, match=r"acknowledged|vouches|follows"):
+    with pytest.raises(
+        BaseException, match=r"acknowledged|was durable up to|follows|cannot follow entry|claims to follow"
+    ):
         run_state_machine_as_test(LogOnBadDisk, settings=settings(LIMITS, phases=[Phase.generate]))

@@ -113,7 +113,7 @@ def test_another_name_is_refused(disk: SimulatedFiles) -> None:
 
 @pytest.mark.parametrize("name", ["", "-a", "a-", "A", "a b", "a/b", "a" * 112, "ä"])
 def test_bad_names(disk: SimulatedFiles, name: str) -> None:
-    with pytest.raises(ValueError, match="no member name"):
+    with pytest.raises(ValueError, match="not a valid member name"):
         open_directory(disk, name)
     check_name("a" * 111)
 
@@ -161,7 +161,7 @@ def test_the_identity_is_saved_atomically(disk: SimulatedFiles) -> None:
 def test_a_node_id_is_not_changed_by_saving(disk: SimulatedFiles) -> None:
     directory = open_directory(disk)
     for change in ({"node_id": "a-0-ffffffffffffffff"}, {"name": "b"}):
-        with pytest.raises(ValueError, match="quarantine only"):
+        with pytest.raises(ValueError, match="only when the data is quarantined"):
             directory.save(msgspec.structs.replace(directory.identity, **change))
 
 
@@ -180,7 +180,7 @@ def test_a_newer_format_is_refused(disk: SimulatedFiles) -> None:
     open_directory(disk).close()
     disk.unlink(PATH / "identity")
     write_file(disk, PATH / "identity", seal(b'{"format":3,"who":["somebody"]}'))
-    with pytest.raises(NewerFormat, match="format version 3; this version reads up to 2"):
+    with pytest.raises(NewerFormat, match="format version 3, but this version of Oarlock reads only formats up to 2"):
         open_directory(disk)
 
 

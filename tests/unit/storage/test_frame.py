@@ -121,7 +121,7 @@ def test_gaps_are_refused() -> None:
     for log in (Outline(), Replay()):
         add = (lambda one, log=log: log.add(one, False)) if isinstance(log, Replay) else log.add
         add(frame(1, entries(5, 7, 1)))  # the beginning may have been released
-        with pytest.raises(Gap, match="entry 9 follows entry 7"):
+        with pytest.raises(Gap, match="entry 9 cannot follow entry 7"):
             add(frame(1, entries(9, 9, 1)))
-        with pytest.raises(Gap, match="stands where"):
+        with pytest.raises(Gap, match="but found entry"):
             add(frame(1, (entry(8, 1), entry(10, 1))))

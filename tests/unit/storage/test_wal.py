@@ -127,7 +127,7 @@ def test_a_torn_vote_is_cut_and_a_vouched_vote_is_not(disk: SimulatedFiles) -> N
     wal.settle()
     path = files_of(disk)[-1]
     disk.flip(path, frames_in(disk, path)[0] + 100, 0)
-    with pytest.raises(Corrupt, match="vouches"):
+    with pytest.raises(Corrupt, match="was durable up to"):
         open_wal(disk)
 
 
@@ -198,7 +198,7 @@ def test_a_damaged_segment_header_is_corruption(disk: SimulatedFiles) -> None:
     wal.prepare()
     for path in files_of(disk):
         disk.flip(path, 10, 0)
-        with pytest.raises(Corrupt, match="header is damaged"):
+        with pytest.raises(Corrupt, match=r"header of log segment \d+ is damaged"):
             open_wal(disk)
         disk.flip(path, 10, 0)
 
@@ -692,7 +692,7 @@ def test_frames_that_do_not_connect_are_the_callers_mistake(disk: SimulatedFiles
         frame(2, entries(4, 4, 2)),
         frame(3, (*entries(4, 4, 3), *entries(6, 6, 3))),
     ):
-        with pytest.raises(ValueError, match=r"term|entry|belongs"):
+        with pytest.raises(ValueError, match=r"term|entry"):
             wal.append([frame(3, entries(4, 4, 3)), wrong] if wrong.entries[0].index == 4 else [wrong])
     assert wal.append([]) == 0
     wal.append([frame(3, entries(4, 4, 3))])
