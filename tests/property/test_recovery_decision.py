@@ -130,5 +130,5 @@ def test_who_is_not_to_be_relied_upon_is_named() -> None:
     assert decide_recovery([frozen("a", one), earlier], ids("c")).may_go_on, (
         "who is frozen still has founded no other cluster"
     )
-    with pytest.raises(ValueError, match="several clusters"):
+    with pytest.raises(ValueError, match="different clusters"):
         decide_recovery([frozen("a"), frozen("b").model_copy(update={"cluster_id": "other+1"})], ())

@@ -1,1 +1,5 @@
-"""Bodies of the HTTP and admin interfaces, as models. Imports nothing of ours: clients and the operator use it too."""
+"""Defines the request and response bodies of the client and admin APIs, the token format, and the quorum recovery
+steps.
+
+Members, clients and the operator all use this package, so it performs no I/O and does not import any server code.
+"""

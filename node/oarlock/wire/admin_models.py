@@ -1,7 +1,8 @@
-"""The admin contract between a member and its operator (port 2380, `/admin/*`), as models.
+"""Defines the request and response bodies of the admin API (`/admin/*` on the peer port, 2380).
 
-Unknown fields in a request are refused (a misspelt field must not be ignored), and so is `true` for a number; unknown
-fields in an answer are ignored (an older operator must read a newer member).
+Requests are validated strictly. Unknown fields are rejected so that a misspelled field is not silently ignored, and
+`true` is not accepted as a number. Unknown fields in responses are ignored, so that an older operator can read the
+responses of a newer member.
 """
 
 from __future__ import annotations
@@ -15,20 +16,22 @@ from oarlock.cluster_scope import may_follow
 
 
 class State(StrEnum):
-    """What a member is, from outside. The operator's gates count only `Participating`."""
+    """The externally visible state of a member. The operator's safety checks count only `Participating` members."""
 
-    IDLE = "Idle"  # an empty directory: waits to be bootstrapped or added
-    REPLAYING = "Replaying"  # reading its snapshot and log
-    PARTICIPATING = "Participating"  # a voter, identity sound, applied within 10,000 entries of the known commit
-    LAGGING = "Lagging"  # further behind, or a learner that is not caught up
-    ISOLATED = "Isolated"  # a voter without contact to a leader for two election time-outs
-    REMOVED = "Removed"  # its id is tombstoned
-    STALE = "Stale"  # the directory belongs to another cluster
-    CORRUPT = "Corrupt"  # log or snapshot damaged beyond a torn tail, or its state contradicted: replace this member
-    OUTDATED = "Outdated"  # its log holds what only a newer version understands: run that version
-    COPIED = "Copied"  # its data belongs to another scope: it contacts nobody until its cluster is detached
-    FROZEN = "Frozen"  # for the recovery of a lost quorum: it neither votes nor serves
-    DRAINING = "Draining"  # stopping: leadership is handed over, no new writes
+    IDLE = "Idle"  # The data directory is empty. The member is waiting to be bootstrapped or added to a cluster.
+    REPLAYING = "Replaying"  # The member is reading its snapshot and log.
+    # The member is a voter with a valid identity, and its applied index is within 10,000 of the known commit index.
+    PARTICIPATING = "Participating"
+    LAGGING = "Lagging"  # The member is further behind, or is a learner that has not caught up.
+    ISOLATED = "Isolated"  # The member is a voter that has had no contact with a leader for two election timeouts.
+    REMOVED = "Removed"  # The member's node ID has a tombstone.
+    STALE = "Stale"  # The data directory belongs to a different cluster.
+    # The log or a snapshot is damaged beyond a torn tail, or the state has diverged. The member must be replaced.
+    CORRUPT = "Corrupt"
+    OUTDATED = "Outdated"  # The log contains data that only a newer version can read. The member must be upgraded.
+    COPIED = "Copied"  # The data belongs to a different scope. The member contacts no peers until it is detached.
+    FROZEN = "Frozen"  # The member is frozen for a quorum recovery. It does not vote or serve requests.
+    DRAINING = "Draining"  # The member is shutting down. It transfers leadership and accepts no new writes.
 
 
 class Role(StrEnum):
@@ -47,7 +50,7 @@ class _Answer(BaseModel):
 
 
 NODE_ID = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?-[0-9a-f]{16}$"
-"""A member's name, a dash, and its incarnation."""
+"""The pattern of a node ID, which consists of the member's name, a dash, and its incarnation."""
 
 NodeId = Annotated[str, Field(pattern=NODE_ID, max_length=128)]
 Url = Annotated[str, Field(pattern=r"^https?://[^/?#\s]+(/[A-Za-z0-9._~-]+)*$", max_length=512)]
@@ -61,15 +64,19 @@ class MemberModel(_Request):
 
 
 class BackupResponse(_Answer):
-    """To `PUT /admin/backups/DIGEST`, whose body is a backup: the member has it, for one `restore`."""
+    """The response to uploading a backup with `PUT /admin/backups/DIGEST`. The member keeps it for one `restore`."""
 
     digest: str
     size_bytes: int
 
 
 class RestoreModel(_Request):
-    """`digest`: SHA-256, in hexadecimal, of a backup that this member has received. `prefix`: only keys that begin with
-    it. `keep_tokens`: those of clients go on; otherwise none is good any more, and access rights stay on."""
+    """The backup from which a new cluster is restored.
+
+    `digest` is the hexadecimal SHA-256 of a backup that was uploaded to this member. If `prefix` is set, only keys with
+    that prefix are restored. If `keep_tokens` is true, the client tokens in the backup remain valid. Otherwise they are
+    all invalidated, and authentication stays enabled if it was enabled in the backup.
+    """
 
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
     prefix: Annotated[str, Field(max_length=1536)] = ""
@@ -77,7 +84,10 @@ class RestoreModel(_Request):
 
 
 class BootstrapRequest(_Request):
-    """`restore`: the cluster begins with a backup. Members of 0.1 refuse the field."""
+    """A request to create a new cluster.
+
+    If `restore` is set, the cluster starts with the data of a backup. Members that run version 0.1 reject that field.
+    """
 
     request_id: Annotated[str, Field(min_length=1, max_length=128)]
     cluster_id: Annotated[str, Field(pattern=r"^[A-Za-z0-9][-A-Za-z0-9_.:/]*$", max_length=128)]
@@ -86,8 +96,10 @@ class BootstrapRequest(_Request):
 
 
 class RestoredModel(_Answer):
-    """What the new cluster holds. `content_hash` is that of the backup, for the same prefix: `oarlock snapshot inspect`
-    shows it."""
+    """The content of a restored cluster.
+
+    `content_hash` equals the hash that `oarlock snapshot inspect` shows for the backup with the same prefix.
+    """
 
     revision: int
     keys: int
@@ -95,13 +107,13 @@ class RestoredModel(_Answer):
 
 
 class BootstrapResponse(_Answer):
-    cluster_id: str  # effective: the requested id, a plus sign and the nonce minted here
+    cluster_id: str  # The effective cluster ID: the requested ID, a plus sign, and a nonce that the member generated.
     node_id: str
     restored: RestoredModel | None = None
 
 
 class ConfigurationRequest(_Request):
-    """The whole desired set. `if_config` is the `id` of the latest configuration, as `/admin/status` gives it."""
+    """The complete desired membership. `if_config` must be the `id` of the latest configuration in `/admin/status`."""
 
     voters: Annotated[list[MemberModel], Field(min_length=1, max_length=9)]
     learners: Annotated[list[MemberModel], Field(max_length=9)] = []
@@ -109,7 +121,7 @@ class ConfigurationRequest(_Request):
 
 
 class ConfigurationResponse(_Answer):
-    id: str  # of the final configuration, committed
+    id: str  # The ID of the final configuration, which is committed.
 
 
 class TransferRequest(_Request):
@@ -136,28 +148,34 @@ class SnapshotResponse(_Answer):
 class ResetRequest(_Request):
     request_id: Annotated[str, Field(min_length=1, max_length=128)]
     node_id: NodeId
-    recovered_as: Annotated[str, Field(max_length=256)] | None = None  # of a frozen member's cluster: its new id
+    # For a frozen member, the ID of the new cluster that the quorum recovery created.
+    recovered_as: Annotated[str, Field(max_length=256)] | None = None
 
 
 class RecoverRequest(BootstrapRequest):
-    """`request_id`: of the freeze."""
+    """A request to create a new cluster from a frozen member's data. `request_id` must match the freeze request."""
 
 
 class RecoverResponse(BootstrapResponse):
-    quarantine: str  # where the data of the lost cluster is kept
+    quarantine: str  # The directory that keeps the data of the old cluster.
 
 
 class ResetResponse(_Answer):
-    node_id: str  # the new one
+    node_id: str  # The new node ID.
     quarantine: str
 
 
 class FreezeRequest(_Request):
-    """Of a recovery, or of an attempt to end one. The latest holds the latch; only that one unfreezes and recovers."""
+    """A request to freeze a member, in order to perform or cancel a quorum recovery.
+
+    The most recent request owns the freeze, and only its `request_id` can unfreeze or recover the member.
+    """
 
     request_id: Annotated[str, Field(min_length=1, max_length=128)]
-    cluster_id: Annotated[str, Field(min_length=1, max_length=256)]  # effective; a member of another one is left alone
-    survivor: NodeId | None = None  # whose data shall go on: noted if the same request has frozen this member before
+    # The effective cluster ID. A member of a different cluster is not frozen.
+    cluster_id: Annotated[str, Field(min_length=1, max_length=256)]
+    # The member whose data was chosen for the new cluster. It is recorded only if this request already owns the freeze.
+    survivor: NodeId | None = None
 
 
 class UnfreezeRequest(_Request):
@@ -165,7 +183,7 @@ class UnfreezeRequest(_Request):
 
 
 class NotesRequest(_Request):
-    """What the operator tells a member about itself at admission; the member records and reports it."""
+    """The UIDs that the operator sends when it admits a member. The member stores them and reports them."""
 
     pod_uid: str | None = None
     volume_uid: str | None = None
@@ -182,52 +200,52 @@ class ConfigurationModel(_Answer):
 
 
 class FrozenResponse(_Answer):
-    """What a frozen member holds. `oarlock.wire.recovery_decision` judges it."""
+    """A summary of a frozen member's log, which is used to choose the member from which the cluster is recovered."""
 
     node_id: str
     cluster_id: str
-    before: bool  # the same request held the latch before it was sent now
-    survivor: str | None = None  # whose data was chosen to go on, by this request or an earlier one
+    before: bool  # Whether this request already owned the freeze before this call.
+    survivor: str | None = None  # The member whose data was chosen, by this request or an earlier request.
     last_term: int
     last_index: int
-    configurations: list[ConfigurationModel]  # that may be in force, as far as this member knows
-    failure: str | None = None  # why its log cannot be read
-    outdated: bool = False  # a newer version can read it
+    configurations: list[ConfigurationModel]  # The configurations that may be active, as far as this member knows.
+    failure: str | None = None  # The reason why the log cannot be read.
+    outdated: bool = False  # Whether the log is unreadable only because it requires a newer version.
 
 
 class PeerModel(_Answer):
-    """How the leader sees a peer."""
+    """The leader's view of a peer."""
 
     match_index: int
-    contact_age_seconds: float | None  # since its last message; None before the first
+    contact_age_seconds: float | None  # The time since the peer's last message, or None before its first message.
     progress: str  # probe | replicate | snapshot
-    diverged: bool = False  # it applied the same log to another state than the leader
+    diverged: bool = False  # Whether the peer's state differs from the leader's after applying the same log.
 
 
 class QuarantineModel(_Answer):
-    """Data that a reset has set aside, in the member's data directory."""
+    """Old data that a reset or a quorum recovery moved into quarantine in the member's data directory."""
 
     name: str
     size_bytes: int
-    why: str | None = None  # removed | corrupt | stale | not-a-member; None: nobody noted it
+    why: str | None = None  # removed | corrupt | stale | not-a-member | recovered, or None if no reason was recorded.
     detail: str = ""
-    node_id: str | None = None  # whose data it was
-    expendable: bool = False  # the member deletes it itself before the disk is full; other data is left to a person
+    node_id: str | None = None  # The node ID that the data belonged to.
+    expendable: bool = False  # If true, the member deletes it before the disk is full. Otherwise a person must do so.
 
 
 class StorageModel(_Answer):
     healthy: bool
     free_bytes: int
     wal_bytes: int
-    cut_bytes: int  # dropped from a torn tail at the last start
+    cut_bytes: int  # The size of the torn tail that was dropped at the last start.
     low_on_space: bool
     failure: str | None = None
-    quarantines: list[QuarantineModel] = []  # oldest first
-    quarantines_known: bool = False  # whether the member has looked for them; older versions never say so
+    quarantines: list[QuarantineModel] = []  # Oldest first.
+    quarantines_known: bool = False  # Whether the member has scanned for quarantines. Older versions never set this.
 
 
 class SnapshotModel(_Answer):
-    """The last local snapshot, and why the last try failed, if it did. Index 0: there is none yet."""
+    """The latest local snapshot. `index` is 0 if there is none yet. `failure` is set if the last attempt failed."""
 
     index: int
     term: int
@@ -242,22 +260,25 @@ class ReplayModel(_Answer):
 
 
 class CertificateModel(_Answer):
-    """That it shows now, and whose it trusts. Ids are the first 16 hexadecimal digits of a certificate's SHA-256."""
+    """The certificate that the member currently presents, and the CAs that it trusts.
+
+    Each ID is the first 16 hexadecimal digits of a certificate's SHA-256.
+    """
 
     id: str
     expires_at: str  # RFC 3339
     authorities: list[str]
-    problems: list[str] = []  # why clients or other members may reject the certificate
+    problems: list[str] = []  # The reasons why clients or other members may reject the certificate.
 
 
 class StatusResponse(_Answer):
     state: State
-    reason: str = ""  # a sentence where the state is not Participating
-    cluster_id: str | None  # effective; None when Idle
+    reason: str = ""  # An explanation if the state is not Participating.
+    cluster_id: str | None  # The effective cluster ID, or None while the member is Idle.
     node_id: str
     name: str
     incarnation: str
-    peer_url: str = ""  # as this member advertises them: what to write into a configuration
+    peer_url: str = ""  # The advertised URLs, which are the values to use in a configuration.
     client_url: str = ""
     version: str
     cluster_version: int
@@ -278,18 +299,19 @@ class StatusResponse(_Answer):
     snapshot: SnapshotModel | None = None
     pod_uid: str | None = None
     volume_uid: str | None = None
-    class_version: int = 0  # of a user's state machine: the one in force; 0 for the store
-    access_rights: bool = False  # clients need a token here, and will after a restart
-    certificate: CertificateModel | None = None  # None: it speaks plain HTTP, or is older
-    frozen_by: str | None = None  # the request that froze this member
-    recovered_from: str | None = None  # effective id of the lost cluster that its own began from, if it did so here
-    tokens: list[str] = []  # `token_id` of the one that it sends, then of others that it accepts
-    scope: str | None = None  # the member's own; NAMESPACE/NAME under the operator. None: it has none, or is older
-    copied_from: str | None = None  # the scope of its data, if that differs; also set while Frozen or Corrupt
-    duplicates: list[str] = []  # node ids of second processes, or of members of other scopes, rejected recently
+    class_version: int = 0  # The active version of a custom state machine, or 0 for the key-value store.
+    access_rights: bool = False  # Whether this member requires client tokens, and will still do so after a restart.
+    certificate: CertificateModel | None = None  # None if the member does not use TLS or runs an older version.
+    frozen_by: str | None = None  # The ID of the request that froze this member.
+    recovered_from: str | None = None  # The old effective cluster ID, if the cluster was recovered on this member.
+    tokens: list[str] = []  # The `token_id` of the token that the member sends, then of other tokens that it accepts.
+    # The member's scope, which is NAMESPACE/NAME under the operator. None if it has no scope or runs an older version.
+    scope: str | None = None
+    copied_from: str | None = None  # The scope of the data, if it differs. It is also set while Frozen or Corrupt.
+    duplicates: list[str] = []  # The node IDs of recently rejected duplicate processes and members of other scopes.
 
     def peer_urls(self) -> list[tuple[str, str]]:
-        """Returns the node ids and peer URLs in its configuration that a tool may contact (rule 38)."""
+        """Returns the node IDs and peer URLs in the configuration that a tool may contact (rule 38, copy isolation)."""
         known = self.configuration
         members = (*known.voters, *known.learners, *known.outgoing) if known is not None else ()
         return [(m.id, m.peer_url) for m in members if may_follow(self.peer_url, m.peer_url)]

@@ -1,4 +1,4 @@
-"""Access rights: tokens and what they may do, as models."""
+"""Defines the request and response bodies for managing authentication, client tokens and their permissions."""
 
 from __future__ import annotations
 
@@ -13,8 +13,12 @@ Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 
 
 class PermissionsModel(BaseModel):
-    """`read`, `write`, `lock`: what keys, and names of locks, begin with; an empty prefix is all. Who may write may
-    lock. `call`: commands and queries of a machine of your own; `*` is all. `admin`: everything, and tokens."""
+    """The permissions of a token.
+
+    `read`, `write` and `lock` list prefixes of keys and lock names, and an empty prefix matches everything. Write
+    permission includes lock permission. `call` lists commands and queries of a custom state machine, and `*` matches
+    all of them. `admin` grants every permission, including token management.
+    """
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)
 
@@ -26,8 +30,11 @@ class PermissionsModel(BaseModel):
 
 
 class TokenRequest(PermissionsModel):
-    """`sha256`: of a token `NAME.SECRET` that the caller has made itself: so it can be asked for again. `replace`: it
-    takes the place of a token of that name."""
+    """A request to issue a token.
+
+    To make the request safe to retry, the caller can generate a token of the form `NAME.SECRET` and send its hash in
+    `sha256`. If `replace` is true, the new token replaces an existing token with the same name.
+    """
 
     name: TokenName
     ttl_seconds: Annotated[float | None, Field(ge=1, le=100 * 366 * 24 * 3600)] = None
@@ -37,11 +44,11 @@ class TokenRequest(PermissionsModel):
 
 class TokenResponse(BaseModel):
     name: str
-    token: str | None  # shown this once; None if the caller has made it
+    token: str | None  # The token, which is shown only once. None if the caller generated it.
 
 
 class TokenModel(PermissionsModel):
-    model_config = ConfigDict(extra="ignore", frozen=True)  # an older client reads a newer member
+    model_config = ConfigDict(extra="ignore", frozen=True)  # An older client must be able to read newer responses.
 
     name: str
     sha256: str
@@ -53,8 +60,11 @@ class TokensResponse(BaseModel):
 
 
 class AuthRequest(BaseModel):
-    """To turn access rights on takes an administrator's token, which is issued with it; to do it again, issues another.
-    One of the same name is revoked."""
+    """A request to enable or disable authentication.
+
+    Every request that enables authentication also issues an admin token, even if authentication is already enabled. An
+    existing token with the same name is revoked.
+    """
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)
 

@@ -1,6 +1,6 @@
-"""The bodies of the client port's own routes (2379) beside the keys themselves.
+"""Defines the JSON response bodies of the key, status and cluster routes on the client port (2379).
 
-Unknown fields in an answer are ignored: an older client must read a newer member.
+Unknown fields in responses are ignored, so that an older client can read the responses of a newer member.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ class _Answer(BaseModel):
 
 
 class PutResponse(_Answer):
-    """One of `key` and `key_b64`: a key that is not UTF-8 comes as base64."""
+    """The result of a put. The key is returned in `key`, or as base64 in `key_b64` if it is not valid UTF-8."""
 
     key: str | None = None
     key_b64: str | None = None
-    revision: int  # the store's revision that this write made; also the key's ETag
-    version: int  # 1 for a new key, and one more for each write since
+    revision: int  # The store revision that this write created. It is also the key's ETag.
+    version: int  # The version is 1 for a new key, and increases by one with each write.
 
 
 class KeyResponse(_Answer):
@@ -34,7 +34,7 @@ class KeyResponse(_Answer):
 
 
 class ListResponse(_Answer):
-    """`next` is a relative URL that continues this list at the same revision; it is there if `more` is true."""
+    """One page of keys. If `more` is true, `next` is the relative URL of the next page at the same revision."""
 
     items: list[KeyResponse]
     revision: int
@@ -48,7 +48,7 @@ class CountResponse(_Answer):
 
 
 class ClientStatusResponse(_Answer):
-    """What this member says of itself to anybody."""
+    """The status that a member reports to any client."""
 
     state: State
     reason: str = ""
@@ -74,7 +74,10 @@ class ClusterMember(_Answer):
 
 
 class ClusterResponse(_Answer):
-    """Who takes part, as this member knows it. `configuration_id` is the place of the configuration in the log."""
+    """The cluster's membership as this member knows it.
+
+    `configuration_id` identifies the configuration's log entry, in the form `<term>.<index>`.
+    """
 
     cluster_id: str | None
     configuration_id: str | None

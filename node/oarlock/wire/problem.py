@@ -1,4 +1,4 @@
-"""Errors as RFC 9457 problem details (`application/problem+json`), the same on every port."""
+"""Defines the error body that all ports use, which follows RFC 9457 problem details (`application/problem+json`)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from pydantic import BaseModel, ConfigDict
 
 
 class Outcome(StrEnum):
-    """May a refused or broken write still take effect? `not_applied` is a promise (rule 8)."""
+    """Whether a failed write may still take effect.
+
+    `not_applied` guarantees that the write never takes effect (safety rule 8, write outcomes).
+    """
 
     NOT_APPLIED = "not_applied"
     UNKNOWN = "unknown"
@@ -20,7 +23,7 @@ class Problem(BaseModel):
     type: str = "about:blank"
     title: str
     status: int
-    detail: str  # a sentence that says what to do
-    code: str  # stable, snake_case
+    detail: str  # A human-readable explanation that says what to do.
+    code: str  # A stable error code in snake_case.
     retryable: bool
     outcome: Outcome = Outcome.NOT_APPLIED

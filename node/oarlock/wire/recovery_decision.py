@@ -1,12 +1,16 @@
-"""May a cluster that has lost its quorum go on from one member's data, and whose (rule 37)? Pure.
+"""Decides whether a cluster that lost its quorum can be recovered, and from which member's data.
 
-Who recovers a cluster freezes everybody first, then everybody again: only if every answer of the second round says
-`before` does no other recovery hold a latch. Then `judge` decides on these answers, and everybody is told whose data
-shall go on before it does (recovery_steps.py has these steps).
+This module implements the checks of safety rule 37 (quorum recovery), and performs no I/O.
 
-Rules of this module: every member of every configuration that may be in force is frozen, or gone for good. So the
-others can neither decide anything nor be the survivors of another recovery; what any survivor holds of acknowledged
-writes, the chosen one holds, too; nobody goes on beside a cluster that may have come of an earlier choice.
+A recovery freezes all members twice. If every response of the second round has `before` set, no other recovery has
+taken over a member. `decide_recovery` evaluates these responses. Before the new cluster is created, every frozen member
+is told whose data was chosen. recovery_steps.py implements these steps.
+
+Invariants:
+* Every member of every configuration that may be active is either frozen or permanently gone. The remaining members can
+  therefore neither form a quorum nor be used for a second recovery.
+* The chosen member has every acknowledged write that any surviving member has.
+* No cluster is started alongside a cluster that an earlier recovery may have created.
 """
 
 from __future__ import annotations
@@ -18,13 +22,13 @@ from oarlock.wire.admin_models import ConfigurationModel, FrozenResponse, Member
 
 
 class RecoveryDecision(NamedTuple):
-    missing: tuple[MemberModel, ...]  # neither frozen nor gone: freeze them, or prove that they are gone
-    returned: tuple[str, ...]  # ids that were called gone, and answer
-    contested: tuple[str, ...]  # ids that another recovery had frozen: freeze everybody once more
-    silent: tuple[str, ...]  # addresses without an answer, of which no log says whose they are
-    chosen: tuple[str, ...]  # ids by whose data the cluster may have gone on already, and that are not frozen now
-    unreadable: tuple[FrozenResponse, ...]  # whose logs may have held later writes
-    survivor: FrozenResponse | None  # whose data goes on; None: nobody's can be read
+    missing: tuple[MemberModel, ...]  # Members that are neither frozen nor gone. Freeze them, or prove they are gone.
+    returned: tuple[str, ...]  # The IDs of members that were declared gone but responded.
+    contested: tuple[str, ...]  # The IDs of members that another recovery had frozen. Freeze all members again.
+    silent: tuple[str, ...]  # The URLs that did not respond and that are not in any possibly active configuration.
+    chosen: tuple[str, ...]  # The IDs that an earlier recovery chose and may have used, and that are not frozen now.
+    unreadable: tuple[FrozenResponse, ...]  # Members with unreadable logs, which may have contained later writes.
+    survivor: FrozenResponse | None  # The member whose data will be used, or None if no member's data is readable.
 
     @property
     def may_go_on(self) -> bool:
@@ -33,21 +37,23 @@ class RecoveryDecision(NamedTuple):
 
     @property
     def outdated(self) -> tuple[FrozenResponse, ...]:
-        """Whose logs are sound, and may hold later writes: a newer version reads them."""
+        """The members whose logs are intact and may contain later writes, but can be read only by a newer version."""
         return tuple(one for one in self.unreadable if one.outdated)
 
 
 def decide_recovery(
     frozen: Sequence[FrozenResponse], gone: Collection[str], silent: Iterable[str] = (), *, start_over: bool = False
 ) -> RecoveryDecision:
-    """`gone`: ids of members whose data will never run again: their disk is lost, or somebody vouches for it.
-    `silent`: peer URLs at which nobody answered. `start_over`: somebody vouches that no cluster has come of an earlier
-    recovery, or that it is lost as well.
+    """Chooses the survivor among the frozen members, and lists everything that blocks the recovery.
 
-    Raises ValueError for members of several clusters.
+    `gone` lists the IDs of members that will never run again, because their disk is lost or an administrator confirms
+    it. `silent` lists the peer URLs that did not respond. `start_over` means that an administrator confirms that no
+    earlier recovery created a cluster, or that such a cluster is also lost.
+
+    Raises ValueError if the members belong to different clusters.
     """
     if len({one.cluster_id for one in frozen}) > 1:
-        raise ValueError("the frozen members are of several clusters")
+        raise ValueError("the frozen members belong to different clusters")
     here = {one.node_id for one in frozen}
     everybody = {m.id: m for configuration in in_force(frozen) for m in members_of(configuration)}
     readable = [one for one in frozen if one.failure is None and one.last_index > 0]
@@ -64,18 +70,20 @@ def decide_recovery(
 
 
 def in_force(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel]:
-    """The latest configuration that anybody knows to be committed, and every later one in any log. Those before it can
-    decide nothing any more: a majority of each has had its successor."""
+    """Returns the latest configuration that any member knows to be committed, and all later configurations in any log.
+
+    An earlier configuration cannot form a quorum anymore, because a majority of its voters has received its successor.
+    """
     found = [configuration for one in frozen for configuration in one.configurations]
     settled = max((_place(c) for c in found if c.committed), default=(0, 0))
     return [c for c in found if _place(c) >= settled]
 
 
 class Clusters(NamedTuple):
-    """Of some members."""
+    """The clusters that a set of members belongs to, identified by effective cluster ID."""
 
-    oldest: tuple[str, ...]  # effective ids: whoever is not the successor of another one here
-    successors: dict[str, str]  # of those that were recovered, and still have members here: as which cluster
+    oldest: tuple[str, ...]  # The clusters that were not recovered from another cluster in the set.
+    successors: dict[str, str]  # Maps each old cluster that still has members in the set to its recovered cluster.
 
 
 def clusters_of(statuses: Sequence[StatusResponse]) -> Clusters:
@@ -86,13 +94,15 @@ def clusters_of(statuses: Sequence[StatusResponse]) -> Clusters:
 
 
 def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
-    """Those that leave by a joint one included."""
+    """Returns all members of a configuration, including the outgoing voters of a joint configuration."""
     return (*configuration.voters, *configuration.learners, *configuration.outgoing)
 
 
 def _up_to_date(one: FrozenResponse) -> tuple[int, int, str]:
-    """By Raft's own rule of whom to vote for (paper, 5.4.1). Not by the commit index: an acknowledged write may be
-    beyond every survivor's."""
+    """Returns a sort key that orders logs by Raft's election restriction (paper 5.4.1).
+
+    The commit index is not used, because an acknowledged write may be beyond the commit index of every survivor.
+    """
     return one.last_term, one.last_index, one.node_id
 
 

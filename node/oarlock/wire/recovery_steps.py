@@ -1,18 +1,18 @@
-"""The steps of recovering a lost quorum, without input or output: `oarlock cluster recover`, the operator and the
-simulation bring their own (rule 37).
+"""Implements the steps of a quorum recovery without performing any I/O (safety rule 37, quorum recovery).
 
-A step is a generator. It yields the call that is to be made, and is sent what came of it:
+`oarlock cluster recover`, the operator and the simulation share these steps, and each provides its own I/O. A step is a
+generator that yields the admin API call to make and receives the result:
 
     def drive(steps):
-        said = None
+        reply = None
         while True:
             try:
-                call = steps.send(said)
+                call = steps.send(reply)
             except StopIteration as end:
                 return end.value
-            said = answer_of(call)  # of the type `call.answer`, or a AdminFailure
+            reply = perform(call)  # An instance of `call.answer`, or an AdminFailure.
 
-Rule of this module: any step may be broken off anywhere, and be begun again by somebody else at any time.
+Any step can be interrupted at any point, and another caller can start it again at any time.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ T = TypeVar("T")
 
 
 class AdminCall(NamedTuple):
-    url: str  # the member's peer URL
+    url: str  # The member's peer URL.
     path: str
-    body: BaseModel | None  # None: a GET
-    answer: type[BaseModel] | None  # None: there is nothing in it
+    body: BaseModel | None  # None for a GET request.
+    answer: type[BaseModel] | None  # The response model, or None if the response has no body.
 
 
 class AdminFailure(NamedTuple):
-    code: str  # of the member's problem; "" if nobody has answered
+    code: str  # The error code in the member's response, or "" if there was no response.
     why: str
 
 
@@ -59,19 +59,19 @@ RecoverySteps: TypeAlias = Generator[AdminCall, AdminReply, T]
 
 
 class StepResults(NamedTuple):
-    """What came of one step, by peer URL."""
+    """The results of one step, keyed by peer URL."""
 
     frozen: dict[str, FrozenResponse]
     refused: dict[str, AdminFailure]
 
     def judge(self, gone: Collection[str], *, start_over: bool = False) -> RecoveryDecision:
-        """See `recovery.judge`."""
+        """Evaluates the results with `decide_recovery`."""
         silent = [url for url, one in self.refused.items() if not one.code]
         return decide_recovery(list(self.frozen.values()), gone, silent, start_over=start_over)
 
 
 def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | AdminFailure]]:
-    """The members at these addresses, and at those that their configurations name."""
+    """Returns the status of the members at `urls`, and of the members that their configurations list."""
     found: dict[str, StatusResponse | AdminFailure] = {}
     queue = list(urls)
     while queue:
@@ -88,8 +88,11 @@ def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | Admi
 
 
 def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySteps[StepResults]:
-    """Freezes the members of this cluster at these addresses, and at those that their logs name; then all of them
-    again, to find out whether somebody else has taken one over meanwhile (`recovery.judge`)."""
+    """Freezes the cluster's members at `urls`, and the members that their logs list.
+
+    It then freezes all of them again, to detect whether another recovery has taken over a member in the meantime (see
+    `decide_recovery`).
+    """
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id)
     frozen: dict[str, FrozenResponse] = {}
     refused: dict[str, AdminFailure] = {}
@@ -113,7 +116,7 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySte
 
 
 def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> RecoverySteps[str | None]:
-    """Who leads with a quorum behind it, if anybody does: there is nothing to recover then."""
+    """Returns the node ID of a leader that a quorum confirms, or None. With such a leader, no recovery is needed."""
     for url, status in found.items():
         if isinstance(status, StatusResponse) and status.role is Role.LEADER:
             said = yield AdminCall(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierResponse)
@@ -125,17 +128,20 @@ def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> Reco
 def recover(
     request_id: str, cluster_id: str, everybody: StepResults, min_voters: int = 1
 ) -> RecoverySteps[RecoverResponse | AdminFailure]:
-    """Tells everybody whose data goes on, and lets it: the step that cannot be taken back. Only after `recovery.judge`
-    has allowed it. After an answer that got lost, the member's status says whether it was done."""
+    """Tells all frozen members whose data was chosen, and then creates the new cluster on that member.
+
+    This step is irreversible, so call it only after `decide_recovery` has allowed it. If the response is lost, the
+    member's status shows whether the recovery succeeded.
+    """
     survivor = everybody.judge(()).survivor
-    assert survivor is not None, "the judgement has named one"
+    assert survivor is not None, "the recovery decision must have chosen a survivor"
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id, survivor=survivor.node_id)
     for url in everybody.frozen:
         said = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
         if not isinstance(said, FrozenResponse):
             return AdminFailure("interrupted", f"{url}: {_refusal(said).why}")
         if not said.before:
-            return AdminFailure("contested", f"{url}: another recovery has frozen it meanwhile")
+            return AdminFailure("contested", f"{url}: another recovery has frozen this member in the meantime")
     url = next(url for url, one in everybody.frozen.items() if one is survivor)
     name = cluster_id.partition("+")[0]
     recovery = RecoverRequest(request_id=request_id, cluster_id=name, min_voters=min_voters)
@@ -144,8 +150,10 @@ def recover(
 
 
 def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str, ResetResponse | AdminFailure]]:
-    """Sets the data of the other frozen members aside, so that they can be added to the new cluster. `frozen`: node ids
-    by URL."""
+    """Quarantines the data of the other frozen members, so that they can be added to the new cluster.
+
+    `frozen` maps peer URLs to node IDs.
+    """
     done: dict[str, ResetResponse | AdminFailure] = {}
     for url, node_id in frozen.items():
         body = ResetRequest(request_id=f"recovered.{node_id}", node_id=node_id, recovered_as=cluster_id)
@@ -157,10 +165,11 @@ def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str,
 def cancel(
     request_id: str, cluster_id: str, urls: Iterable[str], gone: Collection[str], *, start_over: bool = False
 ) -> RecoverySteps[dict[str, AdminFailure]]:
-    """Wakes the frozen members, unless their cluster may have been recovered; who stands in the way, by URL.
+    """Unfreezes the members, unless their cluster may already have been recovered. Returns the failures by peer URL.
 
-    As long as a leader has a quorum without them, they are woken as they are. Else this request takes every latch over
-    first: if one member could still be recovered, the others would go on beside it.
+    If a leader has a quorum without the frozen members, they are unfrozen directly. Otherwise this request first takes
+    over the freeze on every member. If another request could still recover one member, the unfrozen members would run
+    alongside the new cluster.
     """
     found = yield from survey(urls)
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
@@ -174,9 +183,12 @@ def cancel(
         judgement = everybody.judge(gone, start_over=start_over)
         if judgement.missing or judgement.contested or judgement.chosen:
             missing = {
-                m.peer_url: AdminFailure("missing", f"{m.id} is neither frozen nor gone") for m in judgement.missing
+                m.peer_url: AdminFailure("missing", f"{m.id} is neither frozen nor confirmed to be gone")
+                for m in judgement.missing
             }
-            other = AdminFailure("contested", "another recovery has frozen it meanwhile, or may have come to an end")
+            other = AdminFailure(
+                "contested", "another recovery has frozen this member in the meantime, or may already have completed"
+            )
             return missing | {u: other for u, one in everybody.frozen.items() if one.survivor or not one.before}
         refused = {url: one for url, one in everybody.refused.items() if url in asleep}
         asleep = dict.fromkeys(everybody.frozen, request_id)
@@ -188,4 +200,4 @@ def cancel(
 
 
 def _refusal(said: AdminReply) -> AdminFailure:
-    return said if isinstance(said, AdminFailure) else AdminFailure("", "no answer")
+    return said if isinstance(said, AdminFailure) else AdminFailure("", "the member did not respond")

@@ -1,4 +1,4 @@
-"""Tokens as text: the cluster's, whichever editor or system has saved it in a file or a Secret, and a client's."""
+"""Decodes tokens that are stored in files or Secrets, generates client tokens, and computes token IDs."""
 
 from __future__ import annotations
 
@@ -11,27 +11,28 @@ SECRET_BYTES: Final = 32
 
 
 def decode_token(data: bytes) -> str:
-    """One token. A byte-order mark, UTF-16, white space and empty lines around it do not matter.
+    """Decodes one token, regardless of the editor or operating system that saved it.
 
-    Raises ValueError with a sentence that does not repeat what was read.
+    The data may be UTF-8 or UTF-16 with a byte order mark. Surrounding whitespace and empty lines are ignored.
+    Raises ValueError with a message that never includes the data.
     """
     utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
         token = data.decode("utf-16" if utf16 else "utf-8-sig").strip()
     except UnicodeDecodeError:
-        raise ValueError("it is no text") from None
+        raise ValueError("the token is not valid UTF-8 or UTF-16 text") from None
     if not token:
-        raise ValueError("it is empty")
+        raise ValueError("the token is empty")
     if not token.isascii() or not token.isprintable() or " " in token:
-        raise ValueError("it must be one word of visible ASCII characters")
+        raise ValueError("the token must be one word of visible ASCII characters")
     return token
 
 
 def generate_client_token(name: str) -> str:
-    """Its name tells whose it is; the rest is secret."""
+    """Returns a new token of the form `NAME.SECRET`. The name identifies the token, and only the rest is secret."""
     return f"{name}.{secrets.token_urlsafe(SECRET_BYTES)}"
 
 
 def token_id(token: str) -> str:
-    """Tells tokens apart without telling them."""
+    """Returns a short hash that identifies a token without revealing it."""
     return hashlib.sha256(b"oarlock token " + token.encode()).hexdigest()[:16]
