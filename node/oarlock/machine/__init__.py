@@ -1,4 +1,4 @@
-"""What a replicated state machine is, and the LMDB environment it lives in."""
+"""Defines the interface of a replicated state machine, and the LMDB environment that stores its state."""
 
 from oarlock.machine.applied_metadata import Applied
 from oarlock.machine.apply import ApplyJob

@@ -1,7 +1,7 @@
-"""What an environment remembers of the log beside the machine's own trees: one small record, and the configuration.
+"""Stores the applied log position and the cluster configuration alongside the state machine's trees.
 
-The record is written in every transaction that moves the applied index (the state and its index are one
-atomic write), so that a copy of the file says by itself what it covers.
+The position is written in every transaction that advances the applied index. The state and its index therefore change
+atomically, and any copy of the file identifies the log entries that it covers.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 FORMAT = 1
 
 STATE, RECORDS, EXPIRY = "_state", "_records", "_expiry"
-"""Trees of every state, beside those of its machine."""
+"""The trees that every state has in addition to the trees of its state machine."""
 
 _FORMAT = b"format"
 _MACHINE = b"machine"
@@ -36,7 +36,7 @@ _WRITTEN = b"written"
 
 
 class Applied(Struct, frozen=True, gc=False):
-    """How far the log has been applied, with the cluster time of that entry (milliseconds; rule 28)."""
+    """The last applied log entry, with its cluster time in milliseconds (safety rule 28, cluster time)."""
 
     index: int
     term: int
@@ -48,8 +48,8 @@ class StatePosition(Struct, frozen=True, array_like=True, gc=False):
     term: int = 0
     time_ms: int = 0
     cluster_version: int = 0
-    records: int = 0  # how many idempotency records there are,
-    records_digest: bytes = bytes(16)  # and the sum of their digests
+    records: int = 0  # the number of idempotency records
+    records_digest: bytes = bytes(16)  # the sum of the digests of the idempotency records
 
     @property
     def applied(self) -> Applied:
@@ -57,15 +57,18 @@ class StatePosition(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ClassOrigin(NamedTuple):
-    """What the version of a user's class that is in force found. Where two members have another origin, the version
-    before has let their states differ. No part of the state hash."""
+    """The hash of the state at the moment when the current version of a custom state machine was activated.
+
+    If two members have different origins, their states diverged under an earlier version. The origin is not part of the
+    state hash.
+    """
 
     class_version: int = 0
     state_hash: str = ""
 
 
 UNPLACED = PlacedConfiguration(0, 0, Configuration())
-"""The configuration of an empty state: nobody takes part."""
+"""The configuration of an empty state, which has no members."""
 
 _encoder = msgspec.msgpack.Encoder()
 _position_decoder = msgspec.msgpack.Decoder(StatePosition)
@@ -74,7 +77,7 @@ _origin_decoder = msgspec.msgpack.Decoder(ClassOrigin)
 
 
 def create(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> None:
-    """Makes an empty file a state of `machine`."""
+    """Initializes an empty file as a state of the state machine named `machine`."""
     txn.put(_FORMAT, str(FORMAT).encode(), db=tree)
     txn.put(_MACHINE, machine.encode(), db=tree)
     write_position(txn, tree, StatePosition())
@@ -86,19 +89,19 @@ def machine_of(txn: lmdb.Transaction[bytes], tree: Tree) -> str:
 
 
 def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
-    """False for an empty file. Raises WrongState (NewerState) for a state that this program must not touch."""
+    """Returns False if the file is empty. Raises WrongState or a subclass if this program must not use the state."""
     found = txn.get(_FORMAT, db=tree)
     if found is None:
         return False
     if found != str(FORMAT).encode():
         newer = found.isdigit() and int(found) > FORMAT
         kind = NewerState if newer else WrongState
-        raise kind(f"the state has format {found.decode(errors='replace')}; this program knows {FORMAT}")
+        raise kind(f"the state has format {found.decode(errors='replace')}, but this program supports format {FORMAT}")
     name = machine_of(txn, tree)
     if name != machine:
         raise OtherMachine(
-            f"the data belongs to the machine {name!r}, and this member runs {machine!r}: start it with that machine"
-            " again, or give it another data directory"
+            f"the data belongs to the state machine {name!r}, but this member runs {machine!r}; start the member with"
+            " the original state machine, or use a different data directory"
         )
     return True
 
@@ -106,7 +109,7 @@ def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
 def read_position(txn: lmdb.Transaction[bytes], tree: Tree) -> StatePosition:
     data = txn.get(_POSITION, db=tree)
     if data is None:
-        raise WrongState("the file holds no applied position")
+        raise WrongState("the state file does not contain an applied log position")
     return _position_decoder.decode(data)
 
 
@@ -115,7 +118,7 @@ def write_position(txn: lmdb.Transaction[bytes], tree: Tree, position: StatePosi
 
 
 def read_kept(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
-    """Bytes of results that are kept for their idempotency keys, where a machine keeps large ones."""
+    """Returns the total size of the results in idempotency records, for state machines that keep large results."""
     return int.from_bytes(txn.get(_KEPT, b"", db=tree), "big")
 
 
@@ -124,8 +127,10 @@ def write_kept(txn: lmdb.Transaction[bytes], tree: Tree, kept_bytes: int) -> Non
 
 
 def read_written(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
-    """When the last command was written, by its leader's clock: Unix milliseconds; 0: nobody noted it. No part of the
-    state hash: it is for those who have nothing but the file."""
+    """Returns the leader's wall time for the last command in Unix milliseconds, or 0 if it was not recorded.
+
+    The time is meant for tools that have only the file, and is not part of the state hash.
+    """
     return int.from_bytes(txn.get(_WRITTEN, b"", db=tree), "big")
 
 
@@ -145,7 +150,7 @@ def write_origin(txn: lmdb.Transaction[bytes], tree: Tree, origin: ClassOrigin) 
 def read_placed(txn: lmdb.Transaction[bytes], tree: Tree) -> PlacedConfiguration:
     data = txn.get(_PLACED, db=tree)
     if data is None:
-        raise WrongState("the file holds no configuration")
+        raise WrongState("the state file does not contain a cluster configuration")
     return _placed_decoder.decode(data)
 
 
@@ -154,16 +159,22 @@ def write_placed(txn: lmdb.Transaction[bytes], tree: Tree, placed: PlacedConfigu
 
 
 def placed_digest(placed: PlacedConfiguration) -> bytes:
-    """The configuration's part of the state hash: it seldom changes, and with thousands of tombstones it is long."""
+    """Returns the configuration's contribution to the state hash.
+
+    It is hashed separately because the configuration rarely changes, and can contain thousands of tombstones.
+    """
     return blake2b(_encoder.encode(placed), digest_size=16).digest()
 
 
 def state_hash(position: StatePosition, placed_digest: bytes, head: StateSummary, access: bytes = b"") -> str:
-    """One digest of everything replicated, 32 hex digits: equal at equal applied indices on every member (rule 26).
+    """Returns a digest of all replicated state, as 32 hexadecimal digits.
 
-    The machine's part and the records' part are kept incrementally; hashing this summary is all that is left to do.
-    Members of two versions compare it: a field more in one of these structs changes it, even with its default.
-    `access`: see Access.hashed.
+    The digest is equal on all members at the same applied index (safety rule 26, state hash comparison). The digests of
+    the state machine and of the idempotency records are maintained incrementally, so only a short summary is hashed.
+    `access` is `AuthState.hashed`.
+
+    Members of different versions compare this hash. Adding a field to one of the hashed structs changes the hash, even
+    if the field has its default value.
     """
     summary = _encoder.encode((position, placed_digest, head.revision, head.digest)) + access
     return blake2b(summary, digest_size=16).hexdigest()

@@ -1,9 +1,13 @@
-"""Applying committed entries: one job, one write transaction, in slices (rule 24).
+"""Applies committed log entries to the state machine.
 
-Three rules of this module:
-* an entry is applied whole or not at all, and the applied index moves in the same transaction;
-* nothing of a job is seen by a reader, and nothing of the environment's memory changes, before the commit;
-* how entries are grouped into jobs, and jobs into slices, changes nothing in the state (rule 27).
+Each job uses one write transaction, and runs in short time slices so that the event loop stays responsive (safety rule
+24, non-blocking apply).
+
+Invariants:
+* An entry is applied completely or not at all, and the applied index advances in the same transaction.
+* Until a job commits, readers see none of its changes, and the environment's in-memory state does not change.
+* The resulting state does not depend on how entries are grouped into jobs, or on how jobs are divided into slices
+  (safety rule 27, follower apply batching).
 """
 
 from __future__ import annotations
@@ -23,14 +27,14 @@ from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, 
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOT_YET = (Status.UNKNOWN_COMMAND, Status.NO_VERSION)
-"""Of a user's machine: the same command may succeed in a moment, under the same key."""
+"""Transient results of a custom state machine. They are not recorded, so a retry with the same key can succeed."""
 
 _configuration_decoder = msgspec.msgpack.Decoder(Configuration)
 _version_decoder = msgspec.msgpack.Decoder(int)
 
 
 class OwnTrees(NamedTuple):
-    """Of the environment itself, beside those of the machine."""
+    """The trees that belong to the environment rather than to the state machine."""
 
     state: Tree
     records: Tree
@@ -38,7 +42,7 @@ class OwnTrees(NamedTuple):
 
 
 class AppliedState(NamedTuple):
-    """What a job has made visible, and the next one begins with."""
+    """The state that a job has committed, from which the next job starts."""
 
     position: applied_metadata.StatePosition
     placed: PlacedConfiguration
@@ -48,11 +52,16 @@ class AppliedState(NamedTuple):
 
 
 class ApplyJob:
-    """`run` until it says True, then `commit`. Between two runs the loop may turn, and read; nobody else may write.
+    """Applies a sequence of log entries in one write transaction.
 
-    A job ends before an entry that this member cannot apply; the next job, which starts with it, raises UnknownEntry.
-    It also ends before a new version of a user's class: the state before that is the version's origin.
-    `over` is called once, with what was committed, or with None.
+    Call `run` until it returns True, and then call `commit`. Between calls to `run`, the event loop may run and read
+    the state, but nothing else may write to it.
+
+    A job stops before an entry that this member cannot apply. The next job starts with that entry and raises
+    UnknownEntry. A job also stops before an entry that activates a new class version, because the state before that
+    entry is recorded as the version's `ClassOrigin`.
+
+    `over` is called once, with the committed state, or with None if the job was aborted.
     """
 
     def __init__(
@@ -68,9 +77,9 @@ class ApplyJob:
         position = before.position
         for expected, entry in enumerate(entries, position.index + 1):
             if entry.index != expected:
-                raise ValueError(f"entry {expected} is next to be applied, not {entry.index}")
+                raise ValueError(f"entry {expected} is next to be applied, but the job was given entry {entry.index}")
         if not entries:
-            raise ValueError("a job needs an entry")
+            raise ValueError("an apply job needs at least one entry")
         self._machine = machine
         self._txn = txn
         self._own = own
@@ -99,13 +108,13 @@ class ApplyJob:
         self._state = "running"
 
     def run(self, budget_seconds: float, clock: Callable[[], float]) -> bool:
-        """Works until all is applied (True) or the budget is spent (False); one command at least.
+        """Applies at least one command. Returns True if the job is done, or False if the time budget is used up.
 
-        Raises UnknownEntry if the first entry cannot be applied here, OutOfSpace if the disk is full; the job is then
-        aborted and the state as it was.
+        Raises UnknownEntry if this member cannot apply the first entry, and StateOutOfSpace if the disk is full. The
+        job is then aborted, and the state is unchanged.
         """
         if self._state != "running":
-            raise RuntimeError(f"the job is {self._state}")
+            raise RuntimeError(f"cannot run an apply job that is {self._state}")
         deadline = clock() + budget_seconds
         try:
             with wanting_room:
@@ -121,13 +130,15 @@ class ApplyJob:
         return True
 
     def commit(self) -> list[list[Result]]:
-        """Makes it all visible at once. One list for each applied entry, in order: a Result for each command of a
-        COMMANDS entry, nothing for other kinds. Shorter than the entries if the job ended before its last.
+        """Commits the job atomically, and returns one list of results for each applied entry, in order.
 
-        Raises OutOfSpace: nothing is applied, a new job may try again later.
+        The list for a COMMANDS entry has one Result per command, and the list for any other entry is empty. If the job
+        stopped early, there are fewer lists than entries.
+
+        Raises StateOutOfSpace, in which case nothing is applied and a new job can retry later.
         """
         if self._state != "done":
-            raise RuntimeError(f"the job is {self._state}, not done")
+            raise RuntimeError(f"cannot commit an apply job that is {self._state}")
         try:
             with wanting_room:
                 self._session.finish()
@@ -152,7 +163,7 @@ class ApplyJob:
         return self._results
 
     def abort(self) -> None:
-        """Drops everything since `begin`."""
+        """Discards all changes that the job has made."""
         if self._state in ("running", "done"):
             self._state = "aborted"
             self._work.close()
@@ -160,7 +171,7 @@ class ApplyJob:
             self._over(None)
 
     def _steps(self) -> Generator[None, None, None]:
-        """Yields after each command and each entry: there, and only there, a slice may end."""
+        """Yields after each command, after each entry, and within long commands. A slice can end only at a yield."""
         for entry in self._entries:
             version, placed = self._position.cluster_version, self._placed
             time_ms = max(entry.time_ms, self._position.time_ms)
@@ -170,7 +181,7 @@ class ApplyJob:
                     batch = decode_batch(entry.data)
                     whole = ApplyContext(entry.index, entry.term, time_ms, batch.wall_ms, version)
                     self._written_ms = batch.wall_ms
-                    limited: dict[int, ApplyContext | None] = {}  # by token
+                    limited: dict[int, ApplyContext | None] = {}  # by token number
                     for command in batch.commands:
                         context, known = whole, None
                         if self._access.now.on:
@@ -178,7 +189,7 @@ class ApplyJob:
                                 limited[command.by] = self._limited(command.by, whole)
                             found = limited[command.by]
                             if found is None:
-                                known = self._refused(command.by)  # a repeat learns nothing either
+                                known = self._refused(command.by)  # A retry does not get the stored result either.
                             else:
                                 context = found
                         if known is None and command.key:
@@ -199,7 +210,7 @@ class ApplyJob:
                 elif entry.kind == EntryKind.VERSION:
                     version = _version_decoder.decode(entry.data)
                     if version > self._machine.version:
-                        self._unknown = UnknownEntry(entry, f"it raises the cluster's version to {version}")
+                        self._unknown = UnknownEntry(entry, f"it raises the cluster version to {version}")
                         return
                 elif entry.kind == EntryKind.MACHINE:
                     if self._results:
@@ -207,10 +218,10 @@ class ApplyJob:
                     context = ApplyContext(entry.index, entry.term, time_ms, 0, version)
                     yield from self._session.upgrade(entry.data, context)
                 elif entry.kind != EntryKind.NOOP:
-                    self._unknown = UnknownEntry(entry, f"its kind is {entry.kind}")
+                    self._unknown = UnknownEntry(entry, f"it has the unknown kind {entry.kind}")
                     return
             except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-                self._unknown = UnknownEntry(entry, f"its data is not what its kind says: {error}")
+                self._unknown = UnknownEntry(entry, f"its data cannot be decoded ({error})")
                 return
             except CannotApply as error:
                 self._unknown = UnknownEntry(entry, str(error))
@@ -225,7 +236,7 @@ class ApplyJob:
             yield
 
     def _limited(self, by: int, whole: ApplyContext) -> ApplyContext | None:
-        """For whoever stands behind a command, with their rights. None: nobody known."""
+        """Returns the context with the permissions of token number `by`, or None if that token is not valid."""
         access = self._access.now
         if access.rejects(by, whole.wall_ms):
             return None
@@ -240,7 +251,7 @@ class ApplyJob:
         return self._access.apply(command, context.index, context.wall_ms)
 
     def _remembered(self, command: Command, context: ApplyContext) -> Result | None:
-        """The answer to a repeat (rule 30)."""
+        """Returns the stored result or a rejection, or None for a new key (safety rule 30, idempotency records)."""
         return self._records.answer(command, context.time_ms, context.wall_ms)
 
     def _remember(self, command: Command, result: Result, context: ApplyContext) -> None:

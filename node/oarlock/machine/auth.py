@@ -1,10 +1,12 @@
-"""Who may do what: tokens and their rights, replicated beside the machine, whichever that is (docs/rules.md, 36).
+"""Stores client tokens and their permissions in the replicated state, independently of the state machine.
 
-Rules of this module:
-* A token never changes: it is issued, and revoked, or another takes its place. So what it was allowed to do when a
-  command arrived it may still do when that is applied, if the token is there.
-* Of a token only its SHA-256 is kept, and no wall clock is read here: the leader wrote its own into the entry.
-* While access rights are off, only members themselves issue tokens: else the first stranger could, for later.
+Invariants (safety rule 36, replicated permissions):
+* A token is immutable: it can only be issued, revoked or replaced. Permissions that were checked when a command arrived
+  therefore still hold when the command is applied, provided that the token still exists.
+* Only the SHA-256 digest of a token is stored.
+* This module reads no wall clock. It uses the time that the leader recorded in the log entry.
+* While authentication is disabled, only members can issue tokens. Otherwise any client could issue itself a token, and
+  use it after authentication is enabled.
 """
 
 from __future__ import annotations
@@ -36,17 +38,19 @@ _MODULUS: Final = 1 << 128
 
 class Token(Struct, frozen=True, array_like=True):
     name: str
-    number: int  # in the log's commands; never given twice
+    number: int  # identifies the token in log entries, and is never reused
     digest: bytes
     rights: Permissions
-    expires_ms: int  # Unix time; 0: never
-    former: tuple[int, ...] = ()  # the last numbers that the same secret had, with other rights
+    expires_ms: int  # Unix time, or 0 if the token never expires
+    former: tuple[int, ...] = ()  # the numbers of the most recently replaced tokens that had the same secret
 
 
 class IssueToken(Struct, frozen=True, array_like=True, tag=1):
-    """Makes a token. CREATED, or OK for a repeat; the body is its number. TOKEN_EXISTS, TOO_MANY_TOKENS.
+    """Issues a token. With `replace`, it replaces an existing token of the same name.
 
-    `replace`: it takes the place of a token of its name."""
+    Returns CREATED, or OK if an identical token exists. In both cases the body is the token's number. Fails with
+    TOKEN_EXISTS or TOO_MANY_TOKENS.
+    """
 
     name: str
     digest: bytes
@@ -56,13 +60,16 @@ class IssueToken(Struct, frozen=True, array_like=True, tag=1):
 
 
 class RevokeToken(Struct, frozen=True, array_like=True, tag=2):
-    """OK, or NOT_FOUND."""
+    """Revokes a token. Returns OK or NOT_FOUND."""
 
     name: str
 
 
 class SwitchAuth(Struct, frozen=True, array_like=True, tag=3):
-    """Turns access rights on or off. `issue` comes with it, and always replaces. OK."""
+    """Enables or disables authentication, and returns OK.
+
+    The token in `issue` is issued by the same command, and always replaces an existing token of the same name.
+    """
 
     on: bool
     issue: IssueToken | None = None
@@ -85,46 +92,52 @@ def digest_of(secret: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class AuthState:
-    """As it is after some entry. `switched_at`: the entry that turned it on or off last."""
+    """The authentication state after a log entry.
+
+    `switched_at` is the index of the entry that last enabled or disabled authentication.
+    """
 
     on: bool = False
     switched_at: int = 0
-    last: int = 0  # number of a token
-    digest: int = 0  # the sum over all tokens
+    last: int = 0  # the most recently assigned token number
+    digest: int = 0  # the sum of the digests of all token records
     tokens: Mapping[str, Token] = field(default_factory=dict)
     numbers: Mapping[int, Token] = field(default_factory=dict)
-    former: frozenset[int] = frozenset()  # numbers of replaced tokens whose secrets are good still
+    former: frozenset[int] = frozenset()  # the numbers of replaced tokens whose secrets are still valid
 
     def find(self, secret: bytes, wall_ms: int) -> Token | None:
-        """The token that is `NAME.SECRET`, unless it has expired."""
+        """Returns the token for a secret of the form `NAME.SECRET`, or None if it is unknown or has expired."""
         token = self.tokens.get(secret.rpartition(b".")[0].decode("ascii", "replace"))
         if token is None or not hmac.compare_digest(digest_of(secret), token.digest) or _is_over(token, wall_ms):
             return None
         return token
 
     def rejects(self, by: int, wall_ms: int) -> bool:
-        """May whoever stands behind `by` do nothing (any more)?"""
+        """Returns True if authentication is enabled and `by` is neither a member nor the number of a valid token."""
         if not self.on or by == MEMBER:
             return False
         token = self.numbers.get(by)
         return token is None or _is_over(token, wall_ms)
 
     def rejection(self, by: int) -> Status:
-        """What is said to whom it `refuses`. REPLACED: whoever sends the same again is known under another number, or
-        for the first time, since a request from before the switch says nothing of whose it is."""
+        """Returns the status for a command that `rejects` has rejected.
+
+        REPLACED means that a retry may succeed. Either the same secret is valid under a new token number, or the
+        command was proposed before authentication was enabled and therefore names no token.
+        """
         return Status.REPLACED if by in self.former or by == ANYBODY else Status.UNAUTHORIZED
 
     def permissions_of(self, by: int) -> Permissions | None:
-        """None: every right."""
+        """Returns the permissions of token number `by`, or None if the caller is unrestricted."""
         return self.numbers[by].rights if self.on and by != MEMBER else None
 
     def signed(self, by: int, payload: bytes, key: str = "", fingerprint: bytes = b"") -> Command:
-        """The command as it is proposed now: as long as access rights are off, it says nothing of whose it is."""
+        """Builds the command to propose. It includes the token number only if authentication is enabled."""
         return Command(payload, key, fingerprint, by) if self.on else Command(payload, key, fingerprint)
 
     @property
     def hashed(self) -> bytes:
-        """What it adds to the state hash: nothing before the first change."""
+        """The contribution to the state hash. It is empty until the authentication state first changes."""
         if not self.switched_at and not self.last:
             return b""
         return _encoder.encode((self.on, self.switched_at, self.last, self.digest.to_bytes(16, "big")))
@@ -153,7 +166,7 @@ def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
 
 
 class AuthSession:
-    """Access rights within one write transaction."""
+    """Applies changes to the authentication state within one write transaction."""
 
     __slots__ = ("_tree", "_txn", "now")
 
@@ -161,7 +174,7 @@ class AuthSession:
         self._txn, self._tree, self.now = txn, tree, before
 
     def apply(self, command: Command, index: int, wall_ms: int) -> Result:
-        """Never raises, whatever the payload."""
+        """Applies an `AuthChange`. An invalid payload returns INVALID instead of raising an exception."""
         try:
             change = _changes.decode(command.payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -228,7 +241,7 @@ class AuthSession:
 
 
 def void_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
-    """None is good any more, and no number of theirs returns. Whether access rights are on stays as it is."""
+    """Deletes all tokens. Their numbers are never reused, and authentication stays enabled or disabled."""
     with txn.cursor(tree) as cursor:
         cursor.set_range(_TOKENS)
         while cursor.key().startswith(_TOKENS):

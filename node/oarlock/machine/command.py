@@ -1,8 +1,10 @@
-"""What stands in the log for the state machine, and what applying it answers.
+"""Defines the commands that the log stores for the state machine, and the results of applying them.
 
-Three rules of this module: every value is immutable; what reaches the log is a msgspec Struct encoded as an array (a
-field may be added at the end, under a new cluster version, never moved or removed); nothing here knows a clock, the
-leader stamps its wall time into a batch as data (rule 28).
+Invariants:
+* All values are immutable.
+* Everything that is written to the log is a msgspec Struct encoded as an array. A new cluster version may append a
+  field, but fields are never moved or removed.
+* This module reads no clock. The leader records its wall time in each batch (safety rule 28, cluster time).
 """
 
 from __future__ import annotations
@@ -16,15 +18,18 @@ from msgspec import Struct
 from oarlock.raft.types import Entry, EntryKind
 
 ANYBODY, MEMBER = 0, -1
-"""Who a command comes from, where it is no token: an unknown client, or a member itself."""
+"""The values of `Command.by` that are not token numbers: an anonymous client, and a member itself."""
 
 
 class Command(Struct, frozen=True, array_like=True, gc=False):
-    """One client's command. `payload` is the machine's own; `key` is the Idempotency-Key, empty for none, and
-    `fingerprint` 16 bytes of digest of the request that used it (rule 30).
+    """One client command.
 
-    Of cluster version 2: `by`, the number of the client's token where access rights are on; `of_access`: the payload is
-    a change of these."""
+    The state machine defines the format of `payload`. `key` is the Idempotency-Key, or empty if there is none.
+    `fingerprint` is a 16-byte digest of the request that used the key (safety rule 30, idempotency records).
+
+    The last two fields require cluster version 2. `by` is the number of the client's token if authentication is
+    enabled. `of_access` is True if the payload is an `AuthChange` instead of a state machine command.
+    """
 
     payload: bytes
     key: str = ""
@@ -34,44 +39,55 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Batch(Struct, frozen=True, array_like=True):
-    """The `data` of a COMMANDS entry: what arrived in one turn of the leader's loop (rule 32)."""
+    """The `data` of a COMMANDS entry.
+
+    It holds the commands that arrived in one iteration of the leader's event loop (safety rule 32, entry batching).
+    """
 
     wall_ms: int  # the leader's wall clock, Unix milliseconds
     commands: tuple[Command, ...]
 
 
 class Status(IntEnum):
-    """How a command ended. The numbers are in the log's answers and in the idempotency records: they never change."""
+    """The status of an applied command.
+
+    The numbers must never change, because members exchange them and idempotency records store them. Only OK and CREATED
+    mean that the command may have changed data.
+    """
 
     OK = 0
     CREATED = 1
     NOT_FOUND = 2
-    PRECONDITION = 3  # a condition of the command did not hold; nothing changed
-    KEY_REUSED = 4  # the idempotency key belongs to another request; nothing changed
-    KEY_EXPIRED = 5  # a key older than its record can be: applied before, or not; body: its age in milliseconds
-    KEYS_FULL = 6  # no room for another idempotency record; nothing changed
-    INVALID = 7  # the payload is not a command of this machine; nothing changed
-    COMPACTED = 8  # the revision asked for is below the floor
-    FUTURE = 9  # the revision asked for does not exist yet
-    REJECTED = 10  # a user's command said no; nothing changed; body: a Refusal, as for the next
-    FAILED = 11  # a user's command raised an exception; nothing changed
-    UNKNOWN_COMMAND = 12  # the version of the class that is in force has no such command
-    NO_VERSION = 13  # no version of the class is in force yet: try again in a moment
-    LEASE_NOT_FOUND = 14  # nothing changed
-    LEASE_EXISTS = 15  # nothing changed
-    TOO_MANY_LEASES = 16  # nothing changed
-    HELD = 17  # another holds the lock; nothing changed
-    STALE_FENCE = 18  # the token does not hold the lock; nothing changed
-    UNAUTHORIZED = 19  # nobody known stands behind the command; nothing changed
-    FORBIDDEN = 20  # whoever stands behind it has no right to it; nothing changed
-    TOKEN_EXISTS = 21  # nothing changed
-    TOO_MANY_TOKENS = 22  # nothing changed
-    REPLACED = 23  # whoever stands behind the command has been given other rights meanwhile; nothing changed
+    PRECONDITION = 3  # A condition of the command was not met.
+    KEY_REUSED = 4  # The idempotency key was used for a different request.
+    KEY_EXPIRED = 5  # The idempotency key is too old to tell whether it was used. The body is its age in milliseconds.
+    KEYS_FULL = 6  # The table of idempotency records is full.
+    INVALID = 7  # The payload is not a valid command for this state machine.
+    COMPACTED = 8  # The requested revision has been compacted.
+    FUTURE = 9  # The requested revision does not exist yet.
+    REJECTED = 10  # A command of a custom state machine rejected the request. The body is a Refusal.
+    FAILED = 11  # A command of a custom state machine raised an exception. The body is a Refusal.
+    UNKNOWN_COMMAND = 12  # The active class version has no such command.
+    NO_VERSION = 13  # No class version is active yet. The client can retry shortly.
+    LEASE_NOT_FOUND = 14
+    LEASE_EXISTS = 15
+    TOO_MANY_LEASES = 16
+    HELD = 17  # The lock is held.
+    STALE_FENCE = 18  # The fencing token does not hold the lock.
+    UNAUTHORIZED = 19  # The client's token is unknown or has expired.
+    FORBIDDEN = 20  # The client's token lacks the required permission.
+    TOKEN_EXISTS = 21
+    TOO_MANY_TOKENS = 22
+    REPLACED = 23  # The client's permissions changed after the command was proposed.
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):
-    """A command's outcome. `status` is a Status as a plain integer (a newer member's may be unknown here);
-    `revision` is the machine's after the command, 0 where it was not asked; `body` is the machine's own."""
+    """The result of a command.
+
+    `status` is a Status stored as a plain integer, because a newer member may return a status that this version does
+    not know. `revision` is the state machine's revision after the command, or 0 if the state machine was not consulted.
+    The state machine defines the format of `body`.
+    """
 
     status: int
     revision: int
@@ -84,7 +100,7 @@ _MSGPACK_TRUE = 0xC3
 
 
 def encode_batch(batch: Batch) -> bytes:
-    """Without the fields of version 2, unless one of the commands needs them: then it is what version 1 reads."""
+    """Encodes a batch. The fields of cluster version 2 are omitted if unused, so that version 1 can read the batch."""
     commands = batch.commands
     if [one for one in commands if one.by or one.of_access]:
         return _encoder.encode(batch)
@@ -92,14 +108,15 @@ def encode_batch(batch: Batch) -> bytes:
 
 
 def decode_batch(data: bytes) -> Batch:
-    """Raises msgspec.DecodeError (its subclass ValidationError: a wrong shape), UnicodeDecodeError, RecursionError."""
+    """Raises msgspec.DecodeError (including ValidationError), UnicodeDecodeError or RecursionError for invalid data."""
     return _batch_decoder.decode(data)
 
 
 def changes_access(entries: Sequence[Entry]) -> bool:
-    """Returns True if a command in these entries issues or revokes a token, or turns permissions on or off.
+    """Returns True if a command in these entries issues or revokes a token, or enables or disables authentication.
 
-    Followers call this for every commit, so it makes no call per command, and skips batches without the byte for true.
+    Followers call this function for every commit, so it avoids a function call per command, and skips batches that do
+    not contain the MessagePack byte for true.
     """
     for entry in entries:
         if entry.kind != EntryKind.COMMANDS or _MSGPACK_TRUE not in entry.data:

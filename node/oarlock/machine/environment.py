@@ -1,15 +1,20 @@
-"""One LMDB environment: one file that is the whole replicated state of a member.
+"""Manages the LMDB environment, a single file that holds the entire replicated state of a member.
 
-Four rules of this module:
-* one write transaction at a time, an ApplyJob or a slice of maintenance, begun and ended on the same thread;
-* no read transaction outlives a turn of the loop, the snapshot copy apart (rule 25): `reader()` is for a `with`
-  without an `await` in it;
-* what the properties say is what was last committed, never what a job is about to do (rule 24);
-* nothing is synced here: the file is a cache, the snapshot and the log are the truth (rule 21). Without
-  `writemap` a full disk is an error of `commit`; with it, it would be a SIGBUS.
+Invariants:
+* Only one write transaction is open at a time, either for an ApplyJob or for a slice of maintenance. It starts and ends
+  on the same thread.
+* No read transaction outlives an event loop iteration, except for the one that copies a snapshot (safety rule 25, short
+  read transactions). A `with` block that uses `reader()` must therefore not contain an `await`.
+* The properties report the last committed state, never the changes of a job in progress (safety rule 24, non-blocking
+  apply).
+* This module never syncs the file. The file is a cache, and the snapshot and the log are the source of truth (safety
+  rule 21, state file reuse).
 
-LMDB's 1.0 engine (`lib_version=1`): keys up to 1,978 bytes (rule 23). The map is 1 TiB of addresses, not of disk, or as
-much as the machine has; puts stop before it is full, so that a committed entry finds room in it (rule 5).
+`writemap` is disabled so that a full disk makes `commit` fail instead of causing a SIGBUS. LMDB's 1.0 engine
+(`lib_version=1`) is used because it allows keys of up to 1,978 bytes (safety rule 23, key size).
+
+The map reserves 1 TiB of address space (not disk space), or as much as the host allows. Puts are rejected before the
+map is full, so that every committed entry fits (safety rule 5, disk failures and full disks).
 """
 
 from __future__ import annotations
@@ -35,8 +40,8 @@ from oarlock.machine.map_size import map_bytes
 from oarlock.raft.types import Entry, PlacedConfiguration
 
 _LOCK_BYTES = 1 << 14
-_LEAST_MAP_BYTES = 1 << 20  # LMDB makes it as large as what the file holds
-_KEPT_SHARE = 8  # of the map, one part for what is committed when puts stop, and for deletes
+_LEAST_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
+_KEPT_SHARE = 8  # 1/8 of the map is reserved for deletes, and for entries that are committed before puts stop.
 _META_PAGES = 2
 
 _OWN_TREES = (STATE, RECORDS, EXPIRY)
@@ -44,7 +49,7 @@ _SPARE_READERS = 4
 
 
 class StateContent(NamedTuple):
-    """What a copy of the state covers: a SnapshotMeta without its size and digest."""
+    """The log position and configuration that a copy of the state covers: a SnapshotMeta without size and digest."""
 
     applied: Applied
     placed: PlacedConfiguration
@@ -52,11 +57,11 @@ class StateContent(NamedTuple):
 
 
 class PageUsage(NamedTuple):
-    """What the state's file holds, in bytes."""
+    """The space usage of the state file, in bytes."""
 
-    spare: int  # free pages: the file never shrinks, but what is written next goes there first
-    copy: int  # what `copy_to` would write
-    sweeping: bool  # maintenance is due, which frees more
+    spare: int  # The size of the free pages. The file never shrinks, but new writes use these pages first.
+    copy: int  # The size of the file that `copy_to` would write.
+    sweeping: bool  # True if maintenance is due, which will free more pages.
 
 
 class Reader:
@@ -79,7 +84,7 @@ class Reader:
 
 
 class Environment:
-    """Use `Environment.open`."""
+    """The open state file of a member. Create an instance with `Environment.open`."""
 
     def __init__(self, env: lmdb.Environment, machine: StateMachine) -> None:
         self.machine = machine
@@ -99,27 +104,30 @@ class Environment:
                 applied_metadata.read_position(txn, own.state), placed, machine.head(trees), origin, access
             )
         self._placed_digest = applied_metadata.placed_digest(placed)
-        self.revision = self._now.head.revision  # no property: every answer tells it
+        self.revision = self._now.head.revision  # A plain attribute is faster, and every response reads it.
         if self.cluster_version > machine.version:
             raise NewerState(
-                f"the state is of cluster version {self.cluster_version}; this program knows {machine.version}"
+                f"the state has cluster version {self.cluster_version}, but this program supports versions up to"
+                f" {machine.version}"
             )
         self._job: ApplyJob | None = None
         self.shared: Trees | None = None  # see `sharing`
-        self._lock = threading.Lock()  # around the two fields below: a copy runs in the snapshot thread
+        self._lock = threading.Lock()  # Guards the next two fields, because copies run in the snapshot thread.
         self._copies = 0
         self._closing = False
 
     @classmethod
     def open(cls, path: Path, machine: StateMachine) -> Environment:
-        """Opens the file, or makes an empty state at applied index 0. `<path>-lock` is LMDB's, made anew each time.
+        """Opens the state file, or creates an empty state at applied index 0.
 
-        Raises WrongState, NewerState, CannotApply, StateOutOfSpace, and lmdb.Error if the file cannot be read. The same
-        file must not be opened twice in one process (LMDB's own rule).
+        `<path>-lock` is LMDB's lock file, which is reinitialized each time. LMDB does not allow a process to open the
+        same file twice.
+
+        Raises WrongState, NewerState, CannotApply or StateOutOfSpace, or lmdb.Error if the file cannot be read.
         """
         clash = [name for name in machine.trees if name.startswith("_")]
         if clash:
-            raise ValueError(f"a tree's name must not start with an underscore: {clash}")
+            raise ValueError(f"tree names must not start with an underscore: {clash}")
         with wanting_room:
             _reserve_lock(path)
             env = lmdb.open(
@@ -141,9 +149,9 @@ class Environment:
 
     @staticmethod
     def peek(path: Path) -> Applied | None:
-        """What a state file that nobody has open was applied to (rule 21); None if there is none, or no state in it.
+        """Returns the applied position of a closed state file, or None if the file is missing or holds no state.
 
-        Only for a file that may be trusted: one that was synced when the process before this one ended.
+        Use this only on a file that the previous process synced when it stopped (safety rule 21, state file reuse).
         """
         try:
             return contents(path).applied
@@ -160,7 +168,7 @@ class Environment:
 
     @property
     def placed(self) -> PlacedConfiguration:
-        """The configuration that was applied last (rule 17), not the latest appended."""
+        """The last applied configuration, not the last appended one (rule 17, applied configuration in snapshots)."""
         return self._now.placed
 
     @property
@@ -169,7 +177,7 @@ class Environment:
 
     @property
     def class_version(self) -> int:
-        """Of a user's machine: the last that came into force, or failed to; 0 before the first."""
+        """The latest version of a custom state machine that was activated or failed to migrate, or 0 if none."""
         return self._now.head.class_version
 
     @property
@@ -178,34 +186,34 @@ class Environment:
 
     @property
     def access(self) -> AuthState:
-        """Another object whenever it has changed."""
+        """The authentication state. Every change produces a new object, so callers can compare it by identity."""
         return self._now.access
 
     @property
     def free_bytes(self) -> int:
-        """How much the file may still grow in its map until puts have to stop (rule 5)."""
+        """How much the file can grow within its map before puts must stop (rule 5, disk failures and full disks)."""
         info, page_bytes = self._env.info(), self._env.stat()["psize"]
         size = info["map_size"]
         return max(0, size - size // _KEPT_SHARE - (info["last_pgno"] + 1) * page_bytes)
 
     @property
     def idempotency_records(self) -> int:
-        """How many there are, of at most records.MAX_RECORDS (rule 33)."""
+        """The number of idempotency records, at most `idempotency.MAX_RECORDS` (safety rule 33, bounded resources)."""
         return self._now.position.records
 
     @property
     def state_hash(self) -> str:
-        """32 hex digits; equal on every member at the same applied index (rule 26)."""
+        """32 hexadecimal digits, equal on all members at the same applied index (rule 26, state hash comparison)."""
         now = self._now
         return applied_metadata.state_hash(now.position, self._placed_digest, now.head, now.access.hashed)
 
     def begin(self, entries: Sequence[Entry]) -> ApplyJob:
-        """Starts applying committed entries, which follow the applied index without a gap. One job at a time.
+        """Starts a job that applies committed entries. Only one job can be open at a time.
 
-        Raises ValueError for entries that are not the next ones, StateOutOfSpace.
+        Raises ValueError unless the entries follow the applied index without a gap. Can also raise StateOutOfSpace.
         """
         if self._job is not None:
-            raise RuntimeError("the last job has been neither committed nor aborted")
+            raise RuntimeError("the previous apply job has been neither committed nor aborted")
         with wanting_room:
             txn = self._env.begin(write=True)
         try:
@@ -216,12 +224,15 @@ class Environment:
         return self._job
 
     def reader(self) -> Reader:
-        """A view of the last committed state, for this turn of the loop (rule 25)."""
+        """Returns a view of the last committed state, for one loop iteration (rule 25, short read transactions)."""
         return Reader(self._env, self._named)
 
     @contextmanager
     def sharing(self) -> Iterator[None]:
-        """Within it `shared` is a view for all who read, until a job ends. For a `with` without an `await` in it."""
+        """Sets `shared` to a view that all readers can use, until the block exits or a job ends.
+
+        The `with` block must not contain an `await`.
+        """
         with self.reader() as self.shared:
             try:
                 yield
@@ -229,9 +240,9 @@ class Environment:
                 self.shared = None
 
     def maintain(self, budget_seconds: float, clock: Callable[[], float]) -> bool:
-        """One slice of the machine's invisible work, in a small write transaction. True if there is more to do.
+        """Runs one slice of the state machine's maintenance in a small write transaction. Returns True if work remains.
 
-        To be called between jobs; while one is open it does nothing. Raises StateOutOfSpace: try again later.
+        It does nothing while a job is open. If it raises StateOutOfSpace, the caller can retry later.
         """
         if self._job is not None:
             return True
@@ -245,7 +256,7 @@ class Environment:
             return self.machine.maintenance_due(trees)
 
     def pages(self) -> PageUsage:
-        """By LMDB's own counts; the pages that list the free ones, a few, count as free."""
+        """Returns the space usage from LMDB's statistics. The few pages that hold the free list are counted as free."""
         with self._env.begin() as txn:
             trees = [self._env.stat(), *(txn.stat(tree) for tree in (*self._own, *self._named.values()))]
             sweeping = self.machine.maintenance_due(Trees(txn, self._named))
@@ -255,17 +266,20 @@ class Environment:
 
     @contextmanager
     def changing(self) -> Iterator[tuple[OwnTrees, Trees]]:
-        """One transaction over everything, beside the log: for a file that no member works with (restore.py). To be
-        opened anew afterwards, as the properties still say what was there before. Raises StateOutOfSpace."""
+        """Opens a write transaction on all trees that bypasses the log, for offline changes (see restore.py).
+
+        Reopen the environment afterward, because its properties still report the old state. Raises StateOutOfSpace.
+        """
         with wanting_room, self._env.begin(write=True) as txn:
             yield self._own, Trees(txn, self._named)
 
     def copy_to(self, path: Path) -> StateContent:
-        """Writes a compact copy of the last committed state to `path`, which must not exist. Not synced.
+        """Writes a compact copy of the last committed state to `path`, which must not exist. The copy is not synced.
 
-        For the snapshot thread: LMDB copies without the GIL, from a read transaction of its own, while writes go on.
-        What the copy covers is read from the copy, so that it is true of it. Raises EnvironmentClosed, and
-        StateOutOfSpace (nothing is left).
+        The snapshot thread calls this method. LMDB releases the GIL and copies from its own read transaction, so writes
+        continue in the meantime. The return value is read from the copy, so that it describes the copy exactly.
+
+        Raises EnvironmentClosed, or StateOutOfSpace after it has deleted the partial copy.
         """
         with self._lock:
             if self._closing:
@@ -273,7 +287,7 @@ class Environment:
             self._copies += 1
         try:
             with wanting_room:
-                # Not `copy`: it passes by the page cache, so that its read transaction lasts as long as the disk takes.
+                # `copy` would bypass the page cache, and keep its read transaction open until the disk has finished.
                 handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
                 try:
                     self._env.copyfd(handle, compact=True)
@@ -291,7 +305,7 @@ class Environment:
                 self._env.close()
 
     def close(self) -> None:
-        """Drops a job that is not committed. The file itself closes when a copy that is still running has ended."""
+        """Aborts any uncommitted job and closes the file. If a copy is in progress, the file closes when that ends."""
         if self._job is not None:
             self._job.abort()
         with self._lock:
@@ -312,8 +326,10 @@ class Environment:
 
 
 def _reserve_lock(path: Path) -> None:
-    """LMDB writes its lock file through a map: where the disk has no page left for it, the process would die of SIGBUS.
-    Raises OSError."""
+    """Allocates disk space for LMDB's lock file, or raises OSError.
+
+    LMDB writes the lock file through a memory map, so a full disk would otherwise kill the process with SIGBUS.
+    """
     lock = os.open(f"{path}-lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         system.allocate(lock, _LOCK_BYTES)
@@ -322,14 +338,14 @@ def _reserve_lock(path: Path) -> None:
 
 
 def contents(path: Path) -> StateContent:
-    """What the state file at `path`, opened by nobody, covers. Raises WrongState, lmdb.Error, OSError."""
+    """Returns what the closed state file at `path` covers. Raises WrongState, lmdb.Error or OSError."""
     with lmdb.open(
         str(path), map_size=_LEAST_MAP_BYTES, subdir=False, readonly=True, lock=False, max_dbs=1, lib_version=1
     ) as env:
         try:
             tree = env.open_db(STATE.encode(), create=False)
         except lmdb.NotFoundError:
-            raise WrongState("the file holds no state") from None
+            raise WrongState("the file does not contain an Oarlock state") from None
         with env.begin() as txn:
             position = applied_metadata.read_position(txn, tree)
             return StateContent(position.applied, applied_metadata.read_placed(txn, tree), position.cluster_version)

@@ -1,4 +1,7 @@
-"""What can go wrong between a log and the state it builds. None of these leaves a half-applied entry behind."""
+"""Defines the errors that can occur when a state is opened, restored or built from the log.
+
+None of these errors leaves a log entry partially applied.
+"""
 
 from __future__ import annotations
 
@@ -11,48 +14,52 @@ from oarlock.raft.types import Entry
 
 
 class UnknownEntry(Exception):
-    """This member does not know how to apply `entry` (rule 34): the state ends just before it, and stays there."""
+    """This member cannot apply `entry`, so it stops at the preceding entry (safety rule 34, mixed versions)."""
 
     def __init__(self, entry: Entry, why: str) -> None:
-        super().__init__(f"entry {entry.index} of term {entry.term} cannot be applied here: {why}")
+        super().__init__(f"this member cannot apply log entry {entry.index} of term {entry.term}: {why}")
         self.entry = entry
 
 
 class WrongState(Exception):
-    """The file is not a state this program can open: another machine's, or damaged."""
+    """This program cannot open the state file, for example because it is damaged or has a different state machine."""
 
 
 class NewerState(WrongState):
-    """The state is sound, and a newer version of this software wrote it (rule 34)."""
+    """The state is intact, but a newer version of Oarlock wrote it (safety rule 34, mixed versions)."""
 
 
 class StateDamaged(WrongState):
-    """The file is not what was once written to it."""
+    """The content of the file differs from what was written to it."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"the file is damaged ({why}): use another copy of it, or another backup")
+        super().__init__(f"the file is damaged ({why}); use an intact copy or a different backup")
 
 
 class CannotApply(Exception):
-    """This member runs another machine, or another version of one, than the data needs. Nothing is wrong with the data.
-    The message ends with what helps."""
+    """The data is intact, but it requires a different state machine or version than this member runs.
+
+    The message ends with the remedy.
+    """
 
 
 class CannotRestore(Exception):
-    """The backup is sound, and cannot be restored as it was asked for. Nothing was changed."""
+    """The backup is intact, but it cannot be restored as requested. Nothing was changed."""
 
 
 class OtherMachine(WrongState, CannotApply):
-    """The state is another machine's."""
+    """The state belongs to a different state machine."""
 
 
 class EnvironmentClosed(RuntimeError):
-    """The environment is closed: a snapshot that was installed has taken its place, or the member stops."""
+    """The environment is closed, because an installed snapshot has replaced it or the member is stopping."""
 
 
 class StateOutOfSpace(Exception):
-    """The machine has no room now: on the disk, in the state's map, in memory or among the open files (rule 5).
-    Nothing was applied; try again when there is."""
+    """The member has run out of disk space, LMDB map space, memory or file descriptors.
+
+    Nothing was applied, and the caller can retry later (safety rule 5, disk failures and full disks).
+    """
 
 
 _MDB_SHORT_WRITE = -30772
@@ -67,19 +74,23 @@ _NO_ROOM = frozenset(
 
 
 def out_of_space(error: BaseException) -> bool:
-    """Whether a file or LMDB found no room. (LMDB's 1.0 engine reports a full disk mostly as a short write.)"""
+    """Returns True if a system call or LMDB failed because space or another resource is exhausted.
+
+    LMDB's 1.0 engine usually reports a full disk as a short write.
+    """
     if isinstance(error, OSError):
         return error.errno in _NO_ROOM
-    return isinstance(error, lmdb.Error) and getattr(error, "code", None) in _NO_ROOM  # the binding's own have none
+    # Errors that the Python binding raises itself have no code.
+    return isinstance(error, lmdb.Error) and getattr(error, "code", None) in _NO_ROOM
 
 
 class _WantingRoom:
-    """What finds no room in a `with` block raises StateOutOfSpace, which says of what."""
+    """A context manager that converts resource exhaustion errors into StateOutOfSpace."""
 
     __slots__ = ()
 
     def __enter__(self) -> None:
-        """Nothing is to be done: a class costs a third of a generator, for each entry that is applied."""
+        """Does nothing. This is a class because it runs for each entry, and costs a third as much as a generator."""
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -87,7 +98,10 @@ class _WantingRoom:
         if error is None or not out_of_space(error):
             return
         if isinstance(error, lmdb.MapFullError):
-            why = "the state has outgrown the addresses that this machine gives it: use one with more, or delete keys"
+            why = (
+                "the state has outgrown the address space that is available on this host; "
+                "delete keys, or use a host with a larger address space"
+            )
         else:
             why = str(error)
         raise StateOutOfSpace(why) from error

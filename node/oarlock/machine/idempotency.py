@@ -1,13 +1,14 @@
-"""Idempotency records (rule 30): a command that carries a key is applied once, however often it is sent.
+"""Stores idempotency records, so that a command with an idempotency key is applied once even if it is retried.
 
-Three rules of this module:
-* a record lives LIFETIME_MS of cluster time, from the entry that made it, and is never evicted earlier; a full table
-  refuses new keys instead;
-* nothing here depends on configuration, a clock or on how many entries share a transaction: bound and lifetime are
-  constants of the cluster version, and expired records are removed entry by entry;
-* a record that has outlived its time counts as absent even while it still stands in the tree.
+Invariants (safety rule 30, idempotency records):
+* A record is kept for LIFETIME_MS of cluster time after the entry that created it, and is never evicted early. A full
+  table rejects new keys instead.
+* Nothing depends on configuration, on a clock, or on how many entries share a transaction. The limit and the lifetime
+  are constants of the cluster version, and expired records are removed entry by entry.
+* An expired record is treated as absent, even if it has not been removed yet.
 
-Two trees. Records: key -> record. Expiry: (big-endian expiry time, key) -> nothing, so that the oldest come first.
+The table uses two trees. The records tree maps each key to its record. The expiry tree is an index of (big-endian
+expiry time, key) with empty values, so that the oldest records sort first.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ if TYPE_CHECKING:
 
 LIFETIME_MS = 300_000
 MAX_RECORDS = 1_048_576
-"""About 3,500 keyed writes a second for the whole lifetime; at 100 bytes or so each, a table of 100 to 200 MiB."""
+"""Allows about 3,500 keyed writes per second. At roughly 100 bytes per record, a full table takes 100 to 200 MiB."""
 MAX_KEY_BYTES = 255
 MAX_BODY_BYTES = 1024
 MAX_KEPT_BYTES = 256 << 20
-"""Of all results together, where a machine keeps larger ones than MAX_BODY_BYTES."""
+"""The limit on the total size of stored results, for state machines that keep results larger than MAX_BODY_BYTES."""
 
 SWEEP_AFTER_COMMAND = 2
-"""After each keyed command: removal outruns arrival, and no single step is long."""
+"""Expired records removed after each keyed command. Removal outpaces insertion, and each step stays short."""
 SWEEP_AFTER_ENTRY = 64
 _DIGEST_BYTES = 16
 _MODULUS = 1 << (8 * _DIGEST_BYTES)
@@ -44,7 +45,7 @@ _UUID7 = re.compile(r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}
 
 
 class IdempotencyRecord(Struct, frozen=True, array_like=True, gc=False):
-    """What a retry is answered with. A body that is too large is not kept: the retry gets an empty one."""
+    """The stored result that a retry receives. An oversized body is not stored, so the retry receives an empty body."""
 
     expires_ms: int
     fingerprint: bytes
@@ -58,14 +59,17 @@ _decoder = msgspec.msgpack.Decoder(IdempotencyRecord)
 
 
 def uuid7_ms(key: str) -> int | None:
-    """The Unix milliseconds in a UUIDv7 (RFC 9562, 5.7); None for any other key."""
+    """Returns the timestamp of a UUIDv7 in Unix milliseconds (RFC 9562, section 5.7), or None for any other key."""
     match = _UUID7.match(key)
     return int(match[1] + match[2], 16) if match else None
 
 
 class IdempotencyTable:
-    """The records within one write transaction; the environment remembers `count` and `digest_bytes` between two, and
-    `kept_bytes` where a machine keeps large results."""
+    """The idempotency records within one write transaction.
+
+    The environment carries `count` and `digest_bytes` from one transaction to the next. It also carries `kept_bytes` if
+    the state machine keeps large results.
+    """
 
     __slots__ = (
         "_body_bytes",
@@ -90,20 +94,23 @@ class IdempotencyTable:
         kept_bytes: int = 0,
     ) -> None:
         self._body_bytes, self.kept_bytes = body_bytes, kept_bytes
-        self._counts_bytes = body_bytes > MAX_BODY_BYTES  # else they are never so many
+        self._counts_bytes = body_bytes > MAX_BODY_BYTES  # Otherwise MAX_RECORDS alone limits the total size.
         self._txn = txn
         self._records = records
         self._expiry = expiry
         self._oldest = txn.cursor(expiry)
         self.count = count
-        self._digest = int.from_bytes(digest, "big")  # the sum of the records' digests: their order does not matter
+        self._digest = int.from_bytes(digest, "big")  # the sum of the records' digests, which is independent of order
 
     @property
     def digest_bytes(self) -> bytes:
         return self._digest.to_bytes(_DIGEST_BYTES, "big")
 
     def answer(self, command: Command, time_ms: int, wall_ms: int) -> Result | None:
-        """What this keyed command is answered without being applied, or None: apply it, then `keep` its result."""
+        """Returns the stored result or a rejection for a keyed command that must not be applied.
+
+        Returns None if the caller should apply the command, and then pass its result to `keep`.
+        """
         key = command.key.encode()
         if len(key) > MAX_KEY_BYTES:
             return Result(Status.INVALID, 0)
@@ -115,7 +122,7 @@ class IdempotencyTable:
                     return Result(Status.KEY_REUSED, 0)
                 return Result(record.status, record.revision, record.body)
             self._remove(key, data, record.expires_ms)
-        # A key that says when it was made, and is older than any record: it may have been applied and forgotten.
+        # A UUIDv7 key that is older than the lifetime of a record may belong to a write whose record has expired.
         made_ms = uuid7_ms(command.key)
         if made_ms is not None and made_ms + LIFETIME_MS < wall_ms:
             return Result(Status.KEY_EXPIRED, 0, (wall_ms - made_ms).to_bytes(8, "big"))
@@ -146,7 +153,7 @@ class IdempotencyTable:
             if expires_ms > time_ms:
                 return
             data = self._txn.get(key, db=self._records)
-            assert data is not None, "an expiry without its record"
+            assert data is not None, "the expiry index refers to a missing idempotency record"
             self._remove(key, data, expires_ms)
 
     def _remove(self, key: bytes, data: bytes, expires_ms: int) -> None:
@@ -159,12 +166,12 @@ class IdempotencyTable:
 
 
 def scan_records(txn: lmdb.Transaction[bytes], records: Tree, expiry: Tree) -> tuple[int, bytes]:
-    """How many there are, and the digest that `IdempotencyTable` counts. Raises ValueError where the trees differ."""
+    """Recomputes the count and digest that `IdempotencyTable` maintains. Raises ValueError if the trees disagree."""
     count = total = 0
     with txn.cursor(records) as cursor:
         for key, data in cursor:
             if txn.get(_decoder.decode(data).expires_ms.to_bytes(8, "big") + key, db=expiry) is None:
-                raise ValueError("an idempotency record without its end")
+                raise ValueError("an idempotency record is missing from the expiry index")
             count, total = count + 1, total + _digest(key, data)
     if txn.stat(expiry)["entries"] != count:
         raise ValueError("an idempotency record is missing")

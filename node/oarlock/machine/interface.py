@@ -1,17 +1,21 @@
-"""What a replicated state machine is.
+"""Defines the interface that a replicated state machine implements.
 
-A machine may:
-* read and write its own named trees, in the transaction it is handed, and nothing else;
-* keep what it likes in memory for one transaction (a Session), if `finish` writes it down before the commit.
-It may not:
-* look at a clock, a random number, the order of a set, a file or the network in `apply`: the same entries give the
-  same state on every member (rule 28). What differs between members (sweeping old data) goes into `maintain`;
-* raise out of `apply`, whatever the payload: a payload that makes no sense answers Status.INVALID;
-* work without bound: a command that may take long returns a generator, which yields where a slice may end (rule 24);
-* commit, abort or keep the transaction.
+A state machine may:
+* read and write its own trees (named LMDB databases), but only through the transaction that it is given;
+* keep data in memory for the duration of one transaction (in a Session), provided that `finish` writes it before the
+  commit.
 
-Snapshot and restore are not the machine's: its trees live in the one LMDB file that *is* the state, so a copy of the
-file is a snapshot and opening it is the restore. A user's own machine needs only what is here.
+A state machine must not:
+* use a clock, a random number, the iteration order of a set, a file or the network in `apply`, because the same entries
+  must produce the same state on every member (safety rule 28, cluster time). Work that may differ between members, such
+  as deleting compacted data, belongs in `maintain`;
+* raise an exception from `apply`, whatever the payload is. A malformed payload returns Status.INVALID;
+* do unbounded work in one step. A command that may take long returns a generator, which yields wherever applying may
+  pause (safety rule 24, non-blocking apply);
+* commit or abort the transaction, or keep a reference to it.
+
+A state machine does not implement snapshots. Its trees are stored in the single LMDB file that holds the entire state,
+so a copy of the file is a snapshot, and opening the copy restores it. A custom state machine needs only this interface.
 """
 
 from __future__ import annotations
@@ -31,22 +35,23 @@ if TYPE_CHECKING:
     from oarlock.machine.permissions import Permissions
 
 Tree: TypeAlias = "lmdb._Database"
-"""A named tree of the environment, as LMDB's calls take it (`db=`)."""
+"""The handle of a named LMDB database, as passed in the `db=` argument of LMDB calls."""
 
 
 class Trees(NamedTuple):
-    """A machine's view of one transaction: `trees.txn.get(key, db=trees.named["counts"])`."""
+    """A state machine's view of one transaction, for example `trees.txn.get(key, db=trees.named["counts"])`."""
 
     txn: lmdb.Transaction[bytes]
     named: Mapping[str, Tree]
 
 
 class ApplyContext(Struct, frozen=True, gc=False):
-    """Everything about an entry that apply may depend on, the same on every member.
+    """The properties of a log entry that `apply` may depend on. They are identical on every member.
 
-    `time_ms` is cluster time (rule 28), for lifetimes; `wall_ms` is the leader's wall clock, for display only: it may
-    jump, also backwards. `cluster_version` is the one in force at this entry (rule 34). `rights`: what the client may
-    do; None: everything.
+    `time_ms` is cluster time, which is used for lifetimes (safety rule 28, cluster time). `wall_ms` is the leader's
+    wall clock. It can jump in either direction, so a state machine should use it only for display. `cluster_version` is
+    the version that is active at this entry (safety rule 34, mixed versions). `rights` holds the client's permissions,
+    or None if the client is unrestricted.
     """
 
     index: int
@@ -58,17 +63,23 @@ class ApplyContext(Struct, frozen=True, gc=False):
 
 
 class StateSummary(NamedTuple):
-    """The state in short. `revision` never decreases and changes with every change a client could see; `digest` is
-    equal on two members if and only if (but for a collision) what clients could read is equal."""
+    """A summary of the state.
+
+    `revision` never decreases, and increases with every change that a client can observe. Barring a hash collision,
+    `digest` is equal on two members if and only if the data that clients can read is equal.
+    """
 
     revision: int
     digest: bytes
-    class_version: int = 0  # of a user's class: the last that came into force, or failed to
+    class_version: int = 0  # the latest version of a custom state machine that was activated or failed to migrate
 
 
 class ContentSummary(NamedTuple):
-    """What clients can read at present. `content_hash` is equal for equal keys and values, whatever their revisions:
-    the SHA-256 over all of them in order, each led by its length in eight bytes, in hexadecimal."""
+    """A summary of the data that clients can currently read.
+
+    `content_hash` depends on the keys and values, but not on their revisions. It is the hexadecimal SHA-256 of all keys
+    and values in order, each prefixed with its length as eight bytes.
+    """
 
     keys: int
     content_hash: str
@@ -78,141 +89,163 @@ _LENGTH = struct.Struct(">Q")
 
 
 def hashed(key: bytes, value: bytes) -> bytes:
-    """What a key and its value add to `ContentSummary.content_hash`."""
+    """Returns the bytes that a key and its value contribute to `ContentSummary.content_hash`."""
     return b"".join((_LENGTH.pack(len(key)), key, _LENGTH.pack(len(value)), value))
 
 
 class Session(Protocol):
-    """A machine at work in one write transaction."""
+    """Applies commands to a state machine within one write transaction."""
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result | Generator[None, None, Result]: ...
 
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
-        """Applies an entry of kind MACHINE: a version of a user's class comes into force. Yields where the loop may
-        turn. Raises CannotApply, before it changes anything, where this member's class cannot go on."""
+        """Applies an entry of kind MACHINE, which activates a version of a custom state machine.
+
+        Yields wherever the event loop may run. Raises CannotApply, before changing anything, if this member's class is
+        incompatible with that version.
+        """
 
     def finish(self) -> None:
-        """Writes what the session kept in memory. Called once, last, before the commit."""
+        """Writes the data that the session kept in memory. It is called once, immediately before the commit."""
 
 
 class LeaderState(Protocol):
-    """What the leader alone remembers for the machine, outside the log: how long leases still last (rule 29).
+    """State that only the leader keeps, outside the log, such as lease deadlines (safety rule 29, lease timing).
 
-    Commands that it proposes name their term, so that they change nothing in an entry of another one."""
+    The commands that it proposes include the leader's term, so that they have no effect in an entry of another term.
+    """
 
     def lead(self, term: int, now: float) -> None:
-        """This member leads from now on, and has committed an entry of its own term: what was remembered is void."""
+        """Discards all earlier state. It is called when this member, as leader, commits the first entry of its term."""
 
     def look(self, trees: Trees, now: float) -> list[bytes]:
-        """Commands to propose. Called about ten times a second, once an entry of the leader's term is applied."""
+        """Returns commands to propose.
+
+        It is called about ten times per second, once an entry of the leader's term has been applied.
+        """
 
     def answer(
         self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
-        """What a client asks of the leader, who was in office when it arrived. None: ask again in a moment.
-        `rights`: what the client may do; None: everything. `behind`: `trees` lacks commands that were committed before
-        the question arrived. All of them have been passed to `committed`."""
+        """Handles a leader-only request, such as a keepalive. This member was the leader when the request arrived.
+
+        Returns None if the caller should retry shortly. `rights` holds the client's permissions, or None if the client
+        is unrestricted. `behind` is True if `trees` lacks commands that were committed before the request arrived. All
+        of those commands have been passed to `committed`.
+        """
 
     def committed(self, payload: bytes, index: int, term: int) -> None:
-        """Announces a command that is committed and not applied yet. Commands come in the order of the log."""
+        """Reports a command that is committed but not yet applied. Commands are reported in log order."""
 
     def applied(self, index: int) -> None:
-        """The state includes all entries up to `index`. Called before `answer` and `look`."""
+        """Reports that all entries up to `index` have been applied. It is called before `answer` and `look`."""
 
     def settled(self, payload: bytes) -> None:
-        """A command of `look` was applied, or never will be."""
+        """Reports that a command returned by `look` has been applied, or never will be."""
 
 
 class Inspector(Protocol):
-    """What is needed of a machine to read a state that nobody works with."""
+    """The part of a state machine that is needed to read a state file offline."""
 
     @property
     def name(self) -> str:
-        """Recorded in the state: a state is never opened by another machine."""
+        """The name that is recorded in the state, so that a different state machine never opens it."""
 
     @property
     def version(self) -> int:
-        """The highest cluster version this code can apply (rule 34)."""
+        """The highest cluster version that this code can apply (safety rule 34, mixed versions)."""
 
     @property
     def trees(self) -> tuple[str, ...]:
-        """The names of its trees. A new version may add some."""
+        """The names of the state machine's trees. A new version may add trees."""
 
     def check(self, trees: Trees) -> None:
-        """Raises CannotApply for a state that this program must not go on with. Asked when a state is opened."""
+        """Raises CannotApply if this program is incompatible with the state. It is called when a state is opened."""
 
     def head(self, trees: Trees) -> StateSummary:
-        """Cheap: it is read after every transaction."""
+        """Returns a summary of the state. It must be cheap, because it is called after every transaction."""
 
     def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
-        """Reads everything, and compares it with the digests that are kept; without bound. A tree that an older version
-        did not have may be absent. `prefix`: counts only keys that begin with it; a machine without keys refuses one.
+        """Reads all data and verifies it against the stored digests. The running time is not bounded.
 
-        Raises WrongState for a state that is not whole, CannotRestore for the prefix."""
+        A tree that an earlier version did not have may be absent. Only keys that start with `prefix` are counted.
+
+        Raises WrongState if the state is damaged, and CannotRestore if a state machine without keys is given a prefix.
+        """
 
 
 class StateMachine(Inspector, Protocol):
-    """The machine itself holds no state: everything is in its trees, so that it survives any restart and restore.
+    """A replicated state machine. All its state is in its trees, so that the state survives restarts and restores.
 
-    `hold`: why the start should wait for a moment, for a person to read it; "" for no reason. `kept_result_bytes`: how
-    much of a result is kept for its Idempotency-Key."""
+    `hold` is a human-readable reason to delay the member's startup briefly, or "" if there is none. `kept_result_bytes`
+    is the size of the largest result body that an idempotency record stores.
+    """
 
     hold: str
     kept_result_bytes: int
 
     @property
     def class_version(self) -> int:
-        """The version of a user's class, which comes into force once every member runs it; 0 for a machine of ours,
-        whose changes wait for the cluster version."""
+        """The version of a custom state machine's class. It becomes active once every member runs it.
+
+        It is 0 for a built-in state machine, whose changes are gated by the cluster version.
+        """
 
     def declaration(self, version: int) -> bytes:
-        """The data of the entry that brings this version of the class into force."""
+        """Returns the data of the log entry that activates this class version."""
 
     def rehearse(self, trees: Trees, time_ms: int) -> Iterator[None]:
-        """Migrates a user's state to `class_version` for a trial, and writes nothing. Yields where the loop may turn.
-        Raises what the migration does."""
+        """Performs a dry run of the migration of a custom state machine to `class_version`, and writes nothing.
+
+        Yields wherever the event loop may run. Exceptions from the migration propagate.
+        """
 
     def begin(self, trees: Trees) -> Session:
         """Starts a session in a write transaction."""
 
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
-        """A command that the leader should propose now for the machine's own sake, if any; `time_ms` is cluster time.
-        Reads only. Asked every few seconds; the proposal has no client."""
+        """Returns an internal command, such as a compaction, that the leader should propose now, or None.
+
+        It is called every few seconds and must not write. `time_ms` is cluster time. The proposal has no client.
+        """
 
     def maintenance_due(self, trees: Trees) -> bool:
-        """Whether `maintain` has work. Reads only, and is cheap."""
+        """Returns True if `maintain` has work to do. It must be cheap, and must not write."""
 
     def maintain(self, trees: Trees, enough: Callable[[], bool]) -> None:
-        """Does work that no client can see and no digest covers, at any time that suits this member, in a write
-        transaction of its own. Calls `enough` between small steps and returns once it says True, or when all is done.
+        """Performs local work that clients cannot observe and that no digest covers.
+
+        Each member calls it on its own schedule, in a separate write transaction. It calls `enough` between small
+        steps, and returns when `enough` returns True or all work is done.
         """
 
     def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
-        """Makes the state of a lost cluster the first one of another, in a file that nobody works with (rule 35).
+        """Converts the state of a lost cluster, offline, into the initial state of a new cluster.
 
-        `later` gives a number that the lost cluster cannot have reached, from the last that is known: so revisions, and
-        all else that clients compare, go on from there, and what is older can no longer be read. Only keys that begin
-        with `prefix` stay."""
+        `later` maps the last known value of a counter to a value that the lost cluster cannot have reached. Revisions
+        and all other numbers that clients compare continue from that value, and older history becomes unreadable
+        (safety rule 35, revision jump). Only keys that start with `prefix` are kept.
+        """
 
     def keeper(self) -> LeaderState | None:
-        """A new one, for a member that begins to work; None if the machine needs none."""
+        """Returns a new LeaderState for a member that is starting, or None if the state machine needs none."""
 
 
 class WithoutVersions:
-    """For machines whose changes wait for the cluster version alone (rule 34)."""
+    """Defaults for state machines whose changes are gated only by the cluster version (rule 34, mixed versions)."""
 
     class_version = 0
     hold = ""
     kept_result_bytes = 1024
 
     def declaration(self, version: int) -> bytes:
-        raise AssertionError("there is no version to declare")
+        raise AssertionError("this state machine has no class version to declare")
 
     def rehearse(self, trees: Trees, time_ms: int) -> Iterator[None]:
-        raise AssertionError("there is nothing to migrate")
+        raise AssertionError("this state machine has no class version to migrate to")
 
     def check(self, trees: Trees) -> None:
-        """Every state of this machine will do."""
+        """Accepts every state of this state machine."""
 
     def keeper(self) -> LeaderState | None:
         return None
@@ -222,4 +255,4 @@ class SessionWithoutVersions:
     __slots__ = ()
 
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
-        raise CannotApply("it is for a user's machine, and this member runs another")
+        raise CannotApply("the entry is for a custom state machine, but this member runs a built-in one")

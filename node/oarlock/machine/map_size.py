@@ -1,8 +1,10 @@
-"""How large a map the state may have: what it takes are addresses, not memory and not disk.
+"""Chooses the size of the state's LMDB memory map. The map consumes address space, but not memory or disk space.
 
-Kernels with 48 bits of addresses have plenty. Those with 39, as on many single-board computers, have 512 GiB a process,
-and `ulimit -v` may leave less. All states that one process opens get the same map, and members on equal machines equal
-ones: how large it is must not depend on what else was mapped when a snapshot was installed.
+Kernels with 48-bit virtual addresses have plenty of address space. Kernels with 39-bit addresses, which are common on
+single-board computers, provide 512 GiB per process, and `ulimit -v` may reduce that further.
+
+Every state that a process opens gets the same map size, and so do members on identical hosts. The size must not depend
+on what else was mapped when a snapshot was installed.
 """
 
 from __future__ import annotations
@@ -13,28 +15,33 @@ from contextlib import ExitStack
 
 MAX_BYTES = 1 << 40
 LEAST_BYTES = 1 << 28
-AT_ONCE = 3  # the state in use, the one that takes its place, and one before that is still being copied
-OTHER_BYTES = 1 << 29  # for memory and threads
+AT_ONCE = 3  # the current state, its replacement, and an earlier state that is still being copied
+OTHER_BYTES = 1 << 29  # reserved for the heap and for threads
 
 
 @functools.cache
 def map_bytes() -> int:
-    """The largest power of two that fits AT_ONCE times, at most MAX_BYTES. Raises MemoryError below LEAST_BYTES."""
+    """Returns the largest power of two, up to MAX_BYTES, that fits into the address space AT_ONCE times.
+
+    Raises MemoryError if that size is less than LEAST_BYTES.
+    """
     size = MAX_BYTES
     while not _fits(size):
         size //= 2
         if size < LEAST_BYTES:
             needed = (AT_ONCE * LEAST_BYTES + OTHER_BYTES) >> 20
-            raise MemoryError(f"this process has no {needed} MiB of addresses left for its state: raise ulimit -v")
+            raise MemoryError(
+                f"this process cannot reserve {needed} MiB of address space for its state; raise the limit (ulimit -v)"
+            )
     return size
 
 
 def _fits(size: int) -> bool:
-    """Would they all be there at once? Nothing of them is ever touched."""
+    """Returns True if all the mappings fit at the same time. Their pages are never accessed."""
     with ExitStack() as held:
         try:
             for length in (*(size,) * AT_ONCE, OTHER_BYTES):
                 held.enter_context(mmap.mmap(-1, length, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, mmap.PROT_READ))
-        except (OSError, OverflowError):  # OverflowError: of a length that has no number on a machine of 32 bits
+        except (OSError, OverflowError):  # OverflowError means that the length is too large for a 32-bit host.
             return False
     return True

@@ -1,4 +1,4 @@
-"""What the client behind a command may do. Pure."""
+"""Defines the permissions of a client token. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -10,8 +10,12 @@ ALL_CALLS: Final = "*"
 
 
 class Permissions(Struct, frozen=True, array_like=True):
-    """What keys begin with that may be read, written, or locked (a lock's name is such a key); who may write may lock.
-    `calls`: commands and queries of a machine of your own, by name. `admin`: all of it, and tokens."""
+    """The operations that a token allows.
+
+    `read`, `write` and `lock` are key prefixes. Lock names are matched like keys, and permission to write implies
+    permission to lock. `calls` names commands and queries of a custom state machine. `admin` allows every operation,
+    including token management.
+    """
 
     read: tuple[bytes, ...] = ()
     write: tuple[bytes, ...] = ()
@@ -20,7 +24,7 @@ class Permissions(Struct, frozen=True, array_like=True):
     admin: bool = False
 
     def may_read(self, key: bytes) -> bool:
-        """Also all keys that begin with it."""
+        """Returns True if the token may read `key`, and therefore also every key that starts with `key`."""
         return self.admin or key.startswith(self.read)
 
     def may_write(self, key: bytes) -> bool:

@@ -1,10 +1,10 @@
-"""From a backup to the first state of a new cluster (docs/rules.md, 35).
+"""Converts a backup into the initial state of a new cluster (safety rule 35, revision jump).
 
-Rules of this module:
-* The file is the caller's own copy, which counts for nothing until it is published: a crash leaves nothing to mend.
-* All of it is read and checked before the first change.
-* What the lost cluster may have given out after the backup never comes again: revisions, ETags, fencing tokens,
-  numbers of commands.
+Invariants:
+* The file is the caller's private copy, and is not used until it is published, so a crash leaves nothing to repair.
+* The entire file is read and verified before the first change.
+* The new cluster never reuses a revision, ETag, fencing token or command number that the lost cluster may have issued
+  after the backup was taken.
 """
 
 from __future__ import annotations
@@ -22,19 +22,22 @@ from oarlock.machine.interface import StateMachine, Trees
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
-LEAP: Final = 1 << 40  # more changes than a lost tail can hold
-A_SECOND: Final = 1 << 20  # more than there can be in one: a backup that is restored twice gives no number twice
-MOST: Final = 1 << 53  # JSON numbers are exact below it
+LEAP: Final = 1 << 40  # more revisions than a cluster can have created since its backup
+A_SECOND: Final = 1 << 20  # more revisions than fit in a second, so that two restores of one backup share no revision
+MOST: Final = 1 << 53  # JSON numbers are exact below this value.
 
 
 class RestoredState(NamedTuple):
-    """`content` is what the snapshot covers. `content_hash` is equal to the backup's, for the same prefix."""
+    """The result of a restore.
+
+    `content` describes what the snapshot covers. `content_hash` equals the backup's content hash for the same prefix.
+    """
 
     content: StateContent
     revision: int
     keys: int
     content_hash: str
-    access_at: int  # the entry that turned access rights on or off last: of this member's notes (rule 36)
+    access_at: int  # the log index at which authentication was last enabled or disabled, for the member to record
 
 
 def restore(
@@ -46,16 +49,18 @@ def restore(
     keep_tokens: bool = False,
     prefix: bytes = b"",
 ) -> RestoredState:
-    """Changes the file at `path`, which nobody has open, into the state that a new cluster of `configuration` begins
-    with. Not synced. `wall_seconds`: Unix time.
+    """Converts the closed file at `path`, in place, into the initial state of a new cluster with `configuration`.
 
-    Access rights that were on stay on; the tokens are void, unless `keep_tokens`. With a `prefix`, only the keys that
-    begin with it are restored.
+    The file is not synced. `wall_seconds` is the current Unix time. With a `prefix`, only the keys that start with it
+    are restored. If authentication was enabled, it stays enabled, but all tokens are revoked unless `keep_tokens` is
+    set.
 
-    Idempotency records stay: what they answer for is in the state, and would be done twice. They go with a prefix, as
-    what they answer for may have gone too, and where their time is over, or they would answer for new writes.
+    Idempotency records are normally kept, because their writes are in the state and a retry would apply them twice.
+    They are dropped if there is a prefix, because their writes may have been dropped too. They are also dropped if the
+    backup is older than their lifetime, because they would otherwise be returned for new writes.
 
-    Raises WrongState, CannotApply and CannotRestore before anything is changed; OutOfSpace, OSError.
+    Raises WrongState, CannotApply or CannotRestore before anything is changed. Can also raise StateOutOfSpace or
+    OSError.
     """
     before = inspect(path, machine, prefix)
     if prefix and not before.survey.keys:
@@ -64,8 +69,8 @@ def restore(
     def later(number: int) -> int:
         first = max(number + LEAP, int(wall_seconds * A_SECOND))
         if first >= MOST:
-            why = "the clock of this machine is wrong, or no revisions are left"
-            raise CannotRestore(f"the new cluster would begin at revision {first}: {why}")
+            why = "either this host's clock is wrong, or the revision numbers are exhausted"
+            raise CannotRestore(f"the new cluster would start at revision {first}, which is too large; {why}")
         return first
 
     later(before.head.revision)
@@ -80,8 +85,8 @@ def restore(
         with environment.reader() as trees:
             revision, survey = machine.head(trees).revision, machine.survey(trees, b"")
         if survey != before.survey:
-            raise AssertionError(f"{before.survey} became {survey}")
-        if prefix:  # what was deleted takes as much room as before, in this file and in each member's copy of it
+            raise AssertionError(f"the restore changed the content from {before.survey} to {survey}")
+        if prefix:  # Without a compact copy, the deleted keys would still take space here and on every member.
             smaller = path.with_name(path.name + ".smaller")
             smaller.unlink(missing_ok=True)
             environment.copy_to(smaller)

@@ -1,10 +1,10 @@
-"""What a state file that nobody has open holds: it is read whole, and checked, before anything is built on it.
+"""Reads and verifies an entire closed state file, such as a backup, before it is used.
 
-Rules of this module:
-* Nothing is written, and whatever the file holds, the answer is what is in it, or a WrongState that says what is wrong
-  and what helps.
-* LMDB believes what it reads: a damaged page would end the process by a signal. So pages are checked before it opens
-  the file.
+Invariants:
+* The file is never modified. For any content, the result is either an accurate report or a WrongState error that
+  explains the problem and the remedy.
+* The pages are verified before LMDB opens the file, because LMDB trusts its input, and a damaged page could kill the
+  process with a signal.
 """
 
 from __future__ import annotations
@@ -29,16 +29,17 @@ from oarlock.machine.idempotency import scan_records
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.raft.types import PlacedConfiguration
 
-_one_at_a_time = threading.Lock()  # LMDB opens no file twice in a process, and several callers may ask for the newest
-_LEAST_MAP_BYTES = 1 << 20  # LMDB makes it as large as what the file holds
+# LMDB cannot open a file twice in one process, and several callers may read the newest snapshot concurrently.
+_one_at_a_time = threading.Lock()
+_LEAST_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
 _MAX_TREES = 32
 _COMPRESSED = {b"\x1f\x8b": "gunzip", b"\x28\xb5": "unzstd", b"\xfd7": "unxz", b"BZ": "bunzip2"}
-_FOREIGN = "the file is no snapshot of a cluster, or only the beginning of one: `oarlock snapshot save` writes one"
+_FOREIGN = "the file is not an Oarlock snapshot, or it is truncated; create a backup with `oarlock snapshot save`"
 
 
 class StateReport(NamedTuple):
     machine: str
-    written_ms: int  # see state.read_written
+    written_ms: int  # See `applied_metadata.read_written`.
     position: applied_metadata.StatePosition
     placed: PlacedConfiguration
     head: StateSummary
@@ -47,15 +48,16 @@ class StateReport(NamedTuple):
 
 
 def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> StateReport:
-    """Reads all of it. `prefix`: only keys that begin with it are counted.
+    """Reads and verifies the entire file. Only keys that start with `prefix` are counted.
 
-    Raises WrongState (NewerState, OtherMachine), CannotApply, CannotRestore for the prefix; OutOfSpace, OSError.
+    Raises WrongState (including NewerState and OtherMachine), CannotApply, StateOutOfSpace or OSError. Raises
+    CannotRestore if the state machine does not support a prefix.
     """
     return inspect_any(path, lambda _: machine, prefix)
 
 
 def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: bytes = b"") -> StateReport:
-    """Of a state whose machine is known by name alone."""
+    """Works like `inspect`, but calls `machine_of` to select the state machine by the name recorded in the file."""
     with _reading(path) as env:
         own = _trees(env, (STATE, RECORDS, EXPIRY))
         if STATE not in own:
@@ -68,7 +70,10 @@ def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: byte
 
 
 def summary_of(path: Path, machine: Inspector) -> StateSummary:
-    """Of a snapshot that this member has made itself: nothing else is read. Raises StateDamaged, OSError."""
+    """Returns the summary of a snapshot that this member created, without verifying the rest of the file.
+
+    Raises StateDamaged or OSError.
+    """
     with _one_at_a_time, _opened(path) as env:
         named = _trees(env, machine.trees)
         with env.begin() as txn:
@@ -81,13 +86,13 @@ def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: 
     position = applied_metadata.read_position(txn, tree)
     if position.cluster_version > machine.version:
         raise NewerState(
-            f"the state is of cluster version {position.cluster_version}, and this program knows {machine.version}:"
-            " update oarlock first"
+            f"the state has cluster version {position.cluster_version}, but this program supports versions up to"
+            f" {machine.version}; upgrade oarlock first"
         )
     if not position.index:
-        raise WrongState("the state is empty: nothing was ever written to it")
+        raise WrongState("the state is empty because no log entry was ever applied to it")
     if scan_records(txn, own[RECORDS], own[EXPIRY]) != (position.records, position.records_digest):
-        raise StateDamaged("the records of idempotency keys do not match their digest")
+        raise StateDamaged("the idempotency records do not match their digest")
     machine.check(trees)
     survey = machine.survey(trees, prefix)
     written_ms, placed = applied_metadata.read_written(txn, tree), applied_metadata.read_placed(txn, tree)
@@ -109,7 +114,7 @@ def _opened(path: Path) -> Iterator[lmdb.Environment]:
         with (
             wanting_room,
             lmdb.open(
-                os.fsencode(path),  # LMDB would encode text as UTF-8, whatever the name of the file is.
+                os.fsencode(path),  # LMDB would encode a str as UTF-8, regardless of the file name's encoding.
                 map_size=_LEAST_MAP_BYTES,
                 subdir=False,
                 readonly=True,
@@ -127,7 +132,7 @@ def _check_pages(path: Path) -> None:
     with path.open("rb") as file:
         unpack = _COMPRESSED.get(file.read(2))
     if unpack is not None:
-        raise WrongState(f"the file is compressed: use `{unpack}` first")
+        raise WrongState(f"the file is compressed; decompress it with `{unpack}` first")
     try:
         problems: list[str] = verify(path)  # type: ignore[no-untyped-call]
     except VerifyError:
@@ -137,7 +142,7 @@ def _check_pages(path: Path) -> None:
 
 
 def _trees(env: lmdb.Environment, names: Sequence[str]) -> dict[str, Tree]:
-    """Those that the file has."""
+    """Opens the named trees, and skips any that the file does not contain."""
     named = {}
     for name in names:
         with suppress(lmdb.NotFoundError):

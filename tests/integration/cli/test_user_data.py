@@ -198,8 +198,8 @@ def test_no_error_prints_a_secret(shell: Shell, output: str) -> None:
         ("txn /dev/zero", "too large"),
         ("txn", "too large"),
         ("member list --token-file /dev/zero", "larger than"),
-        ("snapshot inspect /dev/zero", "no snapshot"),
-        ("cluster bootstrap --from -", "no snapshot"),
+        ("snapshot inspect /dev/zero", "not an Oarlock snapshot"),
+        ("cluster bootstrap --from -", "not an Oarlock snapshot"),
     ],
 )
 def test_endless_input_is_rejected(shell: Shell, command: str, message: str) -> None:

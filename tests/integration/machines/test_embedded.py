@@ -183,7 +183,7 @@ async def test_another_machines_data_is_left_alone(tmp_path: pathlib.Path) -> No
     async with second.lifespan():
         async for event in second.events():
             if "Outdated" in str(event):
-                assert "belongs to the machine 'Bank'" in str(event)
+                assert "belongs to the state machine 'Bank'" in str(event)
                 break
     with pytest.raises(ValueError, match="needs the same token"):
         Member(Bank, name="b", data_dir=tmp_path, url="http://10.0.0.1:8000")

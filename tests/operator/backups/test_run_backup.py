@@ -142,7 +142,7 @@ async def test_a_file_that_is_no_backup_is_refused_in_words(tmp_path: pathlib.Pa
     (tmp_path / "token").write_text("token")
     beginning = BootstrapParameters(node_id="a", request_id="r", cluster_id="c", min_voters=1)
     wanted = JobOrder(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
-    with pytest.raises(AttemptFailed, match=r"^[^{]*the file is no snapshot of a cluster"):
+    with pytest.raises(AttemptFailed, match=r"^[^{]*the file is not an Oarlock snapshot"):
         await restore(wanted, Endpoint("a", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]
     with pytest.raises(AttemptFailed, match="another disk"):
         await restore(wanted, Endpoint("b", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]

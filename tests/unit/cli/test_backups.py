@@ -43,7 +43,11 @@ def test_inspect_says_what_is_in_it(backup: str) -> None:
 
 
 def test_a_file_that_is_no_backup_is_named_with_a_remedy(tmp_path: Path, backup: str) -> None:
-    for file, why in ((OLD, "gunzip"), (tmp_path / "none", "No such file"), (Path(__file__), "no snapshot")):
+    for file, why in (
+        (OLD, "gunzip"),
+        (tmp_path / "none", "No such file"),
+        (Path(__file__), "not an Oarlock snapshot"),
+    ):
         refused = run("snapshot", "inspect", str(file))
         assert refused.exit_code == FAILED
         assert why in json.loads(refused.stderr)["detail"]

@@ -152,7 +152,7 @@ def test_entries_are_applied_in_order_and_once(counter: Driver) -> None:
     entry = counter.batch(b"x")
     counter.apply([entry])
     for wrong in ([entry], [Entry(3, 1, EntryKind.NOOP, 0, b"")], [], [counter.batch(b"x"), counter.batch(b"x")]):
-        with pytest.raises(ValueError, match=r"next to be applied|needs an entry"):
+        with pytest.raises(ValueError, match=r"next to be applied|needs at least one entry"):
             counter.environment.begin(wrong)
     assert count(counter, b"x") == b"1"
     counter.command(b"x")  # a refused job holds no transaction

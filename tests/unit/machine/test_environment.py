@@ -114,7 +114,7 @@ def test_everything_survives_reopening(kv: Driver) -> None:
 
 def test_another_machines_state_is_refused(kv: Driver) -> None:
     kv.environment.close()
-    with pytest.raises(WrongState, match="belongs to the machine 'kv'"):
+    with pytest.raises(WrongState, match="belongs to the state machine 'kv'"):
         Environment.open(kv.path, CounterMachine())
     kv.environment = Environment.open(kv.path, KvMachine())
 
@@ -310,7 +310,7 @@ def test_a_full_map_is_like_a_full_disk(tmp_path: Path, monkeypatch: pytest.Monk
         put()
     before = here.environment.state_hash
     elsewhere.command(encode_put(b"large", b"v" * 1_000_000))
-    with pytest.raises(StateOutOfSpace, match="outgrown the addresses"):
+    with pytest.raises(StateOutOfSpace, match="outgrown the address space"):
         here.apply(elsewhere.entries[-1:])
     assert here.environment.state_hash == before
     monkeypatch.undo()

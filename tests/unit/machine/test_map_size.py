@@ -43,4 +43,4 @@ def test_too_few_addresses_are_told_with_the_remedy(tmp_path: object) -> None:
         [sys.executable, "-c", STATES, str(GIB), str(tmp_path)], capture_output=True, text=True, timeout=60
     )
     assert done.returncode == 1
-    assert "MiB of addresses left for its state: raise ulimit -v" in done.stderr
+    assert "MiB of address space for its state; raise the limit (ulimit -v)" in done.stderr

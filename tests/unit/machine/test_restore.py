@@ -238,8 +238,8 @@ def test_what_is_no_whole_backup_of_this_machine_is_refused_and_left_alone(kv: D
     spoilt = {
         "damaged .*pages": whole[:pages] + b"\xff" + whole[pages + 1 :],
         "compressed: use `gunzip`": OLD.read_bytes(),
-        "no snapshot": b"a text\n" * 5000,
-        "no snapshot of": b"",
+        "not an Oarlock snapshot": b"a text\n" * 5000,
+        "not an Oarlock snapshot, or it is truncated": b"",
         "damaged": whole[:-4096],
         "damaged .*'a'": whole[:value] + b"x" + whole[value + 1 :],
     }
@@ -249,7 +249,7 @@ def test_what_is_no_whole_backup_of_this_machine_is_refused_and_left_alone(kv: D
             restored(path)
         assert path.read_bytes() == data
     path.write_bytes(whole)
-    with pytest.raises(WrongState, match="belongs to the machine 'kv'"):
+    with pytest.raises(WrongState, match="belongs to the state machine 'kv'"):
         restore(path, CounterMachine(), NEW, wall_seconds=NOW)
     kv.environment.close()
     empty = Driver(path.with_name("empty"), KvMachine())
