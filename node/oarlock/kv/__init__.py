@@ -1,4 +1,4 @@
-"""The state machine we ship: a store of versioned keys."""
+"""Implements the built-in state machine, a key-value store with versioned keys."""
 
 from oarlock.kv.commands import Compact, Delete, Put, encode_compact, encode_delete, encode_put, result_number
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES

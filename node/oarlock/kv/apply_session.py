@@ -1,8 +1,12 @@
-"""The store's commands of cluster version 2: transactions, leases, the queues of locks (docs/rules.md, 29 and 34).
+"""Applies the key-value store's commands of cluster version 2: transactions, leases and lock queues.
 
-Rules of this module:
-* A command changes everything at one revision, or nothing. What may refuse it is looked at before anything is written.
-* What touches many keys yields between parts of them, so that applying never holds up the loop (rule 24).
+See safety rules 29 (lease timing) and 34 (mixed versions).
+
+Invariants:
+* A command either makes all its changes at one revision or changes nothing. Every check that can reject a command runs
+  before its first write.
+* A command that touches many keys yields between chunks of keys, so that it never blocks the event loop (safety rule
+  24, non-blocking apply).
 """
 
 from __future__ import annotations
@@ -56,12 +60,12 @@ from oarlock.kv.leases import MAX_LEASES, belongs_to, token_of
 from oarlock.machine import ApplyContext, Result, Status
 
 TxnWrite: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
-"""Of a transaction; a bool: whether the comparisons of one within it held."""
+"""A step that a transaction has selected. A bool records whether the comparisons of a (nested) transaction were met."""
 
-PART: Final = 256  # keys between two places where a slice may end
-PART_BYTES: Final = 256 << 10  # of compared values, likewise
+PART: Final = 256  # the number of keys that are processed between two yields
+PART_BYTES: Final = 256 << 10  # the size of the values that are compared between two yields
 
-_NUMBERS: Final[dict[int, Callable[[bytes, bytes], int]]] = {  # from a record in the tree `keys`
+_NUMBERS: Final[dict[int, Callable[[bytes, bytes], int]]] = {  # Each reads one field of a record in the `keys` tree.
     Target.VERSION: lambda found, meta: META.unpack_from(meta)[2],
     Target.CREATE_REVISION: lambda found, meta: META.unpack_from(meta)[1],
     Target.MOD_REVISION: lambda found, meta: revision_of(found),
@@ -144,12 +148,12 @@ class KvSession(BaseSession):
                 numbers.append(self._current(escape(step.key))[0])
             else:
                 numbers.append(int(step))
-        while self.leases.settle(PART):  # a deleted prefix can have a lease for each key
+        while self.leases.settle(PART):  # Every key under a deleted prefix may have had its own lease.
             yield
         return self._says(Status.OK, pack_numbers(numbers))
 
     def _choose(self, txn: Txn, steps: list[TxnWrite]) -> Generator[None, None, None]:
-        """What will be done, in order: comparisons see the store as it is before any of it."""
+        """Appends the steps to execute to `steps`, in order. All comparisons are evaluated before any step runs."""
         holds = True
         for compares in grouped(txn.compares):
             holds = yield from self._compare(compares)
@@ -163,7 +167,7 @@ class KvSession(BaseSession):
                 steps.append(operation)
 
     def _compare(self, compares: list[Compare]) -> Generator[None, None, bool]:
-        """Returns True if all comparisons hold. They name the same key or the same prefix."""
+        """Returns True if all comparisons succeed. They must all refer to the same key or the same prefix."""
         targets = {compare.target for compare in compares}
         if not targets <= _TARGETS:
             return False
@@ -179,7 +183,7 @@ class KvSession(BaseSession):
         return exists or all(map(holds_for_absent, compares))
 
     def _columns(self, part: list[tuple[bytes, bytes]], target: int) -> Iterator[Column]:
-        """Reads one field of the keys in `part`. Values can be large, so they come in several columns."""
+        """Reads one field of the keys in `part`. Values can be large, so they may be split into several columns."""
         if target != Target.VALUE:
             yield column([_NUMBERS[target](found, meta) for found, meta in part])
             return
@@ -194,7 +198,10 @@ class KvSession(BaseSession):
         yield column(values)
 
     def living(self, keys: DeleteKeys) -> Iterator[list[tuple[bytes, bytes, int]]]:
-        """(escaped key, digest, lease) of those that exist, in parts. Each may be deleted before the next one comes."""
+        """Yields chunks of (escaped key, digest, lease ID) for the matching keys that exist.
+
+        The caller may delete the keys of one chunk before it requests the next.
+        """
         for part in self._newest(keys.key, prefix=keys.prefix):
             yield [
                 (found[:-REVISION_BYTES], META.unpack_from(meta)[3], lease_of(meta) if meta[0] else 0)
@@ -202,7 +209,7 @@ class KvSession(BaseSession):
             ]
 
     def _newest(self, key: bytes, *, prefix: bool) -> Iterator[list[tuple[bytes, bytes]]]:
-        """Yields, in parts, the newest record in the tree `keys` of each key that exists. A part can be empty."""
+        """Yields chunks of the newest record in the `keys` tree for each existing key. A chunk can be empty."""
         where, cursor = escape(key), self._cursor
         if not prefix:
             found, meta = cursor.item() if cursor.set_range(where) else (b"", b"")
@@ -290,14 +297,14 @@ class KvSession(BaseSession):
 
 
 class RevisionWriter:
-    """What one command writes: all of it at one revision, which is taken with the first of it."""
+    """Writes the changes of one command at a single revision, which is allocated at the first write."""
 
     def __init__(self, session: KvSession, time_ms: int) -> None:
         self._session, self._time_ms = session, time_ms
         self._revision = self._sub = 0
 
     def put(self, key: bytes, value: bytes, lease: int) -> int:
-        """The key's new version."""
+        """Writes a key and returns its new version."""
         session, escaped = self._session, escape(key)
         current, create_revision, version, digest, before = session._current(escaped)
         if before and before != lease:
@@ -314,7 +321,7 @@ class RevisionWriter:
         return version
 
     def delete(self, keys: DeleteKeys) -> Generator[None, None, int]:
-        """How many there were."""
+        """Deletes the matching keys and returns their number."""
         count = 0
         for part in self._session.living(keys):
             buried = []
@@ -328,7 +335,7 @@ class RevisionWriter:
         return count
 
     def bury(self, keys: Sequence[tuple[bytes, bytes]]) -> None:
-        """(escaped key, digest of its version), in the order of the keys."""
+        """Writes a tombstone for each (escaped key, current digest) pair. The pairs must be in key order."""
         if not keys:
             return
         session = self._session

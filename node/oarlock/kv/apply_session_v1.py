@@ -1,7 +1,10 @@
-"""The store in one write transaction, and the commands of every cluster version: Put, Delete, Compact (rules 22-24).
+"""Applies the key-value store's commands that every cluster version supports: Put, Delete and Compact.
 
-Two rules of this module: the revision moves by one for each command that changes something, and for no other; whatever
-a payload holds, `apply` answers, and answers the same on every member.
+See safety rules 22 (store layout), 23 (key size) and 24 (non-blocking apply).
+
+Invariants:
+* The revision advances by one for each command that changes keys, and for no other command.
+* `apply` returns a result for any payload, and that result is identical on every member.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ from oarlock.kv.leases import LeaseTable
 from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata, write_metadata
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status, Trees
 
-# An enum's members are slow to look up; these three are on the hot path.
+# Looking up an enum member is slow, and these three are on the hot path.
 _OK = int(Status.OK)
 _CREATED = int(Status.CREATED)
 _PRECONDITION = int(Status.PRECONDITION)
@@ -43,11 +46,11 @@ _ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
 _number = int.from_bytes  # big-endian
 
 Work: TypeAlias = Generator[None, None, Result]
-"""A command that may take long: it yields where its slice may end."""
+"""A command that may take long. It yields wherever its time slice may end."""
 
 
 class BaseSession(SessionWithoutVersions):
-    """What `head` remembers is kept here, and written once."""
+    """The key-value store within one write transaction. Its metadata is kept in memory until `finish` writes it."""
 
     __slots__ = (
         "_appending",
@@ -70,8 +73,8 @@ class BaseSession(SessionWithoutVersions):
         self._floor = head.floor
         self._changed_ms = head.changed_ms
         self._sampled_ms = head.sampled_ms
-        self._digest = _number(head.digest)  # `finish` takes the modulus
-        self._leases: LeaseTable | None = None  # until a command needs them
+        self._digest = _number(head.digest)  # `finish` reduces it modulo DIGEST_MODULUS.
+        self._leases: LeaseTable | None = None  # created on first use
 
     @property
     def leases(self) -> LeaseTable:
@@ -95,7 +98,7 @@ class BaseSession(SessionWithoutVersions):
         return self.coordinate(operation, context)
 
     def coordinate(self, operation: Operation, context: ApplyContext) -> Result | Work:
-        """A command of cluster version 2."""
+        """Applies a command of cluster version 2."""
         raise NotImplementedError
 
     def finish(self) -> None:
@@ -152,7 +155,7 @@ class BaseSession(SessionWithoutVersions):
         return Result(_OK, self._revision)
 
     def _current(self, escaped: bytes) -> tuple[int, int, int, bytes, int]:
-        """mod_revision, create_revision, version, digest, lease of the key as it is; zeros if it does not exist."""
+        """Returns the key's mod_revision, create_revision, version, digest and lease ID, or zeros if it is absent."""
         if self._cursor.set_range(escaped):
             found, meta = self._cursor.item()
             if found[:-REVISION_BYTES] == escaped:
@@ -163,7 +166,7 @@ class BaseSession(SessionWithoutVersions):
         return _ABSENT
 
     def _advance(self, time_ms: int) -> int:
-        """Takes the next revision."""
+        """Allocates and returns the next revision."""
         if time_ms - self._sampled_ms >= retention.SAMPLE_MS:
             retention.add_sample(self._trees, time_ms, self._revision)
             self._sampled_ms = time_ms
@@ -172,10 +175,11 @@ class BaseSession(SessionWithoutVersions):
         return self._revision
 
     def _write(self, escaped: bytes, place: bytes, meta: bytes, record: bytes, new: bytes, old: bytes) -> None:
-        """A version with the digest `new` replaces one with the digest `old`, at the packed revision `place`.
+        """Writes a version with the digest `new` at the packed revision `place`, superseding the digest `old`.
 
-        `_current` has left the cursor on the key's page, so LMDB does not search the tree again. Its binding parses
-        keywords slowly: the flags are dupdata, overwrite and append."""
+        `_current` has left the cursor on the key's page, so LMDB does not search the tree again. The flags (dupdata,
+        overwrite and append) are passed by position because the binding parses keyword arguments slowly.
+        """
         self._cursor.put(escaped + place.translate(INVERSE), meta)
         self._appending.put(place, record, True, True, True)
         self._digest += _number(new) - _number(old)

@@ -1,12 +1,14 @@
-"""The store's commands, as they stand in the log, and the bodies of their results.
+"""Defines the key-value store's commands as they are stored in the log, and the bodies of their results.
 
-Rules of this module:
-* A command is a msgspec Struct encoded as an array with a tag. A field may be added at the end, under a new cluster
-  version, never moved or removed. Put, Delete and Compact stay as they are, byte for byte: members of version 1 apply
-  them, and a repeat under an Idempotency-Key is known by its bytes.
-* The others are of cluster version 2. Until that is in force they are INVALID, on every member.
-* What is random (the number of a lease) is drawn before a command is proposed.
-* Nothing is validated here.
+Invariants:
+* A command is a msgspec Struct encoded as a tagged array. A new cluster version may append a field, but fields are
+  never moved or removed.
+* The encodings of Put, Delete and Compact must stay identical, byte for byte. Members that run cluster version 1 apply
+  them, and a retry with an Idempotency-Key is recognized by its bytes.
+* All other commands require cluster version 2. Until that version is active, they return INVALID on every member.
+* Random values, such as lease IDs, are generated before a command is proposed.
+
+This module does not validate commands.
 """
 
 from __future__ import annotations
@@ -21,10 +23,12 @@ from msgspec import Struct
 
 
 class Put(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Sets a key. CREATED or OK with the new revision, body: the key's version; PRECONDITION, body: its current
-    mod_revision, 0 if there is none.
+    """Sets the value of a key.
 
-    `if_match`: only if the key exists with this mod_revision. `if_none_match`: only if it does not exist.
+    With `if_match`, the key must exist and have that mod_revision. With `if_none_match`, the key must not exist.
+
+    Returns CREATED or OK with the new revision, and the key's version as the body. If a condition is not met, it
+    returns PRECONDITION, and the body is the key's current mod_revision, or 0 if the key does not exist.
     """
 
     key: bytes
@@ -34,22 +38,29 @@ class Put(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class Delete(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """Deletes a key. OK with the new revision, NOT_FOUND, or PRECONDITION as above. Deleting nothing takes no
-    revision."""
+    """Deletes a key.
+
+    Returns OK with the new revision, NOT_FOUND, or PRECONDITION with the same body as for Put. Deleting a key that does
+    not exist does not create a revision.
+    """
 
     key: bytes
     if_match: int | None = None
 
 
 class Compact(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """Moves the floor: what was superseded at or before `revision` can no longer be read, and is swept by and by
-    (rule 24). OK, COMPACTED if the floor is there already, FUTURE if the store is not there yet."""
+    """Advances the compaction revision (the `floor`) to `revision`.
+
+    Versions that were superseded at or before that revision become unreadable, and are deleted in the background
+    (safety rule 24, non-blocking apply). Returns OK, COMPACTED if the revision is already compacted, or FUTURE if it
+    does not exist yet.
+    """
 
     revision: int
 
 
 class Target(IntEnum):
-    """What of a key is compared. The numbers are in the log: they never change."""
+    """The field of a key that is compared. The numbers are stored in the log, so they must never change."""
 
     VERSION = 0
     CREATE_REVISION = 1
@@ -67,8 +78,10 @@ class Operator(IntEnum):
 
 
 class Compare(Struct, frozen=True, array_like=True, gc=False):
-    """True if every key below `key` (`prefix`), or this one, compares so. A key that does not exist has zeros; its
-    value compares with nothing."""
+    """A comparison of one key or, with `prefix`, of every key that starts with `key`.
+
+    The numeric fields of a missing key are 0, and every comparison of its value is false.
+    """
 
     key: bytes
     target: int
@@ -78,7 +91,7 @@ class Compare(Struct, frozen=True, array_like=True, gc=False):
 
 
 class PutKey(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """`ttl_ms`: `lease` is made now, for this key alone."""
+    """Sets a key within a transaction. If `ttl_ms` is set, it also creates `lease` for this key alone."""
 
     key: bytes
     value: bytes
@@ -87,25 +100,31 @@ class PutKey(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class DeleteKeys(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """One key, or all below it."""
+    """Deletes one key or, with `prefix`, every key that starts with `key`."""
 
     key: bytes
     prefix: bool = False
 
 
 class SeeKey(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """Changes nothing: its number is the key's mod_revision, 0 if there is none."""
+    """Adds the key's mod_revision to the transaction's result, or 0 if the key does not exist. It changes nothing."""
 
     key: bytes
 
 
 class Txn(Struct, frozen=True, array_like=True, tag=4):
-    """All of `then` or all of `otherwise`, in one revision. Reads are no part of it: they are made from history. Every
-    comparison, of those within too, sees the store as it was before.
+    """Applies either `then` or `otherwise` atomically, at one revision.
 
-    OK, with the numbers that `numbers_of` gives: for the transaction itself and for each one within it, whether its
-    comparisons held; for a put the key's version, and its lease if that was made with it; for a deletion how many there
-    were. LEASE_NOT_FOUND: nothing changed."""
+    All comparisons, including those of nested transactions, see the store as it was before the transaction. Reads are
+    not part of the command, because they are served from history afterward.
+
+    Returns OK with a list of numbers that `numbers_of` decodes:
+    * for the transaction and for each nested transaction, whether its comparisons succeeded;
+    * for a put, the key's version, followed by the lease ID if the put created a lease;
+    * for a delete, the number of deleted keys.
+
+    Any other status, such as LEASE_NOT_FOUND, means that nothing changed.
+    """
 
     compares: tuple[Compare, ...] = ()
     then: tuple[PutKey | DeleteKeys | SeeKey | Txn, ...] = ()
@@ -113,16 +132,19 @@ class Txn(Struct, frozen=True, array_like=True, tag=4):
 
 
 class GrantLease(Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """Makes a lease. CREATED, the body is its number; LEASE_EXISTS, or TOO_MANY_LEASES."""
+    """Creates a lease. Returns CREATED with the lease ID as the body, LEASE_EXISTS, or TOO_MANY_LEASES."""
 
     lease: int
     ttl_ms: int
 
 
 class RevokeLease(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """Ends a lease and deletes its keys, in one revision. OK, or LEASE_NOT_FOUND. `term`: a leader's, which has seen
-    the lease's time pass. In an entry of another term it is too late: that leader counts anew (rule 29). It also is
-    too late if the lease's time has begun again meanwhile: `order` is another then."""
+    """Revokes a lease and deletes its keys at one revision. Returns OK, LEASE_NOT_FOUND or FORBIDDEN.
+
+    The leader sets `term` and `order` when it expires a lease (safety rule 29, lease timing). The command then has no
+    effect in an entry of a different term, because a new leader restarts the TTL. It also has no effect if the lease's
+    order has changed, which means that the lease was granted again in the meantime.
+    """
 
     lease: int
     term: int = 0
@@ -130,17 +152,24 @@ class RevokeLease(Struct, frozen=True, array_like=True, tag=6, gc=False):
 
 
 class CheckpointLeases(Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """How much time leases have left, for the next leader; 0: all of it. `term` as above."""
+    """Checkpoints the remaining TTLs of leases for the next leader. A remaining TTL of 0 clears the checkpoint.
+
+    The command has no effect unless its entry has the term `term`.
+    """
 
     term: int
     remaining: tuple[tuple[int, int, int], ...]  # lease, order, milliseconds
 
 
 class Enter(Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """Puts `name`/`lease` into the queue of a lock. CREATED: it holds the lock; OK: it waits; the body has its token
-    and lease. HELD: it was not to wait; the body has the holder's.
+    """Adds the key `name`/`lease` to the queue of a lock.
 
-    `ttl_ms`: the lease is made with it, for this key alone; as long as it waits, that lasts `place_ms`."""
+    Returns CREATED if the caller holds the lock, or OK if it is waiting. In both cases the body contains its fencing
+    token and lease ID. If the lock is taken and `waits` is False, it returns HELD with the holder's token and lease ID.
+
+    If `ttl_ms` is set, the command also creates the lease for this key alone. While the entry is waiting, that lease
+    has the TTL `place_ms` instead.
+    """
 
     name: bytes
     value: bytes
@@ -151,8 +180,10 @@ class Enter(Struct, frozen=True, array_like=True, tag=8, gc=False):
 
 
 class Hold(Struct, frozen=True, array_like=True, tag=9, gc=False):
-    """Whoever waited holds the lock now, and the time of its lease begins. `value`: what the holder says from now on.
-    OK, the body is its lease; or STALE_FENCE."""
+    """Confirms that the queue entry with `token` holds the lock. Returns OK with its lease ID, or STALE_FENCE.
+
+    If `ttl_ms` is set, the lease restarts with that TTL. If `value` is set, it replaces the holder's value.
+    """
 
     name: bytes
     token: int
@@ -161,7 +192,7 @@ class Hold(Struct, frozen=True, array_like=True, tag=9, gc=False):
 
 
 class Fenced(Struct, frozen=True, array_like=True, tag=10, gc=False):
-    """Another command, applied only while the holder of this token holds the lock; else STALE_FENCE."""
+    """Applies the command in `payload` only if the fencing token holds the lock. Otherwise it returns STALE_FENCE."""
 
     name: bytes
     token: int
@@ -169,9 +200,11 @@ class Fenced(Struct, frozen=True, array_like=True, tag=10, gc=False):
 
 
 class Leave(Struct, frozen=True, array_like=True, tag=11, gc=False):
-    """Gives a place in a queue up, with the lease that was made for it. OK, or STALE_FENCE if there is none.
+    """Removes an entry from the queue of a lock, along with a lease that was created for the entry.
 
-    `revision`: only if it was not entered again since. `waits`: only as long as it waits, else HELD."""
+    Returns OK, or STALE_FENCE if the entry does not exist or was written again after `revision` (if that is set). If
+    `waits` is True and the entry holds the lock, the command keeps the entry and returns HELD.
+    """
 
     name: bytes
     token: int
@@ -201,7 +234,7 @@ def encode_compact(revision: int) -> bytes:
 
 
 decode_operation: Callable[[bytes], Operation] = _decoder.decode
-"""Raises msgspec.DecodeError, and RecursionError for what is nested too deeply."""
+"""Decodes a command. Raises msgspec.DecodeError, or RecursionError if the command is nested too deeply."""
 
 
 def encode(operation: Operation) -> bytes:
@@ -213,16 +246,16 @@ def pack_numbers(numbers: Sequence[int]) -> bytes:
 
 
 def numbers_of(body: bytes) -> tuple[int, ...]:
-    """Of a result that has several."""
+    """Decodes a result body that contains a list of numbers."""
     return _numbers.decode(body)
 
 
 def queue_key(name: bytes, lease: int) -> bytes:
-    """The key of a lock or an election, as etcd's clients lay it out."""
+    """Returns the key of a queue entry for a lock or an election, in the same format that etcd clients use."""
     return b"%s/%x" % (name, lease)
 
 
 pack_number: Callable[[int], bytes] = struct.Struct(">Q").pack
 
 result_number: Callable[[bytes], int] = int.from_bytes
-"""The version or mod_revision in a result's body."""
+"""Decodes a result body that contains a single number, such as a version or a mod_revision."""

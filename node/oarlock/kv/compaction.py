@@ -1,14 +1,18 @@
-"""Deleting what lies below the floor, in small steps, at any time that suits this member (rule 24).
+"""Deletes compacted versions in small steps, on each member's own schedule (safety rule 24, non-blocking apply).
 
-Garbage arises where a revision supersedes another: so the sweep walks the revisions from the last one it has seen up to
-the floor, and at each deletes the version before it of the same key, and a tombstone with it. What it has passed and
-left is the current version, at the floor, of some key. Its cost is in proportion to the changes, not to the keys.
+A version becomes garbage when a later change supersedes it. The sweep therefore walks the changes from its last
+position up to the compaction revision (`floor`). For each change it deletes the previous version of the same key, and
+it also deletes the change itself if that is a tombstone. Every version that survives the sweep is the current version
+of its key at the compaction revision. The cost is proportional to the number of changes, not to the number of keys.
 
-    revision   1      2      3           4      5            floor 4: at 3, 1 goes; at 4, 2 and 4 go;
-    write      a=1    b=1    a=2         del b  a=3                   3 stays (current at 4), 5 is not reached
+    revision   1      2      3      4       5
+    write      a=1    b=1    a=2    del b   a=3
 
-How far it has come is this member's own affair: it is no part of the state hash, but stands in the file, because it
-describes what the file holds; a snapshot takes it along.
+With a compaction revision of 4, the sweep deletes revision 1 when it reaches 3, and revisions 2 and 4 when it reaches
+4. Revision 3 stays because it is current at 4, and revision 5 is not visited.
+
+The sweep position is local to each member, and is not part of the state hash. It is stored in the state file because it
+describes the file's content, so a snapshot includes it.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ def sweep_due(trees: Trees) -> bool:
 
 
 def sweep(trees: Trees, enough: Callable[[], bool]) -> None:
-    """Works until all is swept or `enough` says True; one revision at least."""
+    """Sweeps until it is finished or `enough` returns True. It processes at least one change if any is due."""
     txn, revisions = trees.txn, trees.named[REVISIONS]
     end = pack_revision(read_metadata(trees).floor, LAST_SUB)
     swept = swept_to(trees)
@@ -49,7 +53,7 @@ def sweep(trees: Trees, enough: Callable[[], bool]) -> None:
 
 
 def _delete_before(trees: Trees, key: bytes, revision: bytes) -> None:
-    """Deletes the versions of `key` that are older than `revision`: one at most, where the sweep has passed before."""
+    """Deletes the versions of `key` that are older than `revision`. Earlier steps of the sweep leave at most one."""
     txn, keys = trees.txn, trees.named[KEYS]
     escaped = escape(key)
     position = escaped + inverted(revision) + b"\0"
@@ -61,5 +65,5 @@ def _delete_before(trees: Trees, key: bytes, revision: bytes) -> None:
 
 
 def swept_to(trees: Trees) -> bytes:
-    """The last revision that has been swept, packed."""
+    """Returns the packed revision of the last change that has been swept."""
     return trees.txn.get(_SWEPT, pack_revision(0), db=trees.named[KV])

@@ -1,7 +1,7 @@
-"""The comparisons of a transaction. Pure: the session reads the keys, and this module judges what it read.
+"""Evaluates the comparisons of a transaction on data that the session has read. This module performs no I/O.
 
-All comparisons over one prefix share one scan. Each part of the scan is reduced to the distinct values of the compared
-fields, so a further comparison costs a few operations for each part, not for each key.
+All comparisons on one prefix share a single scan. Each chunk of the scan is reduced to the distinct values of the
+compared fields, so an additional comparison costs a few operations per chunk rather than per key.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ Field: TypeAlias = int | bytes
 
 
 class Column(NamedTuple):
-    """The distinct values that one field has in some keys. There is at least one, and all have the same type."""
+    """The distinct values of one field in a chunk of keys. There is at least one value, and all have the same type."""
 
     values: frozenset[Any]
     least: Any
@@ -54,5 +54,5 @@ def holds_for_all(compare: Compare, found: Column) -> bool:
 
 
 def holds_for_absent(compare: Compare) -> bool:
-    """A key that does not exist has zeros, and no value."""
+    """Evaluates a comparison for a missing key, whose numeric fields are 0 and which has no value."""
     return compare.target != Target.VALUE and holds_for_all(compare, column([0]))

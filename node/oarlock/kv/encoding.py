@@ -1,17 +1,18 @@
-"""How keys, revisions and values lie in the trees (rule 22). Pure: bytes in, bytes out.
+"""Encodes keys, revisions and values for the store's LMDB trees (safety rule 22, store layout). It performs no I/O.
 
-    keys       escape(key) ~revision   ->  flags  create_revision  version  digest  [lease]   one for each version
-    revisions  revision                ->  flags  length of key  key  value             the same, in order of time
+    keys       escape(key) ~revision   ->  flags  create_revision  version  digest  [lease]   one record per version
+    revisions  revision                ->  flags  length of key  key  value             one per version, by revision
     trail      cluster time (ms)       ->  revision                                     see retention.py
-    kv         "head", "swept"         ->  see machine.py and compaction.py
+    kv         "head", "swept"         ->  see metadata.py and compaction.py
     lease...   see leases.py
 
-A revision is twelve bytes: the store's revision (8) and a number within it (4), for the changes that share a revision.
-In `keys` its bits are inverted, so that a key's newest version comes first: one seek finds it, and a seek to
-`escape(key) ~r` finds the version that was current at revision r.
+A packed revision has twelve bytes: eight for the store's revision, and four for a sub-revision, which orders the
+changes within one revision. In `keys` its bits are inverted, so that the newest version of a key sorts first. One seek
+finds that version, and a seek to `escape(key) ~r` finds the version that was current at revision r.
 
-`escape` keeps the order of keys and makes none a prefix of another's (after MyRocks' memcomparable format): groups of
-eight bytes, each followed by a byte that says 8, there is more, or how many of the group, filled up with zeros, count.
+`escape` preserves the order of keys, and ensures that no escaped key is a prefix of another. It is based on the
+memcomparable format of MyRocks. The key is split into groups of eight bytes, and the last group is padded with zeros.
+Each group is followed by a marker byte: 8 if another group follows, or else the number of key bytes in the group.
 
     "ab"        ->  61 62 00 00 00 00 00 00 02
     "abcdefgh"  ->  61 62 63 64 65 66 67 68 08  00 00 00 00 00 00 00 00 00
@@ -25,7 +26,7 @@ from hashlib import blake2b
 from typing import Final
 
 MAX_KEY_BYTES = 1536
-"""Escaped and with its revision, such a key takes 1,749 of the 1,978 bytes that LMDB allows (rule 23)."""
+"""With escaping and a revision, the longest key takes 1,749 of the 1,978 bytes that LMDB allows (rule 23, key size)."""
 MAX_VALUE_BYTES = 1536 * 1024
 
 REVISION_BYTES = 12
@@ -33,12 +34,12 @@ DIGEST_BYTES = 16
 DIGEST_MODULUS: Final = 1 << (8 * DIGEST_BYTES)
 
 TOMBSTONE = 1
-"""Flag: the key was deleted here."""
+"""A flag that marks the deletion of a key."""
 LEASED = 2
-"""Flag: the record ends with the number of a lease (cluster version 2). The other bits are 0."""
+"""A flag that marks a record that ends with a lease ID (cluster version 2). All other flag bits are 0."""
 
 META = struct.Struct(f">BQQ{DIGEST_BYTES}s")
-"""flags, create_revision, version (1 for the first since creation), digest of this version for the state hash."""
+"""The flags, create_revision, version (which starts at 1), and this version's digest for the state hash."""
 BURIED = META.pack(TOMBSTONE, 0, 0, bytes(DIGEST_BYTES))
 LAST_SUB: Final = (1 << 32) - 1
 
@@ -46,7 +47,7 @@ _GROUP = 8
 _ZERO = b"\0"
 _MORE = b"\x08"
 _COUNTS = tuple(bytes((n,)) for n in range(_GROUP))
-_TWO_GROUPS = struct.Struct("8sB8sB")  # it cuts what is longer, and fills what is shorter with zeros
+_TWO_GROUPS = struct.Struct("8sB8sB")  # "8s" truncates longer input and pads shorter input with zeros.
 _REVISION = struct.Struct(">QI")
 _ALL_ONES = (1 << 64) - 1
 _SUB_ONES = (1 << 32) - 1
@@ -55,7 +56,7 @@ _DIGESTED = struct.Struct(">QIQQH")
 _UNSALTED = blake2b(digest_size=DIGEST_BYTES)
 
 INVERSE = bytes(range(255, -1, -1))
-"""For `bytes.translate`: inverts every bit."""
+"""A table for `bytes.translate` that inverts every bit."""
 
 AFTER_KEY = b"\xff" * (REVISION_BYTES + 1)
 """`escape(key) + AFTER_KEY` sorts after every version of the key and before the next key."""
@@ -74,9 +75,9 @@ def escape(key: bytes) -> bytes:
 
 
 def unescape(escaped: bytes) -> bytes:
-    """The inverse of `escape`, for what `escape` has made."""
+    """Reverses `escape`. The input is not validated."""
     step = _GROUP + 1
-    if len(escaped) == 2 * step:  # most keys have 8 to 15 bytes, or one group more or less
+    if len(escaped) == 2 * step:  # This is a fast path for the common keys of 8 to 15 bytes.
         return escaped[:_GROUP] + escaped[step : step + escaped[-1]]
     groups = [escaped[at : at + _GROUP] for at in range(0, len(escaped), step)]
     groups[-1] = groups[-1][: escaped[-1]]
@@ -84,7 +85,7 @@ def unescape(escaped: bytes) -> bytes:
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
-    """The smallest key that is greater than all keys with this prefix; None if there is none."""
+    """Returns the smallest key that is greater than all keys with this prefix, or None if there is no such key."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else None
 
@@ -98,12 +99,12 @@ def invert_revision(main: int, sub: int = 0) -> bytes:
 
 
 def end_of(main: int) -> bytes:
-    """Inverted, the place after all changes of this revision: a seek to it finds what was current then."""
+    """Returns the inverted position after all changes of revision `main`. A seek to it finds the version at `main`."""
     return _REVISION.pack(_ALL_ONES - main, 0)
 
 
 def pack_revisions(main: int, sub: int, count: int) -> tuple[list[bytes], list[bytes]]:
-    """Those of `count` changes from `sub` on, as they are and inverted: for many at once."""
+    """Returns the packed and the inverted revisions of `count` consecutive changes, starting at sub-revision `sub`."""
     head, inverted_head = main.to_bytes(8, "big"), (_ALL_ONES - main).to_bytes(8, "big")
     first = _SUB_ONES - sub
     return (
@@ -113,13 +114,13 @@ def pack_revisions(main: int, sub: int, count: int) -> tuple[list[bytes], list[b
 
 
 def unpack_revision(packed: bytes) -> tuple[int, int]:
-    """The store's revision, and the number within it."""
+    """Returns the revision and the sub-revision."""
     main, sub = _REVISION.unpack(packed)
     return main, sub
 
 
 def lease_of(meta: bytes) -> int:
-    """Of a record in `keys` with the flag LEASED."""
+    """Returns the lease ID from a record in the `keys` tree that has the LEASED flag."""
     return int.from_bytes(meta[META.size :], "big")
 
 
@@ -130,12 +131,12 @@ def pack_meta(create_revision: int, version: int, digest: bytes, lease: int) -> 
 
 
 def inverted(packed: bytes) -> bytes:
-    """Turns a packed revision into an inverted one, and back."""
+    """Converts a packed revision into an inverted one, or the reverse."""
     return packed.translate(INVERSE)
 
 
 def revision_of(keys_key: bytes) -> int:
-    """The revision in a key of the tree `keys`."""
+    """Returns the revision from an LMDB key of the `keys` tree."""
     main: int = _REVISION.unpack_from(keys_key, -REVISION_BYTES)[0]
     return _ALL_ONES - main
 
@@ -145,13 +146,13 @@ def pack_record(flags: int, key: bytes, value: bytes) -> bytes:
 
 
 def pack_tombs(keys: Iterable[bytes]) -> list[bytes]:
-    """Records of deletions, for many at once."""
+    """Returns a tombstone record for each key, for the `revisions` tree."""
     head = _RECORD.pack
     return [head(TOMBSTONE, len(key)) + key for key in keys]
 
 
 def record_key(record: bytes) -> tuple[int, bytes]:
-    """flags, key: without copying the value"""
+    """Returns the flags and the key of a record, without copying its value."""
     flags, size = _RECORD.unpack_from(record)
     return flags, record[_RECORD.size : _RECORD.size + size]
 
@@ -163,10 +164,10 @@ def record_value(record: bytes, key: bytes) -> bytes:
 def version_digest(
     revision: int, create_revision: int, version: int, key: bytes, value: bytes, sub: int = 0, lease: int = 0
 ) -> bytes:
-    """Of one version of one key, for the sum that is the state hash."""
+    """Returns the digest of one version of a key. The state hash includes the sum of these for all current versions."""
     data = _DIGESTED.pack(revision, sub, create_revision, version, len(key)) + key + value
     if lease:
         return blake2b(data, digest_size=DIGEST_BYTES, salt=lease.to_bytes(8, "big")).digest()
-    digest = _UNSALTED.copy()  # faster than a new one, whose keywords must be parsed
+    digest = _UNSALTED.copy()  # Copying is faster than calling the constructor, which parses keyword arguments.
     digest.update(data)
     return digest.digest()

@@ -1,7 +1,7 @@
-"""What has changed, in order: for watches. Reads only, and no call works for longer than a part.
+"""Reads the store's changes in revision order, for watches. Every function is read-only and does bounded work.
 
-A place in history is a revision and a number within it. All changes of a revision are there, or the sweep has begun on
-it (`oldest_complete_revision`).
+A position in history consists of a revision and a sub-revision. All changes of a revision are available until the
+compaction sweep reaches that revision (see `oldest_complete_revision`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PART_BYTES = 1 << 20
 
 
 class KeyChange(NamedTuple):
-    """`record` has the value: see `item_of`."""
+    """One change of one key. `record` contains the value, which `item_of` extracts."""
 
     revision: int
     sub: int
@@ -39,13 +39,15 @@ class KeyChange(NamedTuple):
 
 
 def oldest_complete_revision(trees: Trees) -> int:
-    """The first revision of which nothing is gone."""
+    """Returns the first revision whose changes are all still stored."""
     return unpack_revision(swept_to(trees))[0] + 1
 
 
 def changes(trees: Trees, revision: int, sub: int, end: int, most: int) -> tuple[list[KeyChange], bool]:
-    """Those after the change `sub` of `revision`, up to the revision `end`, at most so many, or PART_BYTES; and whether
-    there are more."""
+    """Returns the changes after the position (`revision`, `sub`) up to revision `end`, and whether more remain.
+
+    One call returns at most `most` changes, and stops once their size exceeds PART_BYTES.
+    """
     found: list[KeyChange] = []
     size = 0
     with trees.txn.cursor(trees.named[REVISIONS]) as cursor:
@@ -65,23 +67,23 @@ def changes(trees: Trees, revision: int, sub: int, end: int, most: int) -> tuple
 
 
 def item_of(trees: Trees, change: KeyChange) -> KeyValue:
-    """The version that a put has made."""
+    """Returns the version that a put created."""
     meta = trees.txn.get(
         escape(change.key) + inverted(pack_revision(change.revision, change.sub)), db=trees.named[KEYS]
     )
-    assert meta is not None, "a change without its version"
+    assert meta is not None, "a change in the revisions tree has no record in the keys tree"
     flags, create_revision, version, _ = META.unpack_from(meta)
     value = record_value(change.record, change.key)
     return KeyValue(change.key, value, create_revision, change.revision, version, lease_of(meta) if flags else 0)
 
 
 def before(trees: Trees, change: KeyChange) -> KeyValue | None:
-    """The version that it has replaced; None if there was none, or it is gone."""
+    """Returns the version that the change replaced, or None if there was none or it has been compacted."""
     return version_from(trees, change.key, inverted(pack_revision(change.revision, change.sub)) + b"\0")
 
 
 def last_change(trees: Trees, key: bytes) -> tuple[int, bool]:
-    """(revision, deleted) of the last change of a key; 0 if none is known."""
+    """Returns (revision, deleted) for the last change of a key. The revision is 0 if no change is stored."""
     escaped = escape(key)
     with trees.txn.cursor(trees.named[KEYS]) as cursor:
         if cursor.set_range(escaped):

@@ -1,16 +1,19 @@
-"""Leases, the keys that go with them, and the queues of locks, in one transaction (cluster version 2).
+"""Stores leases, the keys that are attached to them, and lock queues (cluster version 2).
 
     leases        lease                        ->  order  ttl  remaining  alone
-    lease_order   order                        ->  lease        in the order in which their time began
-    lease_keys    lease  escape(key)           ->  digest of its version  [token]
-    queues        escape(name)  token  lease   ->  nothing      the first one holds the lock
+    lease_order   order                        ->  lease        leases in the order in which they were granted
+    lease_keys    lease  escape(key)           ->  digest of the key's version  [token]
+    queues        escape(name)  token  lease   ->  empty        the first entry holds the lock
     kv            "leases"                     ->  count  last order  digest
 
-Rules of this module:
-* Nothing here knows a clock: a lease ends when a command says so (rule 29).
-* A key takes part in the queue of `name` only as `name`/`lease`, bound to that very lease. Its token is the revision at
-  which it was bound, so no key can get in front of one that was there before.
-* `lease_keys` and `queues` follow from the keys, and are no part of the state hash; the leases themselves are.
+A lease's `order` is a sequence number that is assigned each time the lease is granted, including when a lock restarts
+it with a new TTL.
+
+Invariants:
+* This module reads no clock. A lease ends only through a command (safety rule 29, lease timing).
+* A key is in the queue of `name` only if it is called `name`/`lease` and is attached to that same lease. Its fencing
+  token is the revision at which it was attached, so a key can never overtake an earlier one.
+* The leases are part of the state hash. `lease_keys` and `queues` are not, because they are derived from the keys.
 """
 
 from __future__ import annotations
@@ -31,9 +34,9 @@ LEASE_KEYS = "lease_keys"
 QUEUES = "queues"
 LEASE_TREES = (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)
 
-MAX_LOOKED_AT: Final = 256  # keys of a lease, for one that is the caller's
+MAX_LOOKED_AT: Final = 256  # the number of a lease's keys that `belongs_to` checks against the caller's permissions
 MAX_LEASES: Final = 100_000
-"""A constant of the cluster version: applying reads no settings."""
+"""A constant of the cluster version rather than a setting, because applying must be identical on every member."""
 
 _HEAD = b"leases"
 _HEAD_STRUCT = struct.Struct(f">QQ{DIGEST_BYTES}s")
@@ -44,31 +47,31 @@ _NUMBER_BYTES = 8
 class LeaseRecord(NamedTuple):
     order: int
     ttl_ms: int
-    remaining_ms: int = 0  # that the next leader grants; 0: all of `ttl_ms`
-    alone: bool = False  # it was made with a key, and ends with the last key that goes with it
+    remaining_ms: int = 0  # the checkpointed TTL that the next leader grants, or 0 for the full `ttl_ms`
+    alone: bool = False  # True if the lease was created with a key. It then ends when it loses its last key.
 
 
 class LeaseMetadata(NamedTuple):
     leases: int
-    order: int  # the last that was given
-    digest: bytes  # the sum over all leases
+    order: int  # the most recently assigned order
+    digest: bytes  # the sum of the digests of all leases
 
 
 class QueueEntry(NamedTuple):
-    """One in the queue of a lock."""
+    """An entry in the queue of a lock."""
 
     token: int
     lease: int
 
 
 def read_lease_metadata(trees: Trees) -> LeaseMetadata | None:
-    """None: there has never been a lease."""
+    """Returns the lease metadata, or None if no lease has ever been granted."""
     data = trees.txn.get(_HEAD, db=trees.named[KV])
     return None if data is None else LeaseMetadata._make(_HEAD_STRUCT.unpack(data))
 
 
 def lease_digest(trees: Trees) -> bytes:
-    """What leases add to the state hash: nothing before the first one."""
+    """Returns the leases' contribution to the state hash, which is empty until the first lease is granted."""
     data = trees.txn.get(_HEAD, b"", trees.named[KV])
     return data[-DIGEST_BYTES:]
 
@@ -79,7 +82,7 @@ def get_lease(trees: Trees, lease: int) -> LeaseRecord | None:
 
 
 def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, LeaseRecord]]:
-    """In the order of their numbers."""
+    """Returns up to `limit` leases with IDs greater than `after`, sorted by ID."""
     found: list[tuple[int, LeaseRecord]] = []
     with trees.txn.cursor(trees.named[LEASES]) as cursor:
         valid = cursor.set_range(pack(after + 1))
@@ -90,7 +93,7 @@ def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, LeaseRe
 
 
 def begun_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
-    """(order, lease) of those whose time began later."""
+    """Returns (order, lease ID) for up to `limit` leases that were granted after `order`."""
     found: list[tuple[int, int]] = []
     with trees.txn.cursor(trees.named[LEASE_ORDER]) as cursor:
         valid = cursor.set_range(pack(order + 1))
@@ -101,7 +104,10 @@ def begun_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
 
 
 def belongs_to(trees: Trees, lease: int, rights: Permissions | None) -> bool:
-    """A lease is theirs who may lock or write one of its keys; without keys, whoever knows its number."""
+    """Returns True if a caller with these permissions may use the lease.
+
+    The caller needs permission to write or lock one of its keys. Anyone who knows the ID may use a lease without keys.
+    """
     if rights is None or rights.admin:
         return True
     keys = keys_of(trees, lease, MAX_LOOKED_AT)
@@ -109,7 +115,7 @@ def belongs_to(trees: Trees, lease: int, rights: Permissions | None) -> bool:
 
 
 def keys_of(trees: Trees, lease: int, limit: int, after: bytes = b"") -> list[bytes]:
-    """Keys that go with the lease, in their order."""
+    """Returns up to `limit` keys that are attached to the lease and sort after `after`, in key order."""
     start = pack(lease)
     found: list[bytes] = []
     with trees.txn.cursor(trees.named[LEASE_KEYS]) as cursor:
@@ -126,7 +132,7 @@ def token_of(trees: Trees, lease: int, key: bytes) -> int:
 
 
 def queue_of(trees: Trees, name: bytes, limit: int = 1, token: int = 0) -> list[QueueEntry]:
-    """Who holds the lock, and who waits for it. `token`: from that one on."""
+    """Returns up to `limit` entries of a lock's queue, starting at `token`. The holder precedes the waiters."""
     start = escape(name)
     found: list[QueueEntry] = []
     with trees.txn.cursor(trees.named[QUEUES]) as cursor:
@@ -139,7 +145,7 @@ def queue_of(trees: Trees, name: bytes, limit: int = 1, token: int = 0) -> list[
 
 
 def entry_before(trees: Trees, name: bytes, place: QueueEntry) -> QueueEntry | None:
-    """For whose end `place` waits; None if it is the first, or in the queue no more."""
+    """Returns the entry that precedes `place` in the queue, or None if `place` is first or is not in the queue."""
     start = escape(name)
     with trees.txn.cursor(trees.named[QUEUES]) as cursor:
         if not cursor.set_key(start + pack(place.token) + pack(place.lease)) or not cursor.prev():
@@ -151,7 +157,7 @@ def entry_before(trees: Trees, name: bytes, place: QueueEntry) -> QueueEntry | N
 
 
 class LeaseTable:
-    """The leases in one write transaction. `finish` writes down what it has counted."""
+    """The leases within one write transaction. The count, order and digest stay in memory until `finish` is called."""
 
     def __init__(self, trees: Trees) -> None:
         self._trees, self._txn, named = trees, trees.txn, trees.named
@@ -161,13 +167,13 @@ class LeaseTable:
         self.count, self._order = head.leases, head.order
         self._digest = int.from_bytes(head.digest, "big")
         self._changed = False
-        self._left: set[int] = set()  # that keys have left
+        self._left: set[int] = set()  # leases that have lost a key, for `settle` to check
 
     def get(self, lease: int) -> LeaseRecord | None:
         return get_lease(self._trees, lease)
 
     def grant(self, lease: int, ttl_ms: int, *, alone: bool = False) -> None:
-        """A new one, or an old one whose time begins again, with another length."""
+        """Creates a lease, or restarts an existing lease with a new TTL. In both cases the lease gets a new order."""
         self.end(lease)
         self._order += 1
         self.count += 1
@@ -181,7 +187,7 @@ class LeaseTable:
             self._write(lease, found._replace(remaining_ms=min(remaining_ms, found.ttl_ms)))
 
     def end(self, lease: int) -> None:
-        """Its keys are the caller's."""
+        """Deletes the lease. The caller is responsible for its keys."""
         found = self.get(lease)
         if found is not None:
             self._forget(lease, found)
@@ -190,7 +196,7 @@ class LeaseTable:
             self.count -= 1
 
     def attach(self, lease: int, escaped: bytes, key: bytes, digest: bytes, revision: int) -> None:
-        """The key's present version goes with the lease. It keeps its place in a queue if it was bound to it before."""
+        """Attaches the key's current version to the lease. A key that was already attached keeps its queue position."""
         where = pack(lease) + escaped
         token = b""
         if key.endswith(b"/%x" % lease):
@@ -201,7 +207,7 @@ class LeaseTable:
         self._txn.put(where, digest + token, db=self._keys)
 
     def detach(self, lease: int, escaped: bytes) -> None:
-        """The key's present version is over. `settle` follows at the end of the command."""
+        """Detaches the key from the lease. The caller must call `settle` at the end of the command."""
         where = pack(lease) + escaped
         record = self._txn.get(where, b"", db=self._keys)
         self._txn.delete(where, db=self._keys)
@@ -209,8 +215,10 @@ class LeaseTable:
         self._left.add(lease)
 
     def settle(self, most: int = MAX_LEASES) -> bool:
-        """Ends the leases that were made with a key, and have none any more. It checks at most `most` leases, and
-        returns True if others remain to be checked."""
+        """Deletes the leases that were created with a key and have no keys left.
+
+        Checks at most `most` leases, and returns True if others remain to be checked.
+        """
         for _ in range(min(most, len(self._left))):
             lease = self._left.pop()
             found = self.get(lease)
@@ -224,7 +232,7 @@ class LeaseTable:
             self._txn.delete(escape(name) + token + pack(lease), db=self._queues)
 
     def take_keys(self, lease: int, most: int) -> list[tuple[bytes, bytes]]:
-        """(escaped key, digest) of keys that go with the lease; they do no more."""
+        """Detaches up to `most` keys from the lease, and returns them as (escaped key, digest) pairs."""
         start = pack(lease)
         found: list[tuple[bytes, bytes]] = []
         with self._txn.cursor(self._keys) as cursor:
@@ -237,11 +245,11 @@ class LeaseTable:
                 if len(record) > DIGEST_BYTES:
                     self.leave_queue(lease, escaped, record)
                 found.append((escaped, record[:DIGEST_BYTES]))
-                cursor.delete()  # which moves to the next one
+                cursor.delete()  # This also moves the cursor to the next record.
         return found
 
     def first(self, name: bytes) -> QueueEntry | None:
-        """Who holds the lock."""
+        """Returns the entry that holds the lock, or None if the lock is free."""
         places = queue_of(self._trees, name)
         return places[0] if places else None
 
@@ -266,7 +274,7 @@ class LeaseTable:
 
 
 def scan_lease_digest(trees: Trees) -> bytes:
-    """The digest that the head ought to hold. For tests."""
+    """Recomputes `LeaseMetadata.digest` from all leases. It is used in tests and to verify backups."""
     with trees.txn.cursor(trees.named[LEASES]) as cursor:
         total = sum(_digest(unpack(lease), data) for lease, data in cursor)
     return (total % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")

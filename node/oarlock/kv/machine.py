@@ -1,4 +1,4 @@
-"""The state machine we ship: a store of versioned keys, with leases, transactions and the queues of locks."""
+"""Implements the built-in state machine: a versioned key-value store with leases, transactions and lock queues."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ __all__ = ["KvMachine", "KvSession", "scan_digest"]
 
 
 class KvMachine(WithoutVersions):
-    """See machine.protocol.StateMachine."""
+    """The key-value store. See `machine.interface.StateMachine` for the contract of each method."""
 
     name = "kv"
     version = 2
@@ -43,7 +43,7 @@ class KvMachine(WithoutVersions):
         return StateSummary(head.revision, head.digest + pack_number(head.floor) + lease_digest(trees))
 
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
-        """Compaction to the newest revision that is older than five minutes, when there is one."""
+        """Returns a command that compacts the history that is older than five minutes, or None if there is none."""
         floor = retention.due_floor(trees, read_metadata(trees), time_ms)
         return None if floor is None else encode_compact(floor)
 
@@ -64,8 +64,10 @@ class KvMachine(WithoutVersions):
 
 
 def scan_digest(trees: Trees) -> bytes:
-    """The digest that the head ought to hold, from every key and value in the store: without bound, for tests and for
-    checking a file that nobody serves from."""
+    """Recomputes `StoreMetadata.digest` from every key and value in the store.
+
+    The running time is not bounded, so use it only in tests and to check a file offline.
+    """
     total = 0
     escaped = b""
     with trees.txn.cursor(trees.named[KEYS]) as cursor:

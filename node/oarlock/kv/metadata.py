@@ -1,4 +1,4 @@
-"""The store's head: the one record that every transaction with a change rewrites."""
+"""Reads and writes the key-value store's metadata record, which is rewritten by every transaction that changes data."""
 
 from __future__ import annotations
 
@@ -20,18 +20,20 @@ _STRUCT = struct.Struct(f">QQqq{DIGEST_BYTES}s")
 
 
 class StoreMetadata(Struct, frozen=True):
-    """`floor` is the lowest revision that can still be read (0: all). Times are cluster time in milliseconds.
+    """The revision, compaction revision and digest of the store. Times are cluster time in milliseconds.
 
-    `digest` is the sum, modulo 2^128, of the digests of the current version of every key. Of all incremental hashes
-    this one can be checked against the store itself by a scan (see machine.scan_digest), does not depend on the order
-    of anything, and does not see whether an old revision has been swept yet (rule 24). A chained hash of the log would
-    be cheaper, but would say only that two members read the same log, not that they hold the same keys.
+    `floor` is the compaction revision: the lowest revision that can still be read, or 0 if nothing has been compacted.
+
+    `digest` is the sum, modulo 2^128, of the digests of the current version of every key. This kind of incremental hash
+    can be verified by scanning the store (see `machine.scan_digest`), is independent of order, and does not depend on
+    whether compacted versions have been deleted yet (safety rule 24, non-blocking apply). A hash chain over the log
+    would be cheaper, but it would show only that two members read the same log, not that they hold the same keys.
     """
 
     revision: int
     floor: int
-    changed_ms: int  # when the revision last moved
-    sampled_ms: int  # when the trail last got a sample
+    changed_ms: int  # when the revision last advanced
+    sampled_ms: int  # when the last sample was added to the `trail` tree
     digest: bytes
 
 

@@ -1,11 +1,12 @@
-"""What the commands that are committed but not applied yet may do to leases (rule 29, leases).
+"""Tracks how commands that are committed but not yet applied may affect leases (safety rule 29, lease timing).
 
-Applying can take many seconds, and keepalives cannot wait for it. The leader therefore answers them from the state that
-it has applied, unless one of these commands may end or shorten the lease.
+Applying can take many seconds, and keepalives cannot wait that long. The leader therefore responds to them from its
+applied state, unless one of the pending commands may end or shorten the lease.
 
-* Nothing is evaluated here: a command counts for every key that it names.
-* A conditional write of the leader's own term does not count. Only this leader can acknowledge it, after applying it,
-  so a keepalive may be ordered before it. Otherwise clients that compete for a key would delay its holder's keepalives.
+* Commands are not evaluated. A command is assumed to affect every key that it names.
+* Conditional writes from the leader's own term are ignored. Only this leader can acknowledge such a write, and only
+  after applying it, so a keepalive can be ordered before it. Otherwise clients that compete for a key would delay the
+  keepalives of its holder.
 """
 
 from __future__ import annotations
@@ -34,16 +35,16 @@ from oarlock.kv.commands import (
 from oarlock.kv.leases import LeaseRecord, keys_of, token_of
 from oarlock.machine import Trees
 
-MAX_KEYS: Final = 16  # of a lease, among which one is looked for that no command removes
+MAX_KEYS: Final = 16  # the number of a lease's keys that are searched for a key that no pending command removes
 
 
 class SubjectKind(Enum):
-    REVOKE = auto()  # of a lease
-    REMAIN = auto()  # of a lease and its order; the value is the checkpointed time
-    WRITE = auto()  # of a key; the value is its lease afterwards, or 0
-    PREFIX = auto()  # deletion of a prefix
-    LEAVE = auto()  # of a queue entry, by its token
-    HOLD = auto()  # of a queue entry, by its token; the value is the new TTL
+    REVOKE = auto()  # The revocation of a lease.
+    REMAIN = auto()  # A checkpoint of a lease with a given order. The value is the remaining TTL.
+    WRITE = auto()  # A write to a key. The value is the key's lease ID after the write, or 0.
+    PREFIX = auto()  # The deletion of a prefix.
+    LEAVE = auto()  # The removal of the queue entry with a given token.
+    HOLD = auto()  # A Hold command for the queue entry with a given token. The value is the new TTL.
 
 
 Subject: TypeAlias = tuple[SubjectKind, int] | tuple[SubjectKind, bytes] | tuple[SubjectKind, int, int]
@@ -52,11 +53,11 @@ Subject: TypeAlias = tuple[SubjectKind, int] | tuple[SubjectKind, bytes] | tuple
 class LeaseBacklog:
     def __init__(self) -> None:
         self._values: dict[Subject, dict[int, int]] = {}  # each value with its last log index, the newest last
-        self._added: deque[tuple[int, Subject, int]] = deque()  # in the order of the log
+        self._added: deque[tuple[int, Subject, int]] = deque()  # in log order
         self._prefix_lengths: set[int] = set()
 
     def add(self, operation: Operation, index: int, term: int, *, own_term: bool) -> None:
-        """Records a command of the entry at `index` and `term`. Raises what `decode_operation` raises."""
+        """Records a command of the entry at `index` and `term`. Errors from `decode_operation` propagate."""
         for subject, value in _effects(operation, term, conditional=not own_term):
             values = self._values.setdefault(subject, {})
             values.pop(value, None)
@@ -66,7 +67,7 @@ class LeaseBacklog:
                 self._prefix_lengths.add(len(subject[1]))
 
     def applied(self, applied_index: int) -> None:
-        """Forgets the commands that the state now includes."""
+        """Discards the commands up to `applied_index`."""
         while self._added and self._added[0][0] <= applied_index:
             index, subject, value = self._added.popleft()
             values = self._values.get(subject, {})
@@ -105,7 +106,7 @@ class LeaseBacklog:
 
 
 def _effects(operation: Operation, term: int, *, conditional: bool) -> Iterator[tuple[Subject, int]]:
-    """`conditional`: include the writes that depend on a condition."""
+    """Yields the possible effects of a command. Conditional writes are included only if `conditional` is True."""
     match operation:
         case Put() if conditional or (operation.if_match is None and not operation.if_none_match):
             yield (SubjectKind.WRITE, operation.key), 0

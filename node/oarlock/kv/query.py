@@ -1,7 +1,8 @@
-"""Reading the store, in one transaction. Nothing here changes anything, and no call works for longer than a page.
+"""Reads keys and pages of keys from the store. Every function is read-only, and processes at most one page.
 
-A read at a revision sees the store as it was then. `Compacted` where that is below the floor, `FutureRevision` where
-it has not come yet: both depend on replicated state alone, so every member that has applied as much answers the same.
+A read at a revision sees the store as it was at that revision. It raises `Compacted` if the revision is below the
+compaction revision, and `FutureRevision` if the revision does not exist yet. Both errors depend only on replicated
+state, so all members at the same applied index return the same result.
 """
 
 from __future__ import annotations
@@ -29,29 +30,29 @@ from oarlock.machine import Trees
 MAX_PAGE_KEYS = 1000
 PAGE_BYTES = 1 << 20
 PAGE_STEPS = 2048
-"""Keys looked at for one page: a page of keys that were long dead, or not there yet, ends early, so that it cannot hold
-up the loop."""
+"""The number of keys that one page may examine. A page ends early if it scans many keys that do not exist at the
+requested revision, so that it cannot block the event loop."""
 
 
 class RevisionUnavailable(ValueError):
-    """The store cannot be read at the revision asked for."""
+    """The store cannot be read at the requested revision."""
 
 
 class Compacted(RevisionUnavailable):
     def __init__(self, revision: int, floor: int) -> None:
-        super().__init__(f"revision {revision} has been compacted; the oldest that can be read is {floor}")
+        super().__init__(f"revision {revision} has been compacted; the oldest available revision is {floor}")
         self.floor = floor
 
 
 class FutureRevision(RevisionUnavailable):
     def __init__(self, revision: int, current: int) -> None:
-        super().__init__(f"revision {revision} does not exist yet; the store is at {current}")
+        super().__init__(f"revision {revision} does not exist yet; the current revision is {current}")
         self.current = current
 
 
 class KeyValue(Struct, frozen=True, array_like=True, gc=False):
     key: bytes
-    value: bytes  # empty in a list of keys only
+    value: bytes  # empty if only keys were requested
     create_revision: int
     mod_revision: int
     version: int
@@ -59,24 +60,32 @@ class KeyValue(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Page(Struct, frozen=True, array_like=True):
-    """A part of a list. If `more`, the next part is asked for with `after` and `revision` as given here. A page may be
-    shorter than its limit, and even empty, and still say `more`."""
+    """One page of a key listing.
+
+    If `more` is True, request the next page with this page's `after` and `revision`. `more` can be True even if the
+    page is shorter than its limit, or empty.
+    """
 
     items: tuple[KeyValue, ...]
-    count: int  # of the keys on this page; also when only the count was asked for
+    count: int  # the number of keys on this page, which is set even if only the count was requested
     more: bool
     after: bytes
     revision: int
 
 
 def get(trees: Trees, key: bytes, revision: int | None = None, changes: int | None = None) -> KeyValue | None:
-    """The key as it is, or was at `revision`; `changes`: when only so many of that revision had been made. Raises
-    Compacted, FutureRevision."""
+    """Returns the current version of a key, or its version at `revision`. Returns None if the key does not exist.
+
+    With `changes`, the read sees only that many changes of `revision`. Raises Compacted or FutureRevision.
+    """
     return version_from(trees, key, b"" if revision is None else _place(read_metadata(trees), revision, changes))
 
 
 def version_from(trees: Trees, key: bytes, place: bytes) -> KeyValue | None:
-    """The first version of the key at `place` or behind it: newer ones come first. None if it is a deletion."""
+    """Returns the newest version of a key that is not newer than the inverted revision `place`.
+
+    Returns None if there is no such version, or if it is a tombstone.
+    """
     escaped = escape(key)
     cursor = trees.txn.cursor(trees.named[KEYS])
     if not cursor.set_range(escaped + place):
@@ -103,13 +112,15 @@ def list_page(
     revision: int | None = None,
     changes: int | None = None,
 ) -> Page:
-    """Keys with `prefix`, greater than `after`, in the order of their bytes: at most `limit`, or about PAGE_BYTES of
-    keys and values (one at least). Only counting stops for neither, but after PAGE_STEPS keys like all.
+    """Returns a page of the keys that start with `prefix` and sort after `after`, in byte order.
 
-    Raises Compacted, FutureRevision, and ValueError for a limit out of bounds.
+    A page has at most `limit` keys and about PAGE_BYTES of keys and values, but its first key is never omitted because
+    of its size. Neither limit applies with `count_only`. Every page ends after PAGE_STEPS keys have been examined.
+
+    Raises Compacted or FutureRevision, or ValueError if `limit` is out of range.
     """
     if not 0 < limit <= MAX_PAGE_KEYS:
-        raise ValueError(f"a limit is a number from 1 to {MAX_PAGE_KEYS:,}, not {limit}")
+        raise ValueError(f"the limit must be between 1 and {MAX_PAGE_KEYS:,}, but it is {limit}")
     head = read_metadata(trees)
     if revision is None:
         revision = head.revision
@@ -119,7 +130,7 @@ def list_page(
     start = escape(prefix) if after < prefix else escape(after) + AFTER_KEY
     items: list[KeyValue] = []
     count = page_bytes = 0
-    passed = b""  # the last key whose version at `revision` was looked for, escaped: only behind it may a page end
+    passed = b""  # The last key that was fully processed, in escaped form. The next page starts after it.
 
     cursor = trees.txn.cursor(trees.named[KEYS])
     valid = cursor.set_range(start)
@@ -130,10 +141,10 @@ def list_page(
         if end is not None and found >= end:
             return Page(tuple(items), count, False, b"", revision)
         escaped = found[:-REVISION_BYTES]
-        if found[-REVISION_BYTES:] < at_revision:  # newer than asked for
+        if found[-REVISION_BYTES:] < at_revision:  # This version is newer than the requested revision.
             valid = cursor.set_range(escaped + at_revision)
-            found, meta = cursor.item()  # nothing, if not valid
-            if not found.startswith(escaped):  # the key came later
+            found, meta = cursor.item()  # Both are empty if the cursor is not valid.
+            if not found.startswith(escaped):  # The key was created after the requested revision.
                 passed = escaped
                 continue
         flags, create_revision, version, _ = META.unpack_from(meta)
@@ -150,7 +161,7 @@ def list_page(
                 items.append(KeyValue(key, value, create_revision, revision_of(found), version, lease))
                 count += 1
         passed = escaped
-        # Most keys have one version: the next record is the next key, and cheaper to reach than by a seek.
+        # Most keys have one version, so the next record is usually the next key, and a step is cheaper than a seek.
         valid = cursor.next()
         if valid and cursor.key().startswith(escaped):
             valid = cursor.set_range(escaped + AFTER_KEY)
@@ -159,21 +170,21 @@ def list_page(
 
 def value_at(trees: Trees, found: bytes, key: bytes) -> bytes:
     record = trees.txn.get(found[-REVISION_BYTES:].translate(INVERSE), None, trees.named[REVISIONS])
-    assert record is not None, "a version without its value"
+    assert record is not None, "a version in the keys tree has no record in the revisions tree"
     return record_value(record, key)
 
 
 def check_revision(trees: Trees, revision: int) -> None:
-    """Raises Compacted, FutureRevision as a read at `revision` would."""
+    """Raises Compacted or FutureRevision if a read at `revision` would do so."""
     _check_readable(read_metadata(trees), revision)
 
 
 def _place(head: StoreMetadata, revision: int, changes: int | None) -> bytes:
-    """Where the versions begin that were there: seeks go to a key's escape and this."""
+    """Returns the suffix to append to an escaped key in order to seek to its version at `revision` and `changes`."""
     if changes is None:
         _check_readable(head, revision)
         return end_of(revision)
-    _check_readable(head, revision - 1)  # what this revision has replaced must be there too
+    _check_readable(head, revision - 1)  # The versions that this revision replaced must be readable too.
     return invert_revision(revision, changes - 1) if changes else end_of(revision - 1)
 
 

@@ -1,6 +1,7 @@
-"""The store in a backup: whether it is whole, and how another cluster begins with it (docs/rules.md, 35).
+"""Verifies the key-value store in a backup, and prepares it for a new cluster (safety rule 35, revision jump).
 
-Rule of this module: nobody else works with the file, so nothing here has a bound, or a revision of its own.
+These functions have exclusive access to the file. They therefore do not limit their running time, and they change data
+in place instead of writing new versions.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ from oarlock.machine import ContentSummary, StateDamaged, Trees, hashed
 
 
 def survey(trees: Trees, prefix: bytes) -> ContentSummary:
-    """See machine.protocol.Inspector. History is read as well: sweeping it goes by what it says."""
+    """Implements `machine.interface.Inspector.survey`. It also verifies history, which the sweep relies on."""
     txn, named = trees
     revisions, lease_keys = named[REVISIONS], named.get(LEASE_KEYS)
     digest = versions = keys = leased = 0
@@ -73,7 +74,7 @@ def survey(trees: Trees, prefix: bytes) -> ContentSummary:
             if lease:
                 leased += 1
                 if lease_keys is None or not txn.get(pack(lease) + escaped, b"", db=lease_keys).startswith(counted):
-                    raise StateDamaged(f"the key {key!r} is missing in its lease")
+                    raise StateDamaged(f"the key {key!r} is missing from the keys of its lease")
             if key.startswith(prefix):
                 keys += 1
                 content.update(hashed(key, value))
@@ -89,7 +90,7 @@ def _stored_digest(trees: Trees) -> int:
 
 
 def _check_leases(trees: Trees, leased: int) -> None:
-    """`leased`: how many keys go with one."""
+    """Verifies the lease trees. `leased` is the number of keys that are attached to a lease."""
     txn, named = trees
     head = read_lease_metadata(trees)
     counted = (0, bytes(DIGEST_BYTES)) if head is None else (head.leases, head.digest)
@@ -99,11 +100,14 @@ def _check_leases(trees: Trees, leased: int) -> None:
     if (found[LEASES], scan_lease_digest(trees)) != counted:
         raise StateDamaged("the leases do not match their digest")
     if found != {LEASES: counted[0], LEASE_ORDER: counted[0], LEASE_KEYS: leased, QUEUES: queued}:
-        raise StateDamaged("leases or places in the queue of a lock are missing")
+        raise StateDamaged("leases or lock queue entries are missing")
 
 
 def renew(trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
-    """See machine.protocol.StateMachine. Every lease has its full time again; locks keep their holders and queues."""
+    """Implements `machine.interface.StateMachine.renew`.
+
+    Every lease gets its full TTL again, and locks keep their holders and queues.
+    """
     leases = LeaseTable(trees)
     if prefix:
         _keep_only(trees, leases, prefix)
@@ -116,7 +120,7 @@ def renew(trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
 
 
 def _keep_only(trees: Trees, leases: LeaseTable, prefix: bytes) -> None:
-    """Deletes all other keys with their history, and the leases without a key that stays."""
+    """Deletes all keys outside `prefix` with their history, and all leases that then have no keys."""
     txn, named = trees
     digest = _stored_digest(trees)
     start, end_key = escape(prefix), prefix_end(prefix)

@@ -1,8 +1,10 @@
-"""From cluster time to revisions: what the floor may be, so that RETAIN_MS of history stay readable (rule 24).
+"""Chooses the compaction revision so that RETAIN_MS of history stays readable (safety rule 24, non-blocking apply).
 
-A sample (time, revision) says: at that time the store was at that revision. It is taken with a change, before it, at
-most every SAMPLE_MS; so the store's revision at a time t is at least that of the last sample not later than t.
-The trail is replicated state, and bounded: RETAIN_MS / SAMPLE_MS + 2 samples.
+The `trail` tree maps cluster time to revisions. A sample (time, revision) records the store's revision at that time.
+Samples are taken immediately before a change, at most once every SAMPLE_MS. The store's revision at a time t is
+therefore at least the revision of the last sample taken at or before t.
+
+The samples are part of the replicated state, and there are at most RETAIN_MS / SAMPLE_MS + 2 of them.
 """
 
 from __future__ import annotations
@@ -18,14 +20,14 @@ def add_sample(trees: Trees, time_ms: int, revision: int) -> None:
     tree = trees.named[TRAIL]
     trees.txn.put(_pack(time_ms), _pack(revision), db=tree)
     with trees.txn.cursor(tree) as cursor:
-        # A sample is of no more use once the next one is old enough to be the floor.
+        # A sample is obsolete once the next sample is old enough to be the compaction revision.
         while cursor.first() and cursor.next() and _unpack(cursor.key()) <= time_ms - RETAIN_MS:
             cursor.first()
             cursor.delete()
 
 
 def due_floor(trees: Trees, head: StoreMetadata, time_ms: int) -> int | None:
-    """The revision to compact to at cluster time `time_ms`, if that is higher than the floor."""
+    """Returns the revision to compact to at cluster time `time_ms`, or None if that revision is already compacted."""
     oldest_ms = time_ms - RETAIN_MS
     if head.changed_ms <= oldest_ms:
         floor = head.revision
