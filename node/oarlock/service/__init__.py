@@ -1,4 +1,4 @@
-"""The operations of the key-value store as typed calls, independent of any protocol.
+"""Provides the operations of the key-value store as typed calls that are independent of any protocol.
 
 A protocol handler parses a request, calls a method of `store.Store`, and encodes the result or the error. The service
 checks permissions, builds the commands for the log, waits for the cluster, and interprets the results. It knows nothing

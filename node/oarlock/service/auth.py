@@ -1,4 +1,4 @@
-"""Authenticates callers and checks their permissions. While authentication is disabled, everyone may do everything.
+"""Authenticates callers and checks their permissions. While authentication is disabled, every caller is unrestricted.
 
 A token is looked up when a request arrives, and its permissions are checked then. The token is checked again when a
 command is applied, and before a read returns data, because it may have expired or been revoked in the meantime.
@@ -25,9 +25,10 @@ MAX_CACHED: Final = 10_000
 
 
 class Caller(NamedTuple):
-    """`number` identifies the token. `permissions` is None for a caller that may do everything.
+    """The client of a request. `number` identifies its token, and `permissions` is None if it is unrestricted.
 
-    The checks raise `forbidden`. A permission for a key also covers all keys that start with it.
+    A failed check raises a ServiceError with the code `forbidden`. A permission for a key also covers all keys that
+    start with that key.
     """
 
     number: int
@@ -51,30 +52,32 @@ class Caller(NamedTuple):
 
     def check_call(self, name: str) -> None:
         if self.permissions is not None and not self.permissions.may_call(name):
-            raise _forbidden(f"this token may not call {name}: an administrator can allow that with --call {name}")
+            raise _forbidden(
+                f"this token may not call {name}; an administrator can grant the permission with --call {name}"
+            )
 
     def check_grant_lease(self) -> None:
         allowed = self.permissions
         if allowed is not None and not (allowed.admin or allowed.write or allowed.lock):
-            raise _forbidden("this token may write and lock nothing, and so it has no use for a lease")
+            raise _forbidden("this token may not create leases, because it has no write or lock permission")
 
     def check_admin(self) -> None:
         if self.permissions is not None and not self.permissions.admin:
-            raise _forbidden("this is for administrators: it takes a token that was made with --admin")
+            raise _forbidden("this operation requires an administrator token, which is created with --admin")
 
 
 ANONYMOUS: Final = Caller(ANYBODY, None)
-"""Every client while authentication is disabled."""
+"""The caller of every client request while authentication is disabled."""
 
 CLUSTER: Final = Caller(MEMBER, None)
-"""The member itself, or someone who has the cluster token."""
+"""The caller that represents the member itself, or a client that has the cluster token."""
 
 
 class Authenticator:
     """Finds the caller for a request's credentials. `secret_of` extracts the token from a protocol's credentials.
 
-    Results are cached, so a token is hashed once a second. A dictionary compares secrets only if their keyed hashes are
-    equal, so the timing of a lookup reveals nothing about them.
+    Results are cached, so each token is hashed about once per second. A dictionary compares secrets only if their keyed
+    hashes are equal, so the timing of a lookup reveals nothing about them.
     """
 
     def __init__(self, node: Node, secret_of: Callable[[bytes], bytes | None]) -> None:
@@ -83,7 +86,7 @@ class Authenticator:
         self._known: dict[bytes, Caller] = {}
 
     def find(self, credentials: bytes | None) -> Caller | None:
-        """Returns None for unknown credentials. Raises RequestError while this member cannot decide."""
+        """Returns the caller, or None for unknown credentials. Raises RequestError if this member cannot check them."""
         now = self._node.loop.time()
         if self._auth is not self._node.auth.state or now > self._until:
             self._known.clear()
@@ -94,7 +97,7 @@ class Authenticator:
                 return caller
             self._known[credentials] = caller
             token = self._node.auth.state.numbers.get(caller.number)
-            if token is not None and token.expires_ms:  # The cache must not outlive a token in it.
+            if token is not None and token.expires_ms:  # The cache must expire no later than any token in it.
                 self._until = min(self._until, now + (token.expires_ms - self._node.host.wall_ms()) / 1000)
         return self._known[credentials]
 
@@ -105,7 +108,9 @@ class Authenticator:
             return ANONYMOUS
         age = contact_age(node, node.host.monotonic())
         if age is None or age > ALONE_SECONDS:
-            raise no_leader("this member has had no leader for too long to check tokens: use another member")
+            raise no_leader(
+                "this member cannot check tokens because it has been without a leader for too long; use another member"
+            )
         secret = self._secret_of(credentials) if credentials is not None else None
         token = auth.find(secret, node.host.wall_ms()) if secret is not None else None
         return Caller(token.number, token.rights) if token is not None else None
@@ -118,7 +123,10 @@ def check_still_valid(node: Node, caller: Caller) -> None:
 
 
 def is_invalidated(node: Node, caller: Caller) -> bool:
-    """Returns False while this member cannot decide, because it knew the caller a moment ago."""
+    """Returns True if the caller's token has become invalid.
+
+    Returns False while the authentication state is unknown, because the token was valid a moment ago.
+    """
     return node.auth.state is not UNKNOWN and node.auth.state.rejects(caller.number, node.host.wall_ms())
 
 
@@ -129,7 +137,7 @@ def invalidation_error(node: Node, caller: Caller) -> ServiceError:
 
 
 def audit(node: Node, caller: Caller, action: str, **what: object) -> None:
-    """Writes an administrator's action to the log output of the member that received the request."""
+    """Logs an administrative action on the member that received the request."""
     token = node.auth.state.numbers.get(caller.number)
     by = token.name if token is not None else "the cluster's token" if caller is CLUSTER else "anybody"
     log.info("administrative_action", action=action, by=by, **what)
@@ -137,7 +145,9 @@ def audit(node: Node, caller: Caller, action: str, **what: object) -> None:
 
 def _missing_permission(verb: str, key: bytes) -> ServiceError:
     shown = key[:64].decode("utf-8", "backslashreplace")
-    return _forbidden(f"this token may not {verb} {shown!r}: an administrator can allow that with --{verb} PREFIX")
+    return _forbidden(
+        f"this token may not {verb} {shown!r}; an administrator can grant the permission with --{verb} PREFIX"
+    )
 
 
 def _forbidden(message: str) -> ServiceError:

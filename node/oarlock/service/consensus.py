@@ -1,4 +1,4 @@
-"""The service's access to the cluster: proposals, requests to the leader and read barriers, each with a deadline."""
+"""Submits the service's proposals, leader-only requests and read barriers to the cluster, each with a deadline."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from oarlock.service.types import LINEARIZABLE, Freshness, Prepared, PreparedKee
 
 T = TypeVar("T")
 
-CATCH_UP_SECONDS: Final = 0.01  # between two checks whether a revision has been applied
+CATCH_UP_SECONDS: Final = 0.01  # the polling interval while waiting for a revision to be applied
 
 
 class Callback(Protocol):
-    """Takes the place of a future. `set_result` must pass its argument to the operation's `finish`."""
+    """A substitute for a future. `set_result` must pass its argument to the operation's `finish`."""
 
     def done(self) -> bool: ...
     def set_result(self, result: Any) -> None: ...
@@ -32,7 +32,7 @@ class Callback(Protocol):
 
 
 class Consensus:
-    """Every method that waits raises DeadlineExceeded after `timeout_seconds`."""
+    """The service's interface to the cluster. Waiting for the cluster times out after `timeout_seconds`."""
 
     def __init__(self, node: Node, timeout_seconds: float) -> None:
         self.node = node
@@ -41,9 +41,9 @@ class Consensus:
     # -- prepared operations ----------------------------------------------------------------------------------------
 
     def start(self, operation: Prepared[Any], callback: Callback) -> None:
-        """Starts an operation without a task. A read is linearizable.
+        """Starts an operation without creating a task. Reads are linearizable.
 
-        The callback is cancelled at the deadline, unless it has called `deadlines.forget`. If this method raises
+        The callback is canceled at the deadline, unless it has called `deadlines.forget`. If this method raises
         RequestError, the callback gets no result.
         """
         node = self.node
@@ -76,8 +76,8 @@ class Consensus:
     ) -> Result:
         """Proposes a client's command with the request's fence and idempotency key.
 
-        `identity` is the command without its random parts, by which a retry is recognized. A success sets
-        `context.took_effect`. A caller that knows that the command changed nothing, or that has undone it, resets that.
+        `identity` is the command without its random parts, and is used to recognize a retry. A successful result sets
+        `context.took_effect`. The caller resets that flag if the command changed nothing or has been undone.
         """
         if context.fence is not None:
             check_version(self.node)
@@ -93,14 +93,14 @@ class Consensus:
         """Returns a random ID that has 16 hex digits and is positive as a signed 64-bit number."""
         return self.node.host.rng.randrange(1 << 60, 1 << 63)
 
-    # -- requests to the leader, which are not logged ---------------------------------------------------------------
+    # -- leader-only requests, which are not written to the log -----------------------------------------------------
 
     async def ask_leader(self, request: LeaseRequest) -> Result:
         """Sends a request on the member's own behalf."""
         return await self.deadlines.wait(self.node.ask(encode_lease_request(request), MEMBER))
 
     async def keep_alive(self, context: RequestContext, request: bytes) -> Result:
-        """Sends a client's keepalive. One that times out may still renew the lease."""
+        """Sends a client's keepalive. A keepalive that times out may still renew the lease."""
         try:
             result = await self.deadlines.wait(self.node.ask(request, context.caller.number))
         except DeadlineExceeded:
@@ -132,7 +132,7 @@ class Consensus:
         deadline = node.loop.time() + self.deadlines.seconds
         while node.revision < revision:
             if node.loop.time() > deadline:
-                message = f"this member is at revision {node.revision}, and has not reached {revision} in time"
+                message = f"timed out waiting for revision {revision}; this member is at revision {node.revision}"
                 raise ServiceError("timeout", message, retryable=True)
             node.apply_now()
             if node.revision < revision:
@@ -140,9 +140,9 @@ class Consensus:
 
 
 def check_version(node: Node) -> None:
-    """Raises an error while a member runs a version without leases, locks and tokens (rule 34, formats)."""
+    """Raises an error until cluster version 2, which adds leases, locks and tokens (safety rule 34, mixed versions)."""
     if node.environment.cluster_version < 2:
-        message = "every member must run version 0.2 first: update the others, and try again"
+        message = "every member must run version 0.2 first; upgrade the remaining members, and then retry"
         raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
 
 

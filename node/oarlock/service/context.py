@@ -1,4 +1,4 @@
-"""What the service knows about a request besides its arguments."""
+"""Defines the per-request context that the service receives in addition to an operation's arguments."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from oarlock.service.types import Fence
 
 
 class RequestContext:
-    """The protocol sets the caller, and for a write the idempotency key and the fence.
+    """The context of one request. The protocol sets the caller and, for a write, the idempotency key and the fence.
 
     The service sets `took_effect` once the request may have changed something. The protocol must then report every
-    later error with the outcome `unknown` (rule 8, truthful outcomes).
+    later error with the outcome `unknown` (safety rule 8, write outcomes).
     """
 
     __slots__ = ("caller", "fence", "idempotency_key", "took_effect")

@@ -1,7 +1,7 @@
-"""One timer for all requests that wait: what is overdue is cancelled, oldest first.
+"""Enforces the deadlines of all waiting requests with a single timer.
 
-A timer a request costs more than the request's own parsing. All waits here last equally long, so the oldest entry is
-always the next to expire, and a tick looks at expired ones only.
+A separate timer for each request would cost more than parsing the request. All requests have the same timeout, so the
+oldest one is always the next to expire, and a tick stops at the first request that has not expired.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from typing import Protocol, TypeVar
 
 T = TypeVar("T")
 
-TICK_SECONDS = 0.1  # how late an expiry may be seen
+TICK_SECONDS = 0.1  # the longest delay before an expired deadline is detected
 
 _EXPIRED = object()
 
 
 class Cancellable(Protocol):
-    """A future, or what stands for one."""
+    """A future, or another object that can be canceled like one."""
 
     def cancel(self, msg: object = None) -> object: ...
 
@@ -35,13 +35,14 @@ class Deadlines:
         self.seconds = seconds
         self._waiting: dict[Cancellable, float] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None  # asking for the running one is a system call before 3.12
+        # The loop is cached because `get_running_loop` makes a system call before Python 3.12.
+        self._loop: asyncio.AbstractEventLoop | None = None
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     async def wait(self, future: asyncio.Future[T]) -> T:
-        """The future's result. Raises DeadlineExceeded after `seconds`, and whatever the future raises."""
+        """Returns the future's result, or raises its exception. Raises DeadlineExceeded after `seconds`."""
         if future.done():
             return future.result()
         self.watch(future)
@@ -55,7 +56,7 @@ class Deadlines:
             self.forget(future)
 
     def watch(self, waiter: Cancellable) -> None:
-        """Cancels `waiter` when its time is over, unless it is forgotten before."""
+        """Cancels `waiter` at its deadline, unless `forget` is called first."""
         loop = self._loop
         if loop is None:
             loop = self._loop = asyncio.get_running_loop()

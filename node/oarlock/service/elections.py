@@ -1,4 +1,4 @@
-"""Elections. An election is a lock whose holder, the leader, publishes a value.
+"""Implements elections. An election is a lock whose holder, the election's leader, publishes a value.
 
 A candidate campaigns with `Locks.acquire`, and resigns with `Locks.release`.
 """
@@ -23,11 +23,11 @@ PROGRESS_SECONDS: Final = 8.0
 
 
 class Observer(Protocol):
-    """A protocol's stream of an election's leaders. None of its methods waits."""
+    """The protocol's side of a stream that reports an election's leaders. None of its methods may block."""
 
     @property
     def paused(self) -> bool:
-        """The client is not reading."""
+        """True if the client is not reading."""
 
     def start(self) -> None: ...
     def send_leader(self, revision: int, leader: Contender | None) -> None: ...
@@ -42,11 +42,11 @@ class Elections:
     async def leader(self, context: RequestContext, name: bytes, freshness: Freshness) -> Contender:
         queue = await self._locks.queue(context, name, freshness, limit=1)
         if not queue:
-            raise ServiceError("not_elected", "nobody leads this election now")
+            raise ServiceError("not_elected", "this election currently has no leader")
         return queue[0]
 
     async def proclaim(self, context: RequestContext, name: bytes, token: int, value: bytes) -> LockResult:
-        """Changes the leader's value. It remains the leader."""
+        """Changes the value that the election's leader publishes, without giving up leadership."""
         context.caller.check_lock(name)
         check_version(self._node)
         result = check_ok(await self._consensus.propose(context, encode(Hold(name, token, 0, value)), grows=True))
@@ -60,7 +60,7 @@ class Elections:
         disconnect: WaitForDisconnect,
         heartbeat_seconds: float | None = None,
     ) -> None:
-        """Reports the current leader and its successors. A slow client misses some, but never the latest one.
+        """Reports the current leader and its successors. A slow client may miss some leaders, but never the latest.
 
         After `observer.start`, errors go to the observer.
         """
@@ -94,6 +94,6 @@ class Elections:
                         observer.send_progress(node.revision)
                     reported, progress_at = leader, now + interval
                 has_changed = await client.wait(changed, progress_at if progress_at > now else now + interval)
-            if not has_changed:  # The silence may mean that this member is cut off from the leader.
+            if not has_changed:  # The lack of changes may mean that this member is cut off from the Raft leader.
                 await self._consensus.read_barrier()
             check_still_valid(node, context.caller)

@@ -1,7 +1,7 @@
-"""The errors of the service, and the error that each status of a command stands for.
+"""Defines the errors of the service, and maps the status of a failed command to an error.
 
-An error has a stable `code` and an `outcome` (rule 8, truthful outcomes). The subclasses add typed details. Each
-protocol maps these to its own responses.
+An error has a stable `code` and an `outcome` (safety rule 8, write outcomes). The subclasses add typed details. Each
+protocol maps these errors to its own responses.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from oarlock.machine import Result, Status
 from oarlock.runtime.errors import Outcome, RequestError
 from oarlock.service.types import Contender
 
-PERMISSIONS_CHANGED: Final = "the token's permissions changed while the request was in progress: try again"
-UNKNOWN_TOKEN: Final = "this token is not known: it is misspelt, has expired, or was revoked"
+PERMISSIONS_CHANGED: Final = "the token's permissions changed while the request was in progress; retry the request"
+UNKNOWN_TOKEN: Final = "the token is not valid; it may be mistyped, expired or revoked"
 
 
 class ServiceError(RequestError):
@@ -38,8 +38,8 @@ class PreconditionFailed(ServiceError):
     """`current_revision` is the key's revision, or 0 if the key does not exist."""
 
     def __init__(self, current_revision: int, revision: int) -> None:
-        found = f"the key is at revision {current_revision}" if current_revision else "there is no such key"
-        super().__init__("precondition_failed", f"the condition does not hold: {found}", revision=revision)
+        found = f"the key is at revision {current_revision}" if current_revision else "the key does not exist"
+        super().__init__("precondition_failed", f"the precondition failed because {found}", revision=revision)
         self.current_revision = current_revision
 
 
@@ -66,9 +66,9 @@ class IdempotencyKeyExpired(ServiceError):
         parts = [f"{number} {unit}" for number, unit in ((days, "d"), (hours, "h"), (minutes, "min")) if number]
         age = " ".join(parts) or "more than 5 min"
         message = (
-            f"this Idempotency-Key was made {age} ago by the leader's clock, and keys are remembered for 5 min: whether"
-            " its write was applied is not known, so read before you write again. If the key is new, a clock is wrong:"
-            f" that of the client which made it is {age} behind the leader's"
+            f"this Idempotency-Key was created {age} ago according to the leader's clock, and keys are kept for only"
+            " 5 min. The write may already have been applied, so read the current state before you write again. If the"
+            f" key is new, check the clocks: the client's clock is {age} behind the leader's"
         )
         super().__init__("idempotency_expired", message, outcome="unknown")
         self.age_seconds = age_seconds
@@ -78,14 +78,17 @@ class LockHeld(ServiceError):
     """`holder` is None if the lock was released in the meantime."""
 
     def __init__(self, holder: Contender | None) -> None:
-        message = "another client holds the lock: wait with wait_seconds, or try again later"
+        message = "another client holds the lock; set wait_seconds to wait for it, or retry later"
         super().__init__("held", message, retryable=True)
         self.holder = holder
 
 
 class WatcherTooSlow(ServiceError):
     def __init__(self, seconds: float, resume_from: int) -> None:
-        message = f"nothing of this watch was read for {seconds:g} s: watch again, from revision {resume_from}"
+        message = (
+            f"the watch was closed because the client read nothing for {seconds:g} s; "
+            f"start a new watch from revision {resume_from}"
+        )
         super().__init__("too_slow", message, retryable=True)
         self.resume_from = resume_from
 
@@ -103,41 +106,65 @@ def revision_error(error: kv.RevisionUnavailable) -> ServiceError:
 RETRY_AFTER_SECONDS: Final = 5.0
 
 STATUS_ERRORS: Final[dict[int, tuple[str, bool, str]]] = {
-    Status.NOT_FOUND: ("key_not_found", False, "there is no such key"),
+    Status.NOT_FOUND: ("key_not_found", False, "the key does not exist"),
     Status.KEY_REUSED: (
         "idempotency_key_reused",
         False,
-        "this Idempotency-Key was used for another request: use a new key for a new request",
+        "this Idempotency-Key was already used for a different request; use a new key for each new request",
     ),
     Status.KEYS_FULL: (
         "idempotency_full",
         True,
-        "too many idempotency keys are remembered: try again in some seconds, or write without a key",
+        "the table of idempotency records is full; retry in a few seconds, or write without an Idempotency-Key",
     ),
-    Status.LEASE_NOT_FOUND: ("lease_not_found", False, "there is no such lease: it has expired, or never existed"),
-    Status.LEASE_EXISTS: ("lease_exists", True, "the randomly generated lease ID is in use: try again"),
-    Status.TOO_MANY_LEASES: ("too_many_leases", True, "there are 100,000 leases: revoke some, or let them expire"),
-    Status.STALE_FENCE: ("stale_fence", False, "this token does not hold the lock: stop the work that it protects"),
-    Status.UNAUTHORIZED: ("unauthenticated", False, "this token is not known: it has expired, or was revoked"),
+    Status.LEASE_NOT_FOUND: (
+        "lease_not_found",
+        False,
+        "the lease does not exist; it may have expired or been revoked",
+    ),
+    Status.LEASE_EXISTS: ("lease_exists", True, "the randomly generated lease ID is already in use; retry the request"),
+    Status.TOO_MANY_LEASES: (
+        "too_many_leases",
+        True,
+        "the limit of 100,000 leases has been reached; revoke some leases, or wait for them to expire",
+    ),
+    Status.STALE_FENCE: (
+        "stale_fence",
+        False,
+        "this fencing token does not hold the lock; stop the work that the lock protects",
+    ),
+    Status.UNAUTHORIZED: ("unauthenticated", False, "the token is not valid because it has expired or been revoked"),
     Status.REPLACED: ("rights_changed", True, PERMISSIONS_CHANGED),
-    Status.FORBIDDEN: ("forbidden", False, "this token may not do that: the lease belongs to others"),
-    Status.TOKEN_EXISTS: ("token_exists", False, "there is a token of that name: revoke it, or take another name"),
-    Status.TOO_MANY_TOKENS: ("too_many_tokens", False, "there are 10,000 tokens: revoke some"),
-    Status.INVALID: ("invalid_argument", False, "the store does not accept this command"),
+    Status.FORBIDDEN: (
+        "forbidden",
+        False,
+        "this token may not use the lease, because it has no permission to write or lock any of the lease's keys",
+    ),
+    Status.TOKEN_EXISTS: (
+        "token_exists",
+        False,
+        "a token with this name already exists; revoke it, or choose a different name",
+    ),
+    Status.TOO_MANY_TOKENS: (
+        "too_many_tokens",
+        False,
+        "the limit of 10,000 tokens has been reached; revoke unused tokens",
+    ),
+    Status.INVALID: ("invalid_argument", False, "the key-value store rejected the command as invalid"),
 }
-"""The code, whether a retry can succeed, and the message."""
+"""Maps a status to its error code, whether a retry can succeed, and its message."""
 
 _QUOTAS: Final = frozenset({Status.KEYS_FULL, Status.TOO_MANY_LEASES, Status.TOO_MANY_TOKENS})
 
 
 def error_for(result: Result) -> ServiceError:
-    """Returns the error for a command's result that is not one of the successes that the caller expects."""
+    """Returns the error for a command result whose status the caller does not treat as a success."""
     if result.status == Status.PRECONDITION:
         return PreconditionFailed(kv.result_number(result.body), result.revision)
     if result.status == Status.KEY_EXPIRED:
         return IdempotencyKeyExpired(kv.result_number(result.body) // 1000)
     if result.status not in STATUS_ERRORS:
-        message = f"the store returned a status that this member does not know ({result.status}): upgrade it"
+        message = f"the cluster returned status {result.status}, which this member does not know; upgrade this member"
         return ServiceError("unknown_status", message, outcome="unknown")
     code, retryable, message = STATUS_ERRORS[result.status]
     wait = RETRY_AFTER_SECONDS if result.status in _QUOTAS else 0.0

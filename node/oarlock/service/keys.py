@@ -1,10 +1,10 @@
-"""Puts, gets and deletes of single keys, deletes of prefixes, and compaction.
+"""Implements puts, gets and deletes of single keys, deletes of prefixes, and compaction.
 
-Conditions are evaluated when the command is applied, not here. A write that cluster version 1 can express stays a plain
-Put or Delete, and any other becomes a transaction (rule 34, formats).
+Conditions are evaluated when the command is applied, not here. A write that cluster version 1 can express is proposed
+as a Put or Delete command, and any other write becomes a transaction (safety rule 34, mixed versions).
 
-A read opens and closes its transaction within one iteration of the event loop (rule 25, short reads). After an `await`,
-a snapshot may have replaced the state.
+A read opens and closes its transaction within one iteration of the event loop (safety rule 25, short read
+transactions), because a snapshot may replace the state during an `await`.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Keys:
     def prepare_get(
         self, context: RequestContext, key: bytes, revision: int | None = None
     ) -> PreparedRead[KeyValue | None]:
-        """The result is None if the key does not exist now, or did not exist at `revision`."""
+        """Prepares a read. Its result is None if the key does not exist, or did not exist at `revision`."""
         caller = context.caller
         if caller.permissions is not None:
             caller.check_read(key)
@@ -115,7 +115,7 @@ class Keys:
         return True
 
     def _has_changed(self, key: bytes, seen_revision: int) -> bool:
-        """With the revision 0, returns whether the key exists.
+        """Returns True if the key has changed after `seen_revision`. If that is 0, returns whether the key exists.
 
         Returns True if the key is absent and its history has been compacted, because a change cannot be ruled out.
         """
@@ -157,16 +157,18 @@ class Keys:
         context.caller.check_admin()
         result = await self._consensus.propose(context, encode_compact(revision), grows=False)
         if result.status == Status.COMPACTED:
-            raise ServiceError("compacted", f"history before revision {revision} is gone already")
+            raise ServiceError("compacted", f"the history before revision {revision} has already been compacted")
         if result.status == Status.FUTURE:
-            raise ServiceError("future_revision", f"the store is at revision {result.revision}")
+            raise ServiceError(
+                "future_revision", f"cannot compact to a future revision; the current revision is {result.revision}"
+            )
         check_ok(result)
         audit(self._node, context.caller, "compacted", revision=revision)
         return result.revision
 
 
 def put_result(key: bytes, result: Result) -> PutResult:
-    """Interprets the result of a plain Put."""
+    """Converts the result of a Put command into a PutResult, or raises the corresponding error."""
     status = result.status
     if status != _CREATED and status != _OK:
         raise error_for(result)
@@ -181,7 +183,7 @@ def _txn_put_result(key: bytes, lease: int, result: Result) -> PutResult:
 
 
 def _transaction(conditions: Conditions, write: PutKey | DeleteKeys) -> Txn:
-    """Performs the write if its conditions hold. Otherwise, its result is the key's current revision."""
+    """Builds a transaction that performs the write if its conditions are met, or else returns the key's revision."""
     compares = conditions.compares
     if conditions.if_match is not None:
         compares = (Compare(write.key, Target.MOD_REVISION, Operator.EQ, conditions.if_match),)

@@ -1,4 +1,4 @@
-"""Grants, renews, revokes and describes leases. The leader counts their time (rule 29, leases)."""
+"""Grants, renews, revokes and describes leases. The leader tracks their deadlines (safety rule 29, lease timing)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for
 from oarlock.service.types import LINEARIZABLE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
 
-PAGE_SIZE: Final = 1000  # of a list of leases, and of a lease's keys
+PAGE_SIZE: Final = 1000  # the maximum number of leases in a page, and of keys in the description of a lease
 
 
 class Leases:

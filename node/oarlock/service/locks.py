@@ -1,10 +1,11 @@
-"""Locks. A lock is a queue of keys `name/lease`, and the first entry holds it (`kv/leases.py`).
+"""Implements locks. A lock is a queue of keys named `name/lease`, and the first entry holds it (see `kv/leases.py`).
 
-* A waiter gets the lock only through a command that finds its entry first in the queue. That proves that the entry has
-  not expired while it waited.
+* A waiter acquires the lock only through a command that finds its entry first in the queue. This proves that the entry
+  has not expired during the wait.
 * While a request waits, this member keeps its queue entry alive. If the client disconnects, the entry is removed
-  immediately. With an idempotency key the client may retry, so the entry stays until it expires.
-* Several requests may wait on one entry. One of them must not remove an entry with which another holds the lock.
+  immediately. A client with an idempotency key may retry, so its entry stays until it expires.
+* Several requests may wait on the same entry. A request must not remove an entry through which another request holds
+  the lock.
 * A request may return while it is still queued. The client then resumes on any member, which renews the entry and
   writes nothing to the log.
 """
@@ -36,7 +37,7 @@ from oarlock.service.watch_hub import WatchHub
 
 ENTRY_TTL_SECONDS: Final = 10.0  # how long a queue entry outlives the member that renews it
 RENEW_SECONDS: Final = 3.0
-RETRY_SECONDS: Final = 1.0  # after a failed renewal
+RETRY_SECONDS: Final = 1.0  # the delay after a failed renewal
 GIVE_UP_SECONDS: Final = 7.0  # A member whose renewals fail for this long sends the client to another member.
 MAX_LISTED: Final = 1000
 MAX_LISTED_BYTES: Final = 1 << 20
@@ -64,9 +65,10 @@ class Locks:
         return_after_seconds: float | None = None,
         resume: QueueEntry | None = None,
     ) -> LockResult:
-        """Raises LockHeld if the lock is not acquired within `request.wait_seconds`.
+        """Acquires a lock, or raises LockHeld if that is not possible within `request.wait_seconds`.
 
-        With `return_after_seconds`, the call may return earlier and leave the caller queued. `resume` then continues.
+        With `return_after_seconds`, the call may return earlier and leave the caller queued. To continue waiting, the
+        caller passes its queue entry as `resume`.
         """
         context.caller.check_lock(request.name)
         check_version(self._node)
@@ -149,7 +151,7 @@ class Locks:
                         result = await self._propose(Leave(request.name, entry.token, entered, waits=True))
                         if result.status != Status.HELD:
                             return _NotAcquired.TIMED_OUT
-                        await self._consensus.wait_for_revision(result.revision)  # It has just become the first.
+                        await self._consensus.wait_for_revision(result.revision)  # The entry just became the first.
                         break
                     if now >= return_at:
                         return _NotAcquired.STILL_QUEUED
@@ -160,7 +162,7 @@ class Locks:
                             if renewal.status != Status.OK:
                                 break  # The lease has expired, and the entry with it.
                         elif loop.time() > renewed_at + GIVE_UP_SECONDS:
-                            message = "this member cannot renew your entry in the queue: ask another one"
+                            message = "this member cannot renew your entry in the lock's queue; retry on another member"
                             raise ServiceError("no_leader", message, retryable=True, outcome="unknown")
                         else:
                             renew_at = now + RETRY_SECONDS
@@ -189,7 +191,7 @@ class Locks:
             return None
 
     async def _abandon(self, leave: Leave) -> None:
-        """An entry that cannot be removed now expires later."""
+        """Tries to remove a queue entry. If that fails, the entry expires later."""
         try:
             await asyncio.shield(self._propose(leave))
         except (RequestError, DeadlineExceeded) as error:
@@ -198,7 +200,10 @@ class Locks:
     # -- holders ----------------------------------------------------------------------------------------------------
 
     async def keep_alive(self, context: RequestContext, name: bytes, token: int) -> LeaseGrant:
-        """The leader looks the holder up, because a read on this member would wait for every committed entry."""
+        """Renews the lease of the lock's holder.
+
+        The leader looks up the holder, because a read on this member would wait until every committed entry is applied.
+        """
         context.caller.check_lock(name)
         check_version(self._node)
         if not 0 < token < 1 << 63 or len(name) > MAX_KEY_BYTES:
@@ -207,7 +212,7 @@ class Locks:
         if result.status == Status.OK:
             ttl_ms, lease = numbers_of(result.body)
             return LeaseGrant(lease, ttl_ms)
-        if result.status == Status.LEASE_NOT_FOUND:  # The leader runs an older version, which needs the lease.
+        if result.status == Status.LEASE_NOT_FOUND:  # The leader runs an older version, which needs the lease ID.
             await self._consensus.read_barrier()
             holder = self.holder(name)
             if holder is not None and holder.token == token:
@@ -217,7 +222,7 @@ class Locks:
         raise error_for(_NOT_HELD)
 
     async def release(self, context: RequestContext, name: bytes, token: int) -> int:
-        """Returns the store's revision."""
+        """Releases the lock, and returns the store's revision."""
         context.caller.check_lock(name)
         check_version(self._node)
         command = encode(Fenced(name, token, encode(Leave(name, token))))
@@ -234,7 +239,7 @@ class Locks:
         return self._contenders(name, limit)
 
     def holder(self, name: bytes) -> Contender | None:
-        """Reads this member's current state. The caller has checked permissions and freshness."""
+        """Returns the holder from this member's state. The caller must have checked permissions and freshness."""
         return next(iter(self._contenders(name, 1)), None)
 
     def _contenders(self, name: bytes, limit: int) -> list[Contender]:
@@ -250,7 +255,7 @@ class Locks:
 
 
 def _keepalive(request: LockRequest, lease: int) -> Renew | TimeLeft:
-    """The member renews a lease that it created for the queue entry. A client's own lease is only checked."""
+    """Returns a request that renews a lease created for the queue entry, or that only checks a client's own lease."""
     return Renew(lease) if request.ttl_ms else TimeLeft(lease)
 
 

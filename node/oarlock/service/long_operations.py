@@ -1,4 +1,4 @@
-"""Lets long operations share the event loop, and stop when their client disconnects."""
+"""Shares the event loop fairly among long operations, and stops an operation when its client disconnects."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeAlias
 
 WaitForDisconnect: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
-"""Supplied by the protocol. It returns when the client has disconnected."""
+"""A coroutine function, supplied by the protocol, that returns when the client has disconnected."""
 
 
 class Disconnected(Exception):
@@ -43,14 +43,14 @@ class FairQueue:
         self._handle = None
         while self._waiting:
             future = self._waiting.popleft()
-            if not future.done():  # It is cancelled if its client has disconnected.
+            if not future.done():  # The future is canceled if its client has disconnected.
                 future.set_result(None)
                 self._handle = asyncio.get_running_loop().call_soon(self._grant)
                 return
 
 
 class WaitingClient:
-    """The client of a long operation, as a context manager. Its methods raise Disconnected."""
+    """A context manager that tracks the client of a long operation. Its methods raise Disconnected if it has left."""
 
     def __init__(self, disconnect: WaitForDisconnect, queue: FairQueue | None = None) -> None:
         self._disconnect, self._queue = disconnect, queue or FairQueue()
@@ -70,7 +70,7 @@ class WaitingClient:
             raise Disconnected
 
     async def wait(self, future: asyncio.Future[None], deadline: float) -> bool:
-        """Returns whether the future was done before the deadline, which is a time of the event loop."""
+        """Returns True if the future completes before `deadline`, which is a time on the event loop's clock."""
         disconnected = self._watch_connection()
         seconds = max(0.0, deadline - asyncio.get_running_loop().time())
         await asyncio.wait((future, disconnected), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)

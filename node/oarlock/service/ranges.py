@@ -1,7 +1,7 @@
-"""Reads the keys below a prefix, page by page.
+"""Reads the keys that start with a prefix, page by page.
 
-A page has at most 1,000 keys or 1 MiB, and is read within one iteration of the event loop (rule 25, short reads). All
-pages of a scan show the store at one revision. If compaction overtakes that revision, the scan fails.
+A page has at most 1,000 keys or 1 MiB, and is read within one iteration of the event loop (safety rule 25, short read
+transactions). All pages of a scan show the store at the same revision. If that revision is compacted, the scan fails.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Ranges:
 
 
 class Scan:
-    """A page may be short or empty although more pages follow. `limit` None asks for a full page."""
+    """A scan in progress. A page may be short or empty even if more follow. A `limit` of None requests a full page."""
 
     def __init__(self, node: Node, request: RangeRequest, client: WaitingClient, queue: FairQueue) -> None:
         self._node, self._request, self._client, self._queue = node, request, client, queue

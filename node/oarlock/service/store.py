@@ -1,4 +1,4 @@
-"""The entry point of the service."""
+"""Defines `Store`, the entry point of the service."""
 
 from __future__ import annotations
 

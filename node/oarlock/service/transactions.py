@@ -1,4 +1,4 @@
-"""Transactions, and batches of independent writes.
+"""Runs transactions, and batches of independent writes.
 
 The log holds only a transaction's comparisons and writes. Its reads are served from history afterwards, each at its
 position among the writes. That also works for a retry, as long as the history has not been compacted.
@@ -53,7 +53,7 @@ TxnStep: TypeAlias = PutKey | DeleteKeys | GetKey | GetPrefix | TxnRequest
 
 @dataclass(slots=True)
 class ReadResult(Generic[Item]):
-    """The items are filled in after the transaction has been applied."""
+    """The result of a read step. The items are filled in after the transaction has been applied."""
 
     step: GetKey | GetPrefix
     earlier_changes: int  # the number of the transaction's own changes that this read sees
@@ -81,7 +81,7 @@ class Transactions:
         convert: Callable[[KeyValue], Item],
         disconnect: WaitForDisconnect,
     ) -> TxnResult[Item]:
-        """`convert` is applied to each item when it is read, which spreads the protocol's work over the event loop."""
+        """Runs a transaction. `convert` is called as each item is read, to spread encoding over loop iterations."""
         check_single_writes(request)
         _check_permissions(request, context.caller)
         check_version(self._node)
@@ -122,7 +122,7 @@ class Transactions:
     async def batch(
         self, context: RequestContext, steps: Sequence[TxnStep]
     ) -> list[PutResult | DeleteResult | RequestError | DeadlineExceeded]:
-        """Proposes plain puts and deletes together. Each succeeds or fails independently of the others."""
+        """Proposes unconditional puts and deletes together. Each succeeds or fails independently of the others."""
         writes = check_batch(context.caller, steps)
         return await asyncio.gather(*(self._write(context, position, one) for position, one in enumerate(writes)))
 
@@ -176,7 +176,10 @@ def check_batch(caller: Caller, steps: Sequence[TxnStep]) -> list[PutKey | Delet
     writes: list[PutKey | DeleteKeys] = []
     for position, step in enumerate(steps):
         if not ((isinstance(step, PutKey) and not step.lease) or (isinstance(step, DeleteKeys) and not step.prefix)):
-            raise invalid_argument(f"operations[{position}]: a batch takes put and delete; the rest goes into a txn")
+            raise invalid_argument(
+                f"operations[{position}]: a batch supports only puts without a lease and deletes of single keys; "
+                "use a transaction for other operations"
+            )
         writes.append(step)
     return writes
 
@@ -190,7 +193,7 @@ def to_command(request: TxnRequest) -> Txn:
 
 
 def _only_reads(request: TxnRequest) -> bool:
-    """Such a transaction, if it also compares nothing, needs no log entry."""
+    """Returns True if the transaction has no comparisons and only reads, so that it needs no log entry."""
     steps = (*request.then, *request.otherwise)
     return not request.compares and all(isinstance(step, (GetKey, GetPrefix)) for step in steps)
 
@@ -230,7 +233,7 @@ def _written(branch: Sequence[TxnStep]) -> tuple[set[bytes], set[DeleteKeys]]:
         twice = puts & more[0] or _deleted(puts, more[1]) or _deleted(more[0], deletes)
         if twice:
             shown = min(twice)[:100].decode("utf-8", "backslashreplace")
-            raise invalid_argument(f"the transaction writes a key twice: key {shown!r}", "duplicate_key")
+            raise invalid_argument(f"the transaction writes the key {shown!r} more than once", "duplicate_key")
         puts |= more[0]
         deletes |= more[1]
     return puts, deletes

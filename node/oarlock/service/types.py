@@ -1,4 +1,4 @@
-"""The values that the service takes and returns."""
+"""Defines the argument and result types of the service."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ STALE: Final = Freshness(stale=True)
 
 
 class Fence(Struct, frozen=True):
-    """A write with a fence is applied only while this token holds the lock."""
+    """A fencing condition. A write with a fence is applied only while `token` holds the lock `name`."""
 
     name: bytes
     token: int
@@ -105,8 +105,8 @@ class LockResult(Struct, frozen=True):
     revision: int
 
 
-# The frequent operations are prepared as values, so that a protocol can run them with or without a task of their own
-# (`Consensus.run` and `Consensus.start`). `finish` turns the cluster's reply into the result, or raises the error.
+# Frequent operations are prepared as values, so that a protocol can run them with a task (`Consensus.run`) or without
+# one (`Consensus.start`). `finish` converts the cluster's reply into the result, or raises the corresponding error.
 
 
 class PreparedWrite(Struct, Generic[T], frozen=True):

@@ -1,4 +1,4 @@
-"""What the watch hub delivers, and the interface through which a protocol receives it."""
+"""Defines the events that the watch hub delivers, and the interface through which a protocol receives them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SLICE_CHANGES: Final = 256
 
 
 class HistoryReader:
-    """Holds the read transaction of the current loop iteration. An event may outlive it, and then uses the next one."""
+    """Holds the read transaction of the current loop iteration. An event that outlives it uses the next transaction."""
 
     trees: Trees
 
@@ -54,20 +54,20 @@ class EventBatch:
 
 
 class Subscriber(Protocol):
-    """A protocol's end of one watch. None of its methods waits."""
+    """The protocol's side of one watch. None of its methods may block."""
 
     @property
     def paused(self) -> bool:
-        """The client is not reading. The hub then sends nothing but an error."""
+        """True if the client is not reading. The hub then sends only errors."""
 
     def on_resume(self, callback: Callable[[], None]) -> None:
         """Registers the function to call when a paused client reads again."""
 
     def start(self) -> None:
-        """The watch has been accepted. This is called first."""
+        """Reports that the watch has been accepted. It is called before any other method."""
 
     def send(self, batch: EventBatch) -> int | None:
-        """Sends a revision, and returns the bytes written. Returns None, without writing, to get it in pieces."""
+        """Sends a revision and returns the bytes written, or writes nothing and returns None to request pieces."""
 
     def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
         """Sends as many events of a large revision as fit into one piece, and returns the bytes written.
@@ -77,10 +77,10 @@ class Subscriber(Protocol):
         """
 
     def send_progress(self, revision: int, *, resumable: bool) -> None:
-        """Everything up to `revision` has been sent. `resumable` is False if the watch starts at a later revision."""
+        """Reports that all changes up to `revision` have been sent. `resumable` is False if the watch starts later."""
 
     def fail(self, error: RequestError) -> None:
-        """The watch has ended. This may be called between two pieces."""
+        """Reports that the watch has ended with an error. It may be called between two pieces."""
 
 
 class ChangeSignal:
@@ -92,10 +92,10 @@ class ChangeSignal:
         self._future = future
 
     def on_resume(self, callback: Callable[[], None]) -> None:
-        """It never pauses."""
+        """Does nothing, because this subscriber never pauses."""
 
     def start(self) -> None:
-        """It has nothing to prepare."""
+        """Does nothing, because this subscriber needs no setup."""
 
     def send(self, batch: EventBatch) -> int:
         self._signal()
@@ -107,7 +107,7 @@ class ChangeSignal:
         return 0
 
     def send_progress(self, revision: int, *, resumable: bool) -> None:
-        """Progress is not a change."""
+        """Does nothing, because a progress message is not a change."""
 
     def fail(self, error: RequestError) -> None:
         self._signal()
@@ -118,7 +118,7 @@ class ChangeSignal:
 
 
 class RevisionSlice:
-    """The changes of a large revision that follow the one numbered `after`, which is -1 at the start."""
+    """A chunk of the changes of a large revision. It follows the sub-revision `after`, which is -1 at the start."""
 
     def __init__(self, reader: HistoryReader, revision: int, after: int) -> None:
         start = (revision, after) if after >= 0 else (revision - 1, LAST_SUB)
@@ -128,12 +128,12 @@ class RevisionSlice:
 
 
 class RevisionCursor:
-    """How far one watcher has come within a large revision."""
+    """The position of one watcher within a large revision."""
 
     def __init__(self, revision: int) -> None:
         self.revision = revision
         self.after = -1  # identifies the current slice
-        self._index = 0  # of the next event within that slice
+        self._index = 0  # the index of the next event within that slice
 
     def remaining(self, current: RevisionSlice, wants: Callable[[KeyChange], bool]) -> Iterator[Event]:
         while self._index < len(current.events):

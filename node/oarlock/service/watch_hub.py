@@ -1,15 +1,15 @@
-"""Delivers each change to the watchers that want it: in order, exactly once, and grouped by revision.
+"""Delivers each change to the matching watchers: in order, exactly once, and grouped by revision.
 
     entries applied --> the live feed reads the new changes from the store --> subscribers
                              ^
     a watcher that starts in the past, or that fell behind, is first served by the catch-up feed
 
 Every event is read from the store, whether it is new or old. So there is no gap between history and live events, and
-nothing is buffered for a slow client: a watcher is only a position in history (rule 33, bounded resources).
+nothing is buffered for a slow client: a watcher is only a position in history (safety rule 33, bounded resources).
 
-One iteration of the event loop reads one part of history, for all watchers at that position, and writes about
-ITERATION_BYTES. Watchers that have not received a revision by then get it in the next iterations (rule 25, short
-reads). `watchers.WatcherState` names the states of a watcher.
+One iteration of the event loop reads one chunk of history for all watchers at that position, and writes about
+ITERATION_BYTES. Watchers that have not received a revision by then receive it in later iterations (safety rule 25,
+short read transactions). `watchers.WatcherState` defines the states of a watcher.
 """
 
 from __future__ import annotations
@@ -45,13 +45,13 @@ from oarlock.service.watch_events import (
 )
 from oarlock.service.watchers import Feed, Watcher, WatcherState, WatchRequest
 
-PART_CHANGES: Final = 256  # read per iteration
+PART_CHANGES: Final = 256  # changes that are read per event loop iteration
 ITERATION_BYTES: Final = 1 << 20
-WRITE_COST_BYTES: Final = 4096  # The overhead of one write takes as long as this many bytes.
+WRITE_COST_BYTES: Final = 4096  # The fixed overhead of one write costs about as much as writing this many bytes.
 TICK_SECONDS: Final = 0.1
 WHEEL_SLOTS: Final = 95  # ticks between two progress messages, unless the watcher asks for a shorter heartbeat
 SLOW_SECONDS: Final = 10.0  # A client that reads nothing for this long is disconnected.
-NO_LEADER_SECONDS: Final = 6.0  # A member without a leader for this long sends its watchers to another member.
+NO_LEADER_SECONDS: Final = 6.0  # A member without a leader for this long ends its watches, so that clients fail over.
 
 
 class WatchHub:
@@ -62,11 +62,11 @@ class WatchHub:
         self._catch_up: Feed | None = None
         self._queued: list[Watcher] = []
         self._sending: deque[Watcher] = deque()
-        self._stalled: dict[Watcher, float] = {}  # since when, oldest first
+        self._stalled: dict[Watcher, float] = {}  # the time at which each watcher stalled, oldest first
         self._reader = HistoryReader()
-        self._slice: RevisionSlice | None = None  # Most watchers of a large revision need the same one next.
+        self._slice: RevisionSlice | None = None  # Cached because most watchers of a large revision need it next.
         self._budget = 0  # bytes that may still be written in this iteration
-        self._wheel: list[dict[Watcher, None]] = [{} for _ in range(WHEEL_SLOTS)]  # every watcher is in one slot
+        self._wheel: list[dict[Watcher, None]] = [{} for _ in range(WHEEL_SLOTS)]  # Every watcher is in one slot.
         self._slot = 0
         self._scheduled: asyncio.Handle | None = None
         self._tick: asyncio.TimerHandle | None = None
@@ -80,7 +80,7 @@ class WatchHub:
         """Starts a watch, which the caller must `close`. After `subscriber.start`, errors go to the subscriber."""
         node, start = self._node, request.start_revision
         context.caller.check_read(request.key)
-        node.apply_now()  # A watch without a start must not report changes that were committed before it.
+        node.apply_now()  # A watch without a start revision must not report changes that were committed before it.
         check_still_valid(node, context.caller)  # A cached token may have expired.
         check_version(self._node)
         present = node.environment.revision
@@ -96,7 +96,7 @@ class WatchHub:
 
     @contextmanager
     def next_change(self, key: bytes, *, prefix: bool = False) -> Iterator[asyncio.Future[None]]:
-        """Yields a future that is done at the next change. It is also done if this member can no longer watch.
+        """Yields a future that completes at the next change, or when this member stops serving watches.
 
         The caller then reads the state again. Raises RequestError if the member is stopping.
         """
@@ -127,7 +127,7 @@ class WatchHub:
             self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick)
 
     def close(self, watcher: Watcher) -> None:
-        """Closing a watcher again has no effect."""
+        """Closes a watcher. Closing it again has no effect."""
         if watcher not in self._wheel[watcher.slot]:
             return
         del self._wheel[watcher.slot][watcher]
@@ -148,10 +148,10 @@ class WatchHub:
     def _all(self) -> list[Watcher]:
         return [watcher for slot in self._wheel for watcher in slot]
 
-    # -- changes of state -------------------------------------------------------------------------------------------
+    # -- state transitions ------------------------------------------------------------------------------------------
 
     def _detach(self, watcher: Watcher) -> None:
-        """Removes the watcher from the collection of its state. It counts as CLOSED until it gets a new state."""
+        """Removes the watcher from the collection for its current state, and marks it CLOSED until it is reassigned."""
         state, watcher.state = watcher.state, WatcherState.CLOSED
         if state is WatcherState.LIVE:
             self._live.remove(watcher)
@@ -204,7 +204,7 @@ class WatchHub:
             self._scheduled = self._node.loop.call_soon(self._work)
 
     def _work(self) -> None:
-        """Sends pieces of large revisions, and one part of history to one of the feeds."""
+        """Sends pieces of large revisions, and then one chunk of history to one of the feeds."""
         self._scheduled = None
         try:
             environment = self._node.environment
@@ -250,7 +250,7 @@ class WatchHub:
             self._catch_up = None
 
     def _send_part(self, feed: Feed, end: int) -> None:
-        """Moves the feed towards the revision `end`."""
+        """Sends one chunk of history, which advances the feed toward revision `end`."""
         oldest = history.oldest_complete_revision(self._reader.trees)
         if feed.position + 1 < oldest:  # Compaction has overtaken the feed.
             feed.large = None
@@ -275,7 +275,7 @@ class WatchHub:
         feed.position = end
 
     def _scan_large_revision(self, feed: Feed, found: Sequence[KeyChange], more: bool) -> None:
-        """Finds out, over several iterations, who wants a large revision. Each of them then gets it in pieces."""
+        """Finds the watchers that match a large revision, over several iterations. Each then receives it in pieces."""
         if feed.large is None:
             feed.large, feed.position = set(), found[0].revision - 1
         revision = feed.position + 1
@@ -355,7 +355,9 @@ class WatchHub:
         if node.stopping:
             self._fail_all(stopping())
         elif now - self._leader_seen_at > NO_LEADER_SECONDS:
-            self._fail_all(no_leader("this member has no leader, so its events may be out of date: watch another one"))
+            self._fail_all(
+                no_leader("this member has no leader, so its events may be out of date; watch on another member")
+            )
 
     def _schedule_progress(self, watcher: Watcher) -> None:
         watcher.slot = (self._slot + watcher.ticks) % WHEEL_SLOTS
@@ -367,13 +369,13 @@ class WatchHub:
             if watcher.subscriber.paused:
                 self._stall(watcher, max(watcher.position, position))
             elif not position < watcher.position <= self._node.revision:
-                # Otherwise it is ahead of the feed, which is still sending that revision to the others.
+                # A watcher in that range is ahead of the feed, which is still sending the revision to other watchers.
                 self._send_progress(watcher)
         elif watcher.state in (WatcherState.QUEUED, WatcherState.CATCHING_UP) and not watcher.subscriber.paused:
             self._send_progress(watcher)
 
     def _send_progress(self, watcher: Watcher) -> None:
-        """A watcher that starts in the future must not resume from an earlier revision."""
+        """Sends a progress message. A watch that starts at a future revision must not resume from an earlier one."""
         reached = self._live.position if watcher.state is WatcherState.LIVE else watcher.position
         watcher.subscriber.send_progress(reached, resumable=watcher.position <= reached)
 
@@ -399,5 +401,8 @@ class WatchHub:
 
 
 def _compacted(revision: int, compact_revision: int) -> RevisionCompacted:
-    message = f"the changes of revision {revision} have been compacted: read what you watch, and watch from there"
+    message = (
+        f"the changes of revision {revision} have been compacted; "
+        "read the watched keys again, and start a new watch after the revision of that read"
+    )
     return RevisionCompacted(message, compact_revision)

@@ -1,4 +1,4 @@
-"""A watcher, its states, and the feeds that group watchers at the same position in history."""
+"""Defines a watcher, its states, and the feeds that group watchers at the same position in history."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ class WatchRequest:
 
 
 class WatcherState(Enum):
-    """A watcher starts LIVE, or QUEUED if it starts in the past. It returns to one of the two after every delay."""
+    """The delivery state of a watcher.
+
+    A watcher starts LIVE, or QUEUED if it starts at a past revision. It returns to one of these two states after it has
+    stalled or received a large revision.
+    """
 
     LIVE = auto()  # It is in the live feed, and receives each revision when it is applied.
     QUEUED = auto()  # It is behind, and waits for the next catch-up feed.
@@ -33,7 +37,7 @@ class WatcherState(Enum):
 
 
 class Watcher:
-    """Everything up to `position` has been sent, or does not concern the watcher."""
+    """One open watch. Every matching change up to the revision `position` has been sent."""
 
     __slots__ = (
         "caller",
@@ -54,9 +58,9 @@ class Watcher:
         self.subscriber, self.caller = subscriber, caller
         self.position = position
         self.state = WatcherState.CLOSED
-        self.cursor: RevisionCursor | None = None  # while a large revision is incomplete
-        self.ticks = ticks  # between two progress messages
-        self.slot = 0  # in the hub's timer wheel
+        self.cursor: RevisionCursor | None = None  # set while a large revision is being sent
+        self.ticks = ticks  # the interval between progress messages
+        self.slot = 0  # the watcher's slot in the hub's timer wheel
 
     def wants(self, change: KeyChange) -> bool:
         if not (self.deletes if change.deleted else self.puts):
@@ -65,7 +69,10 @@ class Watcher:
 
 
 class Feed:
-    """Watchers that have received everything up to `position`, indexed by what they watch. Some may start later."""
+    """A group of watchers that have received all changes up to `position`, indexed by key and by prefix.
+
+    An individual watcher may be ahead of `position`, for example if it starts at a later revision.
+    """
 
     def __init__(self, position: int) -> None:
         self.position = position
@@ -73,12 +80,13 @@ class Feed:
         self._keys: dict[bytes, dict[Watcher, None]] = {}
         self._prefixes: dict[bytes, dict[Watcher, None]] = {}
         self._lengths: dict[int, int] = {}  # the number of prefixes of each length
-        # While the next revision is too large to scan in one loop iteration: who wants it, and how far the scan is.
+        # If the next revision is too large to scan in one loop iteration, these fields hold the matching watchers
+        # that have been found so far, and the last sub-revision that has been scanned.
         self.large: set[Watcher] | None = None
         self.large_sub = -1
 
     def accepts(self, watcher: Watcher) -> bool:
-        """Returns True if the watcher has missed nothing that this feed has passed."""
+        """Returns True if the watcher can join this feed without missing a change."""
         return watcher.position >= self.position + (self.large is not None)
 
     def add(self, watcher: Watcher) -> None:

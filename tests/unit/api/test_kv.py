@@ -209,7 +209,7 @@ async def test_old_idempotency_key_without_a_record_is_unknown(
     problem = answer.json()
     assert (problem["code"], problem["outcome"]) == ("idempotency_expired", "unknown")
     assert problem["key_age_seconds"] == seconds
-    assert f"made {age} ago" in problem["detail"]
+    assert f"created {age} ago" in problem["detail"]
     assert f"{age} behind" in problem["detail"]
 
 
