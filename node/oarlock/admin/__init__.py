@@ -1,1 +1,1 @@
-"""The client of the admin API, for the commands and for embedded members. It prints nothing."""
+"""Provides the admin API client that the CLI and embedded members use. This package prints nothing."""

@@ -35,18 +35,21 @@ from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusRes
 Model = TypeVar("Model", bound=BaseModel)
 
 POLL_SECONDS = 0.3
-SILENT_SECONDS = 2.0  # an election takes about as long; then the command says what it waits for
-STATUS_SECONDS = 5.0  # a member answers it from memory
-SEARCH_SECONDS = 1.0  # The first timeout for a member while the leader is searched. It grows with each miss.
+SILENT_SECONDS = 2.0  # An election takes about this long. After that, the command reports what it is waiting for.
+STATUS_SECONDS = 5.0  # A member serves its status from memory.
+SEARCH_SECONDS = 1.0  # The initial timeout per member during the search for the leader. It grows with each miss.
 MAX_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
 MAX_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
 
 OUTSIDE = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, State.OUTDATED, State.FROZEN, State.COPIED)
-"""States without a leader, however long one waits."""
+"""The states in which a member does not find a leader, however long the client waits."""
 
 
 def http_client(token: str, timeout_seconds: float = 15.0) -> httpx.Client:
-    """It ignores the proxy variables, because members are reached directly. Raises CallError for an unusable CA."""
+    """Returns an HTTP client for the admin API. Raises CallError if the CA file cannot be used.
+
+    The client ignores the proxy environment variables, because members are reached directly.
+    """
     headers = {"user-agent": f"oarlock/{__version__}", "accept-encoding": "identity"}
     if token:
         headers["authorization"] = f"Bearer {token}"
@@ -55,10 +58,10 @@ def http_client(token: str, timeout_seconds: float = 15.0) -> httpx.Client:
 
 
 class AdminClient:
-    """The peer ports of a cluster. `deadline` is on the monotonic clock: every wait ends there.
+    """A client for the peer ports of a cluster. No wait lasts beyond `deadline`, which is on the monotonic clock.
 
-    `token_file` is where the client's token comes from, for the error of a member that refuses it. `on_pause` is
-    called in each pause, and `on_waiting` once with the reason of a long wait.
+    `token_file` is the source of the cluster token, and is named in the error if a member rejects the token. `on_pause`
+    is called before each pause between attempts. `on_waiting` is called once with the reason for a long wait.
     """
 
     def __init__(
@@ -76,12 +79,15 @@ class AdminClient:
         self.deadline = time.monotonic() + self.seconds
         self.token_file = token_file
         self._on_pause, self._on_waiting = on_pause, on_waiting
-        self._misses: Counter[str] = Counter()  # By URL: status requests in a row that got no response.
+        self._misses: Counter[str] = Counter()  # The number of consecutive failed status requests for each URL.
 
     # -- reading ----------------------------------------------------------------------------------------------------
 
     def status(self, url: str, seconds: float = STATUS_SECONDS) -> StatusResponse:
-        """Raises CallError if the member does not answer, WrongEndpoint if it is none, or refuses the token."""
+        """Returns the status of the member at `url`.
+
+        Raises WrongEndpoint if the server is not a member or rejects the token, and CallError for any other failure.
+        """
         self._misses[url] += 1
         try:
             response = self.client.get(f"{url}/admin/status", timeout=min(seconds, self.seconds))
@@ -105,12 +111,15 @@ class AdminClient:
             return None
 
     def leader(self) -> tuple[str, StatusResponse]:
-        """(peer URL, status) of the leader. Waits for an election until the deadline, but not for what no waiting
-        mends: WrongEndpoint, and members that are in no cluster. Raises CallError."""
+        """Returns the peer URL and the status of the leader. Raises CallError.
+
+        Waits for an election until the deadline, but fails immediately if waiting cannot help, as with a WrongEndpoint
+        error or members that do not belong to a cluster.
+        """
         began, told = time.monotonic(), False
         while True:
             errors: list[CallError] = []
-            silent = electing = False  # members that may be starting, and members that will know a leader
+            silent = electing = False  # Whether any member may still be starting, and whether any may find a leader.
             for url in self._known():
                 try:
                     status = self.status(url, self._patience(url))
@@ -137,7 +146,7 @@ class AdminClient:
                 raise errors[-1]
 
     def configuration(self) -> ConfigurationModel:
-        """As the leader has it."""
+        """Returns the leader's current configuration."""
         _, status = self.leader()
         assert status.configuration is not None, "a leader has a configuration"
         return status.configuration
@@ -153,25 +162,26 @@ class AdminClient:
         return min(SEARCH_SECONDS * (1 + self._misses[url]), STATUS_SECONDS, self.seconds / 3)
 
     def check(self, url: str, response: httpx.Response, *, write: bool = False) -> None:
-        """Raises WrongEndpoint for a refused token, and for what is no peer port."""
+        """Raises WrongEndpoint if the member rejected the token, or if the response did not come from a peer port."""
         if response.status_code == 401 and problem_of(response)["code"] == "unauthorized":
             where = f" in {self.token_file}" if self.token_file is not None else ""
-            text = f"{url} refuses the token{where}: give the cluster token with which that member was started"
+            text = f"{url} rejected the token{where}: use the cluster token that this member was started with"
             raise WrongEndpoint(text, reason="unauthorized")
         check_port(url, response, admin=True, write=write)
 
     # -- changing ---------------------------------------------------------------------------------------------------
 
     def change(self, edit: Edit, *, wait_on: Sequence[str] = ()) -> bool:
-        """Applies `edit` to the present configuration by compare-and-set; False if there was nothing to do.
+        """Applies `edit` to the current configuration with a compare-and-set. Returns False if no change was needed.
 
-        Refusals that may pass (no leader, precondition, and the codes in `wait_on`) are tried again until the deadline.
+        Temporary errors, such as a missing leader, a failed precondition or a code in `wait_on`, are retried until the
+        deadline.
         """
         while True:
             url, status = self.leader()
             configuration = status.configuration
             if configuration is None:
-                raise CallError(f"{url} leads without a configuration: this should not be")
+                raise CallError(f"the leader at {url} reported no configuration; this is a bug in Oarlock")
             voting = [m.peer_url for m in configuration.voters if may_follow(status.peer_url, m.peer_url)]
             self.urls = list(dict.fromkeys([url, *voting, *self.urls]))
             desired = edit(configuration)
@@ -188,12 +198,12 @@ class AdminClient:
                 response = self.client.put(
                     f"{url}/admin/configuration?timeout_seconds={left:.0f}", json=body, timeout=left + 2.0
                 )
-            except (httpx.ConnectError, httpx.ConnectTimeout) as e:  # it never left
+            except (httpx.ConnectError, httpx.ConnectTimeout) as e:  # The request was not sent.
                 if not self.pause():
                     raise connect_failed(url, e, write=True) from None
                 continue
             except httpx.HTTPError as e:
-                text = f"{no_response(url, e)}. It may still happen: see `oarlock member list`"
+                text = f"{no_response(url, e)}. The change may still be applied: check with `oarlock member list`"
                 raise CallError(text, unknown=True, reason="no_answer") from None
             self.check(url, response, write=True)
             if response.status_code == 200:
@@ -204,7 +214,7 @@ class AdminClient:
                 raise call_error(response, write=True, at=url)
 
     def post(self, url: str, path: str, body: dict[str, Any], answer: type[Model], *, what: str) -> Model:
-        """One call that changes something, sent once. Raises CallError with the outcome."""
+        """Sends a request that changes something, without retrying. Raises CallError, which carries the outcome."""
         left = max(1.0, self.deadline - time.monotonic())
         try:
             response = self.client.post(url + path, json=body, timeout=left)
@@ -221,16 +231,16 @@ class AdminClient:
             raise foreign_server(url, response, write=True) from None
 
     def wait_until(self, true: Callable[[ConfigurationModel], bool], what: str) -> None:
-        """Looks at the leader's configuration until `true`. Raises CallError at the deadline."""
+        """Polls the leader until its configuration is committed and satisfies `true`. Raises CallError on timeout."""
         while True:
             _, status = self.leader()
             if status.configuration is not None and status.configuration.committed and true(status.configuration):
                 return
             if not self.pause():
-                raise CallError(f"{what} is not done yet; it goes on without this command", unknown=True)
+                raise CallError(f"timed out waiting for {what}, which continues in the background", unknown=True)
 
     def pause(self) -> bool:
-        """False at the deadline."""
+        """Sleeps for one polling interval. Returns False without sleeping if the deadline has passed."""
         left = self.deadline - time.monotonic()
         if left <= 0:
             return False
@@ -241,17 +251,21 @@ class AdminClient:
 
 @contextmanager
 def after_change(change: str) -> Iterator[None]:
-    """What fails here comes after a change that is done: the exit code must not say that nothing was changed."""
+    """Marks an error in the block as an unknown outcome, because `change` has already been applied by then.
+
+    Otherwise the exit code would claim that nothing was changed.
+    """
     try:
         yield
     except CallError as e:
-        raise CallError(f"{e}. Before that, {change}", unknown=True, reason=e.reason, problem=e.problem) from None
+        raise CallError(f"{e}. Before this error, {change}", unknown=True, reason=e.reason, problem=e.problem) from None
 
 
 def _leaderless(url: str, status: StatusResponse) -> CallError:
     if status.state is State.IDLE:
         text = (
-            f"{url} is Idle, in no cluster yet: `oarlock cluster bootstrap` makes one; --peer names a member of another"
+            f"{url} is Idle and does not belong to a cluster yet: create one with `oarlock cluster bootstrap`, or point"
+            " --peer at a member of an existing cluster"
         )
         return CallError(text, reason="not_bootstrapped")
     return CallError(f"no leader is known at {url} ({status.state.value}: {status.reason})", reason="no_leader")

@@ -1,4 +1,4 @@
-"""Computes the desired configuration for each kind of membership change. Pure."""
+"""Computes the desired configuration for each kind of membership change. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from oarlock.errors import CallError
 from oarlock.wire.admin_models import ConfigurationModel, MemberModel, StatusResponse
 
 Edit = Callable[[ConfigurationModel], tuple[list[MemberModel], list[MemberModel]] | None]
-"""From the present configuration to the desired (voters, learners), or None if there is nothing to do."""
+"""Maps the current configuration to the desired (voters, learners), or to None if no change is needed."""
 
 
 def member_of(status: StatusResponse, *, promote: bool) -> MemberModel:
-    """What to write into a configuration for the member that answered `status`. Raises CallError for a copy."""
+    """Returns the configuration entry for the member that reported `status`. Raises CallError if it runs on a copy."""
     if status.copied_from is not None:
         raise CallError(
             f"{status.node_id} at {status.peer_url} cannot join a cluster, because its data is a copy from"
             f" {status.copied_from}. If it is the original, restart it with its previous --scope. Otherwise, detach it"
-            " with `oarlock cluster recover`, or start it with an empty directory",
+            " with `oarlock cluster recover`, or start it with an empty data directory",
             reason="copied",
         )
     return MemberModel(id=status.node_id, peer_url=status.peer_url, client_url=status.client_url, promote=promote)
 
 
 def adding(newcomers: Sequence[MemberModel]) -> Edit:
-    """As learners; those with `promote` become voters by themselves when they have caught up."""
+    """Adds members as learners. Those with `promote` become voters automatically once they have caught up."""
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         present = {m.id for m in (*now.voters, *now.learners)}
@@ -35,14 +35,19 @@ def adding(newcomers: Sequence[MemberModel]) -> Edit:
 
 
 def check_id(now: ConfigurationModel, given: str, kind: str = "member") -> None:
-    """Raises CallError unless `given` is the id of a member, now or before; it names the one that was meant."""
+    """Raises CallError unless `given` is the node ID of a current or removed member.
+
+    If `given` is a member's name or URL, the error suggests that member's node ID.
+    """
     present = (*now.voters, *now.learners, *now.outgoing)
     if given in now.tombstones or any(m.id == given for m in present):
         return
     meant = [m.id for m in present if given.rstrip("/") in (m.id.rpartition("-")[0], m.peer_url, m.client_url)]
     if meant:
-        raise CallError(f"{given} is no id: that member's id is {' or '.join(meant)}", reason="unknown_member")
-    text = f"{given} is no {kind} of this cluster: `oarlock member list` shows who is"
+        raise CallError(
+            f"{given} is not a node ID: that member's node ID is {' or '.join(meant)}", reason="unknown_member"
+        )
+    text = f"{given} is not a {kind} of this cluster: run `oarlock member list` to see the node IDs"
     raise CallError(text, reason="unknown_member")
 
 
@@ -52,7 +57,11 @@ def promoting(node_id: str) -> Edit:
             return None
         if all(m.id != node_id for m in now.learners):
             check_id(now, node_id, "learner")
-            raise CallError(f"{node_id} was removed, and never returns: reset it, and add it", reason="unknown_member")
+            raise CallError(
+                f"{node_id} was removed, and its node ID cannot be reused: run `oarlock member reset` on that member,"
+                " and then add it again",
+                reason="unknown_member",
+            )
         learners = [m.model_copy(update={"promote": True}) if m.id == node_id else m for m in now.learners]
         return None if learners == now.learners else (now.voters, learners)
 
@@ -60,7 +69,7 @@ def promoting(node_id: str) -> Edit:
 
 
 def moving(member: MemberModel) -> Edit:
-    """Its addresses as they are now; whether it votes stays as it is."""
+    """Updates the URLs of a member. It remains a voter or a learner as before."""
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         check_id(now, member.id)
@@ -80,16 +89,18 @@ def removing(node_id: str) -> Edit:
         learners = [m for m in now.learners if m.id != node_id]
         if len(voters) == len(now.voters) and len(learners) == len(now.learners):
             check_id(now, node_id)
-            return None  # it was removed before
+            return None  # The member has already been removed.
         if not voters:
-            raise CallError(f"{node_id} is the last voter: a cluster ends by stopping its members, not like this")
+            raise CallError(
+                f"{node_id} is the last voter and cannot be removed: to shut the cluster down, stop its members"
+            )
         return voters, learners
 
     return edit
 
 
 def swapping(old_id: str, new: MemberModel) -> Edit:
-    """One joint change: `new`, a learner, takes the place of `old_id`, so that no even size is passed through."""
+    """Replaces `old_id` with the learner `new` in one joint change, which avoids an intermediate even voter count."""
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         if any(m.id == new.id for m in now.voters) and all(m.id != old_id for m in now.voters):

@@ -1,4 +1,4 @@
-"""The command `oarlock`: runs members, and speaks HTTP to them. It composes; every decision is made elsewhere."""
+"""Implements the `oarlock` command, which runs members and calls their HTTP APIs. The logic is in other packages."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ WRAPPERS = ("lock", "elect")
 
 
 def main() -> None:
-    """The entry point. The commands' own imports wait until one of them runs, so that `--help` is quick."""
-    gc.set_threshold(100_000)  # imports make many objects and no garbage
-    if sys.argv[1:] and sys.argv[1] in LONG_RUNNING:  # first of all, as a complaint about an option is output too
+    """Runs the CLI. Heavy imports are deferred until a command runs, so that `--help` is fast."""
+    gc.set_threshold(100_000)  # Imports create many objects but no garbage.
+    if sys.argv[1:] and sys.argv[1] in LONG_RUNNING:  # This comes first, because a usage error is output too.
         stdio.write_in_background()
-        # Without a handler, the first process of a container ignores it; the command has its own a second later.
+        # PID 1 of a container ignores SIGTERM unless it has a handler. The command installs its own a second later.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if sys.argv[1:] and sys.argv[1] in WRAPPERS and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during the imports must not print a traceback

@@ -1,4 +1,4 @@
-"""The tree of commands."""
+"""Builds the command tree of `oarlock`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from oarlock.cli.command_base import OutputCommand, RootGroup
 from oarlock.tls import CA_VARIABLE
 from oarlock.version import __version__
 
-COMMANDS = {  # and groups of them: the module, and its name there
+COMMANDS = {  # Maps each command or command group to its module and its name in that module.
     "serve": ("serve", "serve"),
     "dev": ("dev", "dev"),
     "get": ("kv", "get"),
@@ -33,7 +33,10 @@ COMMANDS = {  # and groups of them: the module, and its name there
 
 
 def make(wanted: str = "") -> typer.Typer:
-    """The whole tree; or with `wanted` alone, if it is in there: loading the others takes longer than most commands."""
+    """Returns the command tree, or only the command `wanted` if it exists.
+
+    Importing all commands takes longer than running most of them.
+    """
     app = typer.Typer(
         name="oarlock",
         cls=RootGroup,
@@ -67,11 +70,17 @@ def _version(wanted: bool) -> None:
 
 
 def _root(
-    version: Annotated[bool, typer.Option("--version", callback=_version, is_eager=True, help="Print it.")] = False,
+    version: Annotated[
+        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version and exit.")
+    ] = False,
     ca_file: Annotated[
-        str, typer.Option(envvar=CA_VARIABLE, help="Certificates of the authority that signs those of members (PEM).")
+        str,
+        typer.Option(
+            envvar=CA_VARIABLE,
+            help="PEM file with the CA certificates for verifying members. By default, the system's CAs are used.",
+        ),
     ] = "",
 ) -> None:
     """A Raft consensus service: a durable, linearizable key-value store over HTTP."""
     if ca_file:
-        os.environ[CA_VARIABLE] = ca_file  # also for the programs that a command starts
+        os.environ[CA_VARIABLE] = ca_file  # Child processes inherit it too.

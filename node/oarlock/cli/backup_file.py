@@ -1,6 +1,7 @@
-"""A backup as a file of the person who has it: what is in it, and whether it is whole.
+"""Opens a local backup file, verifies it, and reports what it contains.
 
-Rule of this module: the file is read, never changed; what is no file (a pipe, stdin) is copied into one first.
+The file is never modified. Input that is not a regular file, such as a pipe or stdin, is first copied to a temporary
+file.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 from oarlock.cli.inputs import read_up_to, stdin, stdin_is_terminal
 from oarlock.cli.output import USAGE, CommandError
 
-if TYPE_CHECKING:  # they take a third of a second
+if TYPE_CHECKING:  # Importing the state machine modules takes a third of a second.
     from oarlock.machine.verify import StateReport
 
 HEAD_BYTES = 64
@@ -34,8 +35,10 @@ class BackupFile(NamedTuple):
 
 @contextlib.contextmanager
 def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
-    """The backup at `name`, `-` for stdin, after all of it was read. It stays as long as the block runs. Raises
-    CommandError."""
+    """Verifies the whole backup at `name` (`-` for stdin) and yields it. Raises CommandError.
+
+    The yielded path is valid until the block exits.
+    """
     try:
         with _as_file(name) as path:
             found = _inspect(name, path, prefix)  # It comes first because it rejects other files by their first page.
@@ -69,7 +72,7 @@ def _inspect(name: str, path: Path, prefix: str) -> StateReport:
 def _as_file(name: str) -> Iterator[Path]:
     if name == "-":
         if stdin_is_terminal():
-            raise CommandError("no backup comes from a terminal: name a file, or redirect stdin", USAGE)
+            raise CommandError("cannot read a backup from a terminal: name a file, or redirect stdin", USAGE)
         with _copied(stdin()) as path:
             yield path
     elif stat.S_ISREG(os.stat(name).st_mode):
@@ -81,7 +84,10 @@ def _as_file(name: str) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def _copied(source: BinaryIO) -> Iterator[Path]:
-    """Copies only the beginning of a stream that is not a backup. That is enough for `_inspect` to reject it."""
+    """Copies a stream to a temporary file.
+
+    If the stream is not a backup, only its beginning is copied, which is enough for `_inspect` to reject it.
+    """
     with tempfile.NamedTemporaryFile(prefix="oarlock-") as file:
         head = read_up_to(source, HEAD_BYTES)
         file.write(head)

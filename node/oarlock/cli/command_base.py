@@ -1,7 +1,7 @@
-"""What the commands do alike: they read their arguments, and end an error with a sentence, or with JSON.
+"""Provides the base classes of the commands, which parse arguments and report errors as text or JSON.
 
-What begins with a dash and can be no option is an argument, as in `put KEY -1`. What could be a misspelt option is
-refused, and goes behind `--`: `put KEY --crate` must not write "--crate".
+A word that starts with a dash but cannot be an option is treated as an argument, as in `put KEY -1`. A word that could
+be a misspelled option is rejected unless it follows `--`, because `put KEY --crate` must not write "--crate".
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from oarlock.cli.redaction import redacted_usage
 from oarlock.errors import CallError
 
 _NO_OPTION = re.compile(r"-[^-A-Za-z]|--[^A-Za-z]|-h.", re.DOTALL)
-_GUARD = "\0"  # hides the dash from the parser; no argument of a process can have it
+_GUARD = "\0"  # This prefix hides the dash from the parser. A real argument cannot contain a NUL.
 _MAY_BE_INFINITE = ("timeout", "wait")
 
 
 class RootGroup(TyperGroup):
-    """The top of a tree of commands. Every usage error passes through it, and loses the tokens that it repeats."""
+    """The root of a command tree. It redacts tokens from every usage error."""
 
     def make_context(self, *args: Any, **kwargs: Any) -> Any:
         with _redacting(), _printing_help():
@@ -52,14 +52,14 @@ def _printing_help() -> Iterator[None]:
     try:
         yield
     except BrokenPipeError:
-        raise  # Typer ends the command silently.
+        raise  # Typer exits silently.
     except OSError as e:
         sys.stdout = None  # Python would otherwise flush it again at exit.
         fail(CommandError(f"stdout cannot be written: {e.strerror}"))
 
 
 class OutputCommand(TyperCommand):
-    """For commands with an option `output` (`options.OutputOption`)."""
+    """The base class for commands that have an `output` option (`options.OutputOption`)."""
 
     def make_parser(self, ctx: Any) -> Any:
         parser: Any = super().make_parser(ctx)
@@ -108,5 +108,5 @@ def _bare(value: Any) -> Any:
 
 
 def _wants_json(args: Sequence[str]) -> bool:
-    """As far as arguments tell that could not be read."""
+    """Guesses whether JSON output was requested, for arguments that could not be parsed."""
     return bool(re.search(r"(^|\n)(--json|(-o|--output)[\n=]?json)(\n|$)", "\n".join(args)))

@@ -13,13 +13,13 @@ from oarlock.cli.redaction import HIDDEN
 from oarlock.tls import TlsError
 from oarlock.urls import is_base_url
 
-if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its start.
+if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its startup time.
     from oarlock.admin.client import AdminClient
     from oarlock.client.command_client import CommandClient
 
 
 def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
-    """An error never contains the token."""
+    """Returns a client for the endpoints. Its errors never contain the token."""
     from oarlock.client.command_client import CommandClient
 
     urls = split_endpoints(endpoints)
@@ -39,16 +39,16 @@ def connect_admin(peers: Sequence[str], token_file: Path, timeout_seconds: float
 
 
 def split_endpoints(values: Sequence[str]) -> list[str]:
-    """URLs given one by one or separated by commas, without their last slash. Raises CommandError."""
+    """Splits comma-separated values into URLs, and removes trailing slashes. Raises CommandError."""
     urls = [url.strip().rstrip("/") for value in values for url in value.split(",") if url.strip()]
     for position, url in enumerate(urls):
         if not is_base_url(url):
             # A comma in a password splits the URL, and then the part before the comma has no @.
             cut = any("@" in later and "://" not in later for later in urls[position + 1 :])
             shown = _without_secrets(f"{url}@" if cut else url)
-            raise CommandError(f"{shown!r} is not a URL of a member, as in http://10.0.0.1:2379", USAGE)
+            raise CommandError(f"{shown!r} is not a valid member URL: use the form http://10.0.0.1:2379", USAGE)
     if not urls:
-        raise CommandError("no endpoint is given", USAGE)
+        raise CommandError("no endpoint was given: specify the URL of at least one member", USAGE)
     return urls
 
 
@@ -59,8 +59,8 @@ def _without_secrets(url: str) -> str:
 
 
 def single_endpoint(value: str) -> str:
-    """Raises CommandError."""
+    """Returns the one URL in `value`. Raises CommandError if there are several."""
     urls = split_endpoints([value])
     if len(urls) > 1:
-        raise CommandError(f"{value!r} is more than one URL: this concerns one member", USAGE)
+        raise CommandError(f"{value!r} contains more than one URL: give the URL of a single member", USAGE)
     return urls[0]

@@ -1,7 +1,7 @@
-"""Where a download goes: looked at before anybody is asked for it.
+"""Opens the destination of a download. The destination is checked before any request is sent.
 
-* A file is replaced in one step, once its new content is whole. Until then what was there stays, whatever happens.
-* What is no file (a pipe, a device, stdout) is written into, and stays what it is.
+* A regular file is replaced atomically once its new content is complete. After any failure, the old content remains.
+* Any other destination, such as a pipe, a device or stdout, is written to directly and is never replaced.
 """
 
 from __future__ import annotations
@@ -28,10 +28,12 @@ POLL_SECONDS = 0.1
 
 @contextlib.contextmanager
 def open_target(name: str) -> Iterator[BinaryIO]:
-    """What to write into, for the target `name`; `-` is stdout. A file gets its new content when the block has ended
-    without an error. Raises CommandError, also for an OSError in the block: only writing may raise one there."""
+    """Yields a stream for writing to `name` (`-` for stdout). A file is replaced only if the block succeeds.
+
+    Raises CommandError. An OSError in the block is reported as a write error, so the block must raise it only for that.
+    """
     if not os.path.basename(name):
-        raise CommandError(f"{name!r} names no file", USAGE)
+        raise CommandError(f"{name!r} is not a file name", USAGE)
     try:
         before = _look(name)
         if before is not None and (name == "-" or not stat.S_ISREG(before.st_mode) or _is_stdout(before)):
@@ -45,7 +47,7 @@ def open_target(name: str) -> Iterator[BinaryIO]:
 
 
 def _look(name: str) -> os.stat_result | None:
-    """What is there now, behind all links; None for nothing."""
+    """Returns the status of the destination, following symbolic links, or None if it does not exist."""
     try:
         return os.fstat(STDOUT) if name == "-" else os.stat(name)
     except FileNotFoundError:
@@ -53,7 +55,7 @@ def _look(name: str) -> os.stat_result | None:
 
 
 def _is_stdout(found: os.stat_result) -> bool:
-    """`/dev/stdout` is the file that the shell has opened; another one in its place would not be."""
+    """Returns True for the file that stdout is open on. Replacing that file would detach it from the shell's stream."""
     with contextlib.suppress(OSError):
         return os.path.samestat(found, os.fstat(STDOUT))
     return False
@@ -64,7 +66,7 @@ def _into(name: str, found: os.stat_result) -> Iterator[BinaryIO]:
     if stat.S_ISDIR(found.st_mode):
         raise CommandError(f"{name} is a directory: name a file in it", reason="file_error")
     if stat.S_ISBLK(found.st_mode):
-        raise CommandError(f"{name} is a disk, which would be overwritten: name a file", reason="file_error")
+        raise CommandError(f"{name} is a block device, which would be overwritten: name a file", reason="file_error")
     if name == "-" or _is_stdout(found):
         descriptor = os.dup(STDOUT)
     elif stat.S_ISFIFO(found.st_mode):
@@ -73,12 +75,12 @@ def _into(name: str, found: os.stat_result) -> Iterator[BinaryIO]:
         descriptor = os.open(name, os.O_WRONLY)
     with open(descriptor, "wb") as out:
         if out.isatty():
-            raise CommandError("a terminal can show no snapshot: name a file, or redirect stdout", USAGE)
+            raise CommandError("cannot write a snapshot to a terminal: name a file, or redirect stdout", USAGE)
         yield out
 
 
 def _open_pipe(name: str) -> int:
-    """Waits a while for a reader, not for ever: it may have ended."""
+    """Opens a named pipe. It waits only READER_SECONDS for a reader, because the reader may have exited."""
     deadline = time.monotonic() + READER_SECONDS
     while True:
         try:
@@ -87,7 +89,7 @@ def _open_pipe(name: str) -> int:
             if e.errno != errno.ENXIO:
                 raise
             if time.monotonic() >= deadline:
-                why = f"{name} is a pipe that nobody reads: start its reader first"
+                why = f"{name} is a pipe without a reader: start the reader first"
                 raise CommandError(why, reason="file_error") from None
             time.sleep(POLL_SECONDS)
             continue
@@ -97,10 +99,10 @@ def _open_pipe(name: str) -> int:
 
 @contextlib.contextmanager
 def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
-    """A new file beside `path`, which takes its name at the end, or goes."""
+    """Yields a temporary file next to `path`, which is renamed to `path` on success and deleted on failure."""
     with _ended_by_exceptions():
         try:
-            descriptor, partial = tempfile.mkstemp(prefix="oarlock-", suffix=".part", dir=path.parent)  # ours alone
+            descriptor, partial = tempfile.mkstemp(prefix="oarlock-", suffix=".part", dir=path.parent)  # mode 0600
         except OSError as e:
             raise CommandError(
                 f"a file cannot be created in {path.parent}: {e.strerror}", reason="file_error"
@@ -117,12 +119,12 @@ def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
             with contextlib.suppress(OSError):
                 os.unlink(partial)
             raise
-    with contextlib.suppress(OSError):  # some network file systems cannot
+    with contextlib.suppress(OSError):  # Some network file systems cannot sync a directory.
         system.sync_directory(path.parent)
 
 
 def _keep_rights(descriptor: int, before: os.stat_result) -> None:
-    """Those of the file that is replaced, if it can be given to the same owner and group; else it stays ours alone."""
+    """Copies the owner, group and mode of the replaced file. If that is not permitted, the new file stays private."""
     with contextlib.suppress(PermissionError):
         os.fchown(descriptor, before.st_uid, before.st_gid)
         os.fchmod(descriptor, stat.S_IMODE(before.st_mode))
@@ -130,7 +132,7 @@ def _keep_rights(descriptor: int, before: os.stat_result) -> None:
 
 @contextlib.contextmanager
 def _ended_by_exceptions() -> Iterator[None]:
-    """SIGTERM and SIGHUP end the process in an orderly way, as Ctrl-C does, unless whoever started it ignores them."""
+    """Makes SIGTERM and SIGHUP raise SystemExit so that cleanup runs, unless the parent process set them to ignored."""
 
     def end(number: int, frame: object) -> None:
         sys.exit(128 + number)

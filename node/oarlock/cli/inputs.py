@@ -1,6 +1,6 @@
-"""What the commands read: arguments, files and standard input.
+"""Reads the input of the commands: arguments, files and standard input.
 
-* An argument stands for the bytes that the shell passed, whatever the locale is.
+* An argument represents the bytes that the shell passed, regardless of the locale.
 * Input is never read beyond its limit, so a huge file or an endless device is rejected immediately.
 """
 
@@ -21,7 +21,7 @@ def argument_bytes(argument: str) -> bytes:
 
 
 def argument_text(argument: str, what: str) -> str:
-    """Returns an argument that is sent in JSON, which cannot hold other bytes than UTF-8. Raises CommandError."""
+    """Returns an argument as text for a JSON body, which must be valid UTF-8. Raises CommandError."""
     try:
         return argument_bytes(argument).decode()
     except UnicodeDecodeError:
@@ -50,7 +50,7 @@ def stdin_is_terminal() -> bool:
 
 def read_up_to(stream: BinaryIO, size: int) -> bytes:
     """Returns `size` bytes, or fewer only at the end of the stream. Raises OSError."""
-    raw = getattr(stream, "raw", stream)  # A buffered stream cannot tell "no data yet" from its end.
+    raw = getattr(stream, "raw", stream)  # A buffered stream cannot distinguish "no data yet" from end of file.
     data = bytearray()
     while len(data) < size:
         piece = raw.read(size - len(data))

@@ -1,4 +1,4 @@
-"""The options that several commands share."""
+"""Defines the options that several commands share."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from oarlock.cli.output import Output
 
 
 class EnvironmentNames(list[str]):
-    """Environment variables of one option, in order; an error shows them as it shows a single one, within quotes."""
+    """The environment variables of an option, in order of precedence. It formats itself to fit Typer's quotes."""
 
     def __str__(self) -> str:
         return "' or '".join(self)
@@ -23,7 +23,7 @@ EndpointOption = Annotated[
         "--endpoint",
         "-e",
         envvar="OARLOCK_ENDPOINTS",
-        help="Client URL of any member. Repeatable, or separated by commas.",
+        help="Client URL of any member. Repeat the option or separate URLs with commas to give several.",
     ),
 ]
 
@@ -32,7 +32,8 @@ ClientTokenOption = Annotated[
     typer.Option(
         "--token",
         envvar="OARLOCK_CLIENT_TOKEN",
-        help="Token for a cluster with access rights. The variable keeps it out of the list of processes.",
+        help="Client token for a cluster with authentication enabled. Prefer the environment variable, which keeps the"
+        " token out of the process list.",
         show_default=False,
     ),
 ]
@@ -43,7 +44,8 @@ PeerOption = Annotated[
         "--peer",
         "-p",
         envvar="OARLOCK_PEERS",
-        help="Peer URL (port 2380) of any member. Repeatable. The command finds the leader.",
+        help="Peer URL of any member (port 2380 by default). Repeat the option or separate URLs with commas to give"
+        " several. The command finds the leader automatically.",
     ),
 ]
 
@@ -52,18 +54,20 @@ TokenFileOption = Annotated[
     typer.Option(
         "--token-file",
         envvar=EnvironmentNames(["OARLOCK_TOKEN_FILE", "OARLOCK_CLUSTER_TOKEN_FILE"]),
-        help="File with the cluster's token, the same as the members' --cluster-token-file.",
+        help="File that contains the cluster token, as passed to the members with --cluster-token-file.",
     ),
 ]
 
 OutputOption = Annotated[
     Output,
     typer.Option(
-        "--output", "-o", help="json (or `--json`) prints the result to stdout and errors to stderr, both as JSON."
+        "--output",
+        "-o",
+        help="Output format. With json (or --json), results on stdout and errors on stderr are both JSON.",
     ),
 ]
 
-TimeoutOption = Annotated[float, typer.Option("--timeout", help="Timeout of the whole command in seconds.", min=1.0)]
+TimeoutOption = Annotated[float, typer.Option("--timeout", help="Timeout for the whole command, in seconds.", min=1.0)]
 
 DEFAULT_ENDPOINTS = ["http://127.0.0.1:2379"]
 DEFAULT_PEERS = ["http://127.0.0.1:2380"]

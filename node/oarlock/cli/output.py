@@ -1,6 +1,7 @@
-"""What the commands print: results to stdout, everything else to stderr, nothing that could drive a terminal.
+"""Prints results to stdout and all other messages to stderr, without characters that a terminal would interpret.
 
-Exit codes: 0 done; 1 refused or failed, and certainly not applied; 2 wrong usage; 3 the outcome is unknown.
+The exit code is 0 for success, 1 if the request failed and was certainly not applied, 2 for a usage error, and 3 if
+the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class Output(StrEnum):
 
 
 class CommandError(CallError):
-    """Ends the command with a message on stderr and the exit code `code`.
+    """Terminates the command with a message on stderr and the exit code `code`.
 
     `unknown` marks the outcome as unknown for an error whose exit code is not UNKNOWN.
     """
@@ -57,19 +58,19 @@ def exit_code(error: CallError) -> int:
 
 
 def error_json(error: CallError) -> str:
-    """Returns the error on one line, in the form of a member's problems."""
+    """Returns the error as one line of JSON, in the format of a member's error responses."""
     outcome = "unknown" if error.unknown else "not_applied"
     body = {"code": error.reason, **error.problem, "outcome": outcome, "detail": str(error)}
     return json.dumps({name: redacted(one) if isinstance(one, str) else one for name, one in body.items()})
 
 
 def print_note(text: str) -> None:
-    """Prints progress or a remark on stderr, as one line."""
+    """Prints a progress message or a warning to stderr, on one line."""
     _to_stderr(printable(redacted(text)))
 
 
 def _to_stderr(line: str) -> None:
-    """A closed or full stderr loses the line. It neither interrupts the command nor changes its exit code."""
+    """Drops the line if stderr is closed or full, without interrupting the command or changing its exit code."""
     if sys.stderr is None:
         return
     try:
@@ -83,22 +84,25 @@ def stdout_is_terminal() -> bool:
 
 
 def print_result(result: str | bytes, *, changed: bool = False) -> None:
-    """A result, on stdout. `changed`: it tells of a change that is done, so that a failure here is none of the change.
+    """Prints a result to stdout. Raises CommandError.
 
-    Raises CommandError.
+    Set `changed` if the result describes an applied change, so that a failure to print is not reported as a failure of
+    that change.
     """
     data = result if isinstance(result, bytes) else result.encode("utf-8", "surrogateescape") + b"\n"
     try:
         _to_stdout(data)
     except OSError as e:
         if e.errno == errno.EPIPE and not changed:
-            raise  # `oarlock list | head`: the reader has enough, and the command ends without a word
-        done = "the change is done, but " if changed else ""
-        raise CommandError(f"{done}stdout takes no result: {e.strerror}", UNKNOWN if changed else FAILED) from None
+            raise  # As in `oarlock list | head`, the reader needs no more output, so the command exits silently.
+        done = "the change was applied, but " if changed else ""
+        raise CommandError(
+            f"{done}the result cannot be written to stdout: {e.strerror}", UNKNOWN if changed else FAILED
+        ) from None
 
 
 def _to_stdout(data: bytes) -> None:
-    """Writes all of the data, also to a descriptor that another process has made non-blocking. Raises OSError."""
+    """Writes all of the data, even if another process has made the descriptor non-blocking. Raises OSError."""
     if sys.stdout is None:
         raise OSError(errno.EBADF, "it is closed")
     sys.stdout.flush()
@@ -113,7 +117,7 @@ def _to_stdout(data: bytes) -> None:
 
 
 def print_change(text: str, data: Mapping[str, Any], output: Output) -> None:
-    """What a change that is done has made; as text, there may be nothing to say."""
+    """Prints the result of an applied change: `data` in JSON mode, and otherwise `text` unless it is empty."""
     if output is Output.JSON:
         print_result(json.dumps(data), changed=True)
     elif text:

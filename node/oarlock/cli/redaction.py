@@ -1,7 +1,7 @@
 """Removes tokens and passwords from messages, which end up in CI logs and bug reports.
 
 Messages repeat what the user typed, and users put tokens in the wrong place: as a file name, as the name of a token, or
-as a surplus argument. `output.py` and `command_base.py` therefore pass every message through this module.
+as an extra argument. `output.py` and `command_base.py` therefore pass every message through this module.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ HIDDEN = "***"
 SHORTEST_TOKEN = 8  # A shorter value could be an ordinary word of the message.
 
 _URL_CREDENTIALS = re.compile(r"(?<=://)[^/\s]*@")
-_CLIENT_SECRET = re.compile(r"(?<=\w\.)[A-Za-z0-9_-]{43}(?![A-Za-z0-9_-])")  # See `wire.token.draw_client_token`.
+_CLIENT_SECRET = re.compile(r"(?<=\w\.)[A-Za-z0-9_-]{43}(?![A-Za-z0-9_-])")  # See `wire.token.generate_client_token`.
 _LONG_WORD = re.compile(r"[A-Za-z0-9+/_=-]{20,}")
 
 
@@ -33,7 +33,7 @@ def without_credentials(text: str) -> str:
 
 
 def redacted_usage(text: str) -> str:
-    """Also hides every word that could be a cluster token, because a usage error can repeat any argument."""
+    """Works like `redacted`, but also hides possible cluster tokens, because a usage error can repeat any argument."""
     return _LONG_WORD.sub(lambda found: HIDDEN if resembles_token(found[0]) else found[0], redacted(text))
 
 

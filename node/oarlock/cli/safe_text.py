@@ -1,5 +1,7 @@
-"""Pure functions that turn user data into output. Different inputs give different outputs, and no output contains a
-character that a terminal would interpret."""
+"""Formats user data for output.
+
+Different inputs give different outputs, and no output contains a character that a terminal would interpret.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +53,7 @@ def json_text(encoded: bytes) -> str:
 
 
 def number(value: float) -> str:
-    """Returns all digits of a number, and no decimal point for a whole one."""
+    """Formats a number at full precision, and omits the decimal point for a whole number."""
     return json.dumps(value).removesuffix(".0")
 
 

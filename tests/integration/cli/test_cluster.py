@@ -18,7 +18,7 @@ from tests.support import fork_server
 from tests.support.process_cluster import OARLOCK, MemberProcess, free_ports
 
 PATIENCE_SECONDS = 60.0
-BOOTSTRAP = "`oarlock cluster bootstrap` makes one; --peer names a member of another"
+BOOTSTRAP = "create one with `oarlock cluster bootstrap`, or point --peer at a member of an existing cluster"
 
 
 class Shell:
@@ -107,14 +107,14 @@ def test_three_to_five_to_three_with_the_commands_alone(tmp_path: pathlib.Path) 
         assert again != first
         assert oarlock("member", "reset", first, members[0].peer_url) == again  # the same request, the same answer
         assert oarlock.voters() == sorted([ids["m2"], ids["m3"], ids["m4"]])
-        assert "no member" in oarlock.fails("member", "remove", "m9-0123456789abcdef")[1]
+        assert "is not a member" in oarlock.fails("member", "remove", "m9-0123456789abcdef")[1]
         assert members[0].stop() == 0
         assert members[4].stop() == 0
 
         oarlock.environment["OARLOCK_PEERS"] = ",".join(m.peer_url for m in members[1:4])
         oarlock.environment["OARLOCK_ENDPOINTS"] = ",".join(m.client_url for m in members[1:4])
         members[1].kill()
-        assert "votes already" in oarlock.fails("member", "replace", ids["m2"], members[2].peer_url)[1]
+        assert "is already a voter" in oarlock.fails("member", "replace", ids["m2"], members[2].peer_url)[1]
         new = oarlock("member", "replace", ids["m2"], members[5].peer_url)
         assert oarlock.voters() == sorted([new, ids["m3"], ids["m4"]])
 
@@ -134,7 +134,7 @@ def test_mistakes_are_named_at_once(tmp_path: pathlib.Path) -> None:
         oarlock = Shell(tmp_path, members[:1])
         one, two = members
         (tmp_path / "other").write_text("another")
-        idle = f"{one.peer_url} is Idle, in no cluster yet"
+        idle = f"{one.peer_url} is Idle and does not belong to a cluster yet"
         assert oarlock.fails("member", "add", two.peer_url) == (1, f"error: {idle}: {BOOTSTRAP}\n")
         oarlock("cluster", "bootstrap")
         _until_written(oarlock)
@@ -144,15 +144,17 @@ def test_mistakes_are_named_at_once(tmp_path: pathlib.Path) -> None:
             ("snapshot", "save", str(tmp_path / "x"), "-e", one.peer_url): f"{one.peer_url} is a member's peer URL",
             ("member", "list", "--peer", one.client_url): f"{one.client_url} is another port of a member",
             ("member", "add", two.ops_url): f"{two.ops_url} is another port of a member",
-            ("member", "list", "--token-file", str(tmp_path / "other")): f"refuses the token in {tmp_path}/other",
-            ("member", "transfer", "m1"): "m1 is no id: that member's id is m1-",
-            ("member", "replace", "m1", two.peer_url): "m1 is no id: that member's id is m1-",
+            ("member", "list", "--token-file", str(tmp_path / "other")): f"rejected the token in {tmp_path}/other",
+            ("member", "transfer", "m1"): "m1 is not a node ID: that member's node ID is m1-",
+            ("member", "replace", "m1", two.peer_url): "m1 is not a node ID: that member's node ID is m1-",
         }
         for arguments, sentence in wrong.items():
             code, said = oarlock.fails(*arguments)
             assert (code, sentence in said) == (1, True), said
         code, said = oarlock.fails("member", "reset", "m2", two.peer_url)
-        assert (code, f"m2 is no id: the member at {two.peer_url} is m2-" in said) == (2, True), said
+        assert (code, f"m2 is not a node ID: the member at {two.peer_url} has the node ID m2-" in said) == (2, True), (
+            said
+        )
 
 
 def test_result_that_cannot_be_printed_is_no_failed_write(tmp_path: pathlib.Path) -> None:
@@ -240,11 +242,11 @@ def test_dev_starts_members_again_that_die_while_the_cluster_forms(tmp_path: pat
         _kill(process, "m2", lambda: (home / "m2.log").exists())  # before it answers
         _kill(process, "m1", lambda: b'"cluster_id":"dev+' in (home / "m1/identity").read_bytes())  # all by itself yet
         end = time.monotonic() + 3 * PATIENCE_SECONDS
-        while " leads" not in log.read_text():
+        while " is the leader" not in log.read_text():
             assert process.poll() is None, log.read_text()
             assert time.monotonic() < end, log.read_text()
             time.sleep(0.05)
-        assert log.read_text().count("was ended by SIGKILL") == 2
+        assert log.read_text().count("was killed by SIGKILL") == 2
         cluster = httpx.get(f"http://127.0.0.1:{port}/v1/cluster", trust_env=False).json()
         assert [member["voter"] for member in cluster["members"]] == [True] * 3
     finally:
@@ -272,7 +274,7 @@ def _dev(command: list[str], log: pathlib.Path) -> Iterator[tuple[subprocess.Pop
         process = subprocess.Popen(command, stdout=out, stderr=out, stdin=subprocess.DEVNULL)
     try:
         end = time.monotonic() + PATIENCE_SECONDS
-        while " leads" not in log.read_text():
+        while " is the leader" not in log.read_text():
             assert process.poll() is None, log.read_text()
             assert time.monotonic() < end, log.read_text()
             time.sleep(0.05)

@@ -134,7 +134,7 @@ async def test_no_thread_is_needed_after_the_start(monkeypatch: pytest.MonkeyPat
 
     with monkeypatch.context() as scarce:
         scarce.setattr(threading.Thread, "start", refused)
-        with pytest.raises(CommandError, match=r"may not start \d+ threads: raise the limit"):
+        with pytest.raises(CommandError, match=r"cannot start \d+ threads: raise the limit"):
             await start_threads()
 
 

@@ -149,7 +149,7 @@ def test_a_wrong_token_and_a_second_process_are_named(programs: Programs) -> Non
     programs.start(0)
     programs.start(1)
     programs.start(2, token="another")
-    programs.until(lambda: "refuses the token" in programs.log(2).read_text(), "the token")
+    programs.until(lambda: "rejected the token" in programs.log(2).read_text(), "the token")
     programs.running.pop(2).kill()
     programs.running.pop(0).kill()
     second = programs.start(0, "--workers", "2")

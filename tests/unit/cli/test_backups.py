@@ -60,8 +60,8 @@ def test_a_file_that_is_no_backup_is_named_with_a_remedy(tmp_path: Path, backup:
     ("upload", "keys", "code", "says"),
     [
         (200, 3, 0, ""),
-        (200, 2, UNKNOWN, "not with what the backup holds"),
-        (404, 3, FAILED, "update that member first"),
+        (200, 2, UNKNOWN, "content does not match the backup"),
+        (404, 3, FAILED, "upgrade that member first"),
     ],
 )
 def test_bootstrap_compares_what_the_cluster_begins_with(

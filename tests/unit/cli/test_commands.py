@@ -104,8 +104,8 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
 @pytest.mark.parametrize(
     ("arguments", "code", "sentence"),
     [
-        ([*SERVE, "--name", "Bad Name"], USAGE, "no name for a member"),
-        ([*SERVE, "--name", "m1-0123456789abcdef"], USAGE, "--name takes its name, m1"),
+        ([*SERVE, "--name", "Bad Name"], USAGE, "not a valid member name"),
+        ([*SERVE, "--name", "m1-0123456789abcdef"], USAGE, "--name takes the member's name, m1"),
         ([*SERVE, "--name", "m1", "--listen-client", "2379"], USAGE, "HOST:PORT"),
         ([*SERVE, "--name", "m1", "--listen-ops", "x:99999"], USAGE, "HOST:PORT"),
         ([*SERVE, "--name", "m1", "--listen-ops", "x:²"], USAGE, "HOST:PORT"),
@@ -114,8 +114,8 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
         ([*SERVE, "--name", "m1", "--heartbeat-ms", "900"], USAGE, "at most a third"),
         ([*SERVE[:-1], "{tmp}/absent", "--name", "m1"], FAILED, "token file"),
         (["put", "a", "b", "--file", "x"], USAGE, "not both"),
-        (["put", "a", "b", "--create", "--if-match", "3"], USAGE, "exclude each other"),
-        (["put", "a", "b", "-e", "nonsense"], USAGE, "is not a URL"),
+        (["put", "a", "b", "--create", "--if-match", "3"], USAGE, "mutually exclusive"),
+        (["put", "a", "b", "-e", "nonsense"], USAGE, "is not a valid member URL"),
         (["put", "a", "--file", "{tmp}/absent"], FAILED, "cannot be read"),
         (["get", ""], USAGE, "the key is empty"),
         ([*LIST[:-1], "{tmp}/absent"], FAILED, "token file"),
@@ -127,7 +127,7 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
             "cannot be reached",
         ),
         (["snapshot", "save", "{tmp}/out", "-e", "http://127.0.0.1:1"], FAILED, "cannot be reached"),
-        (["dev", "--dir", "{tmp}/dev", "--members", "2"], USAGE, "holds 3 members"),
+        (["dev", "--dir", "{tmp}/dev", "--members", "2"], USAGE, "contains the data of 3 members"),
     ],
 )
 def test_what_makes_no_sense_is_refused_with_a_sentence(

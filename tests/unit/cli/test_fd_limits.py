@@ -25,7 +25,7 @@ def test_all_ports_together_leave_the_member_its_own_files(files: int, wanted: i
 
 
 def test_too_few_files_are_told_with_both_numbers() -> None:
-    with pytest.raises(ValueError, match=rf"{LEAST_FILES - 1} files.* needs {LEAST_FILES}"):
+    with pytest.raises(ValueError, match=rf"{LEAST_FILES - 1} files.* needs at least {LEAST_FILES}"):
         divide_descriptors(LEAST_FILES - 1, 4096)
 
 

@@ -14,10 +14,13 @@ from oarlock.cli.process.machine_loader import load
     ("given", "why"),
     [
         ("bank", "MODULE:CLASS or FILE.py:CLASS"),
-        ("nowhere.py:Bank", "there is no file nowhere.py"),
-        ("no_such_module:Bank", "there is no module 'no_such_module' here; a file is given as no_such_module.py:CLASS"),
-        ("{home}/good.py:Other", "has no machine 'Other': it has Good"),
-        ("{home}/plain.py:Good", "it has no class that is an oarlock.Machine"),
+        ("nowhere.py:Bank", "the file nowhere.py does not exist"),
+        (
+            "no_such_module:Bank",
+            "the module 'no_such_module' was not found; to load a file, use the form no_such_module.py:CLASS",
+        ),
+        ("{home}/good.py:Other", "has no state machine class named 'Other': it defines Good"),
+        ("{home}/plain.py:Good", "it defines no subclass of oarlock.Machine"),
         (
             "{home}/broken.py:Good",
             "broken.py cannot be imported: ZeroDivisionError: division by zero (broken.py, line 2)",

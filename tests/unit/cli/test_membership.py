@@ -43,7 +43,7 @@ def test_promotion_is_an_intent_on_the_learner() -> None:
     assert edit(now([ONE], [FOUR])) == ([ONE], [member(4, promote=True)])
     assert edit(now([ONE], [member(4, promote=True)])) is None
     assert edit(now([ONE, FOUR])) is None
-    with pytest.raises(CallError, match="no learner"):
+    with pytest.raises(CallError, match="is not a learner"):
         edit(now([ONE]))
 
 
@@ -51,7 +51,7 @@ def test_removal_of_voters_and_learners() -> None:
     assert removing(TWO.id)(now([ONE, TWO], [THREE])) == ([ONE], [THREE])
     assert removing(THREE.id)(now([ONE, TWO], [THREE])) == ([ONE, TWO], [])
     assert removing(TWO.id)(now([ONE], tombstones=[TWO.id])) is None
-    with pytest.raises(CallError, match="no member"):
+    with pytest.raises(CallError, match="is not a member"):
         removing(FOUR.id)(now([ONE]))
     with pytest.raises(CallError, match="last voter"):
         removing(ONE.id)(now([ONE], [TWO]))
@@ -60,7 +60,7 @@ def test_removal_of_voters_and_learners() -> None:
 @pytest.mark.parametrize("given", ["m2", "http://m2", "http://c2/"])
 def test_name_or_url_in_the_place_of_an_id_is_told_the_id(given: str) -> None:
     for edit in (removing(given), promoting(given)):
-        with pytest.raises(CallError, match=f"{given} is no id: that member's id is {TWO.id}"):
+        with pytest.raises(CallError, match=f"{given} is not a node ID: that member's node ID is {TWO.id}"):
             edit(now([ONE], [TWO]))
 
 
@@ -121,12 +121,15 @@ NO_ROUTE = httpx.Response(404, json={"code": "no_such_route", "detail": "a sente
 @pytest.mark.parametrize(
     ("answers", "sentence"),
     [
-        ({"a": UNAUTHORIZED}, "http://a refuses the token in /etc/token"),
-        ({"a": httpx.ConnectError, "b": UNAUTHORIZED}, "http://b refuses the token in /etc/token"),
+        ({"a": UNAUTHORIZED}, "http://a rejected the token in /etc/token"),
+        ({"a": httpx.ConnectError, "b": UNAUTHORIZED}, "http://b rejected the token in /etc/token"),
         ({"a": NO_ROUTE}, "http://a is another port of a member: this command takes the peer URL"),
         ({"a": httpx.Response(200, html="<html>")}, "http://a does not answer like a member"),
         ({"a": httpx.Response(200, json={"ok": True})}, "http://a does not answer like a member"),
-        ({"a": says("Idle"), "b": says("Idle")}, "http://a is Idle, in no cluster yet: `oarlock cluster bootstrap`"),
+        (
+            {"a": says("Idle"), "b": says("Idle")},
+            "http://a is Idle and does not belong to a cluster yet: create one with `oarlock cluster bootstrap`",
+        ),
         ({"a": says("Removed"), "b": says("Idle")}, "no leader is known at http://a"),
     ],
 )
@@ -164,7 +167,7 @@ def test_leader_that_may_still_come_is_waited_for(
 
 def test_failure_after_a_change_does_not_say_that_nothing_was_changed() -> None:
     with (
-        pytest.raises(CallError, match=r"no leader\. Before that, m4 became a learner") as error,
+        pytest.raises(CallError, match=r"no leader\. Before this error, m4 became a learner") as error,
         after_change("m4 became a learner"),
     ):
         raise CommandError("no leader")

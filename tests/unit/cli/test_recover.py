@@ -40,13 +40,13 @@ def admin_of(models: dict[str, Model], *, old: str = "") -> AdminClient:
 def test_a_member_that_is_missing_is_named_with_what_helps() -> None:
     models = three()
     models[member("b").peer_url].up = False
-    with pytest.raises(CallError, match=f"start it, or if its data is lost for good, add --gone {member('b').id}"):
+    with pytest.raises(CallError, match=f"start it, or if its data is permanently lost, add --gone {member('b').id}"):
         cluster_recover._recover(admin_of(models), CLUSTER, [], start_over=False, ask=False)
-    with pytest.raises(CallError, match=f"{member('c').id} answers, and is not gone"):
+    with pytest.raises(CallError, match=f"{member('c').id}, which responded: omit --gone"):
         cluster_recover._recover(
             admin_of(models), CLUSTER, [member("b").id, member("c").id], start_over=False, ask=False
         )
-    with pytest.raises(CallError, match="stop it for good, and name it with --gone"):
+    with pytest.raises(CallError, match="stop it permanently, and name it with --gone"):
         cluster_recover._recover(admin_of(models, old="c"), CLUSTER, [member("b").id], start_over=False, ask=False)
     assert {model.cluster for model in models.values()} == {CLUSTER}
 

@@ -102,7 +102,7 @@ def test_messages_keep_names_and_digests(text: str) -> None:
     ],
 )
 def test_unusable_url_is_rejected_without_its_password(url: str) -> None:
-    with pytest.raises(CommandError, match="is not a URL") as error:
+    with pytest.raises(CommandError, match="is not a valid member URL") as error:
         split_endpoints([url])
     assert error.value.code == USAGE
     assert "hunter2" not in str(error.value)

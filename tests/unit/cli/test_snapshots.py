@@ -116,7 +116,7 @@ def terminated() -> Iterator[bytes]:
     ("chunks", "code", "sentence"),
     [
         (damaged, FAILED, "does not match its digest"),
-        (broken, FAILED, "not whole"),
+        (broken, FAILED, "is incomplete"),
         (interrupted, 128 + signal.SIGINT, ""),
         (terminated, 128 + signal.SIGTERM, ""),
     ],
@@ -177,7 +177,7 @@ def test_pipe_that_nobody_reads_ends_with_a_sentence(
     os.mkfifo(tmp_path / "pipe")
     result = save(tmp_path / "pipe")
     assert (result.exit_code, members.asked) == (FAILED, [])
-    assert "nobody reads" in result.stderr
+    assert "without a reader" in result.stderr
 
 
 @pytest.mark.parametrize("name", ["-", "/proc/self/fd/1"])  # no /dev/stdout: a faulty command run as root replaces it
@@ -196,7 +196,7 @@ def test_stdout_holds_the_snapshot_alone(
         ("", FAILED, "is a directory"),
         ("absent/backup", FAILED, "absent: No such file or directory"),
         ("file/backup", FAILED, "Not a directory"),
-        ("absent/", USAGE, "names no file"),
+        ("absent/", USAGE, "is not a file name"),
         ("loop", FAILED, "Too many levels of symbolic links"),
         ("/proc/self/backup", FAILED, "a file cannot be created in"),
     ],

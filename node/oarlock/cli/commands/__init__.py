@@ -1,1 +1,1 @@
-"""The commands of `oarlock`, one file for each group."""
+"""Implements the subcommands of `oarlock`, with one module for each group of commands."""

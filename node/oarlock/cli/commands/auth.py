@@ -1,7 +1,7 @@
-"""`oarlock auth` and `oarlock token`: who may do what.
+"""Implements `oarlock auth` and `oarlock token`, which manage authentication and client tokens.
 
-Rule of this module: a secret is drawn here, and only its SHA-256 is sent. So a change whose answer was lost can be
-asked for again. Standard output has the token, and nothing else.
+A token is generated locally and only its SHA-256 is sent, so a request whose response was lost can be retried. A
+command that creates a token prints only that token to stdout.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ from oarlock.client.diagnostics import call_error
 from oarlock.wire.auth_models import AuthResponse, TokenName, TokensResponse
 from oarlock.wire.token import generate_client_token
 
-auth = typer.Typer(help="Access rights: off until you enable them.", no_args_is_help=True)
-token = typer.Typer(help="Tokens of clients, and what they may do.", no_args_is_help=True)
+auth = typer.Typer(help="Enable or disable client authentication. It is disabled by default.", no_args_is_help=True)
+token = typer.Typer(help="Manage client tokens and their permissions.", no_args_is_help=True)
 
 NONE: list[str] = []
 SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
@@ -44,7 +44,7 @@ NameArgument = Annotated[str, typer.Argument(help="Name of the token.", show_def
 
 
 def checked_name(name: str) -> str:
-    """Returns a valid name of a token, none of whose characters has a meaning in a URL. Raises CommandError."""
+    """Validates a token name, which guarantees that it is safe to use in a URL path. Raises CommandError."""
     try:
         return TypeAdapter[str](TokenName).validate_python(name)
     except ValidationError:
@@ -53,33 +53,36 @@ def checked_name(name: str) -> str:
 
 
 def new_token(name: str) -> tuple[str, str]:
-    """A token, and its SHA-256. Raises CommandError for an invalid name."""
+    """Generates a token, and returns it with its SHA-256. Raises CommandError for an invalid name."""
     made = generate_client_token(checked_name(name))
     return made, hashlib.sha256(made.encode()).hexdigest()
 
 
 def seconds_of(text: str) -> int:
-    """`30d`, `12h`, `90m` or `45s`. Raises CommandError."""
+    """Converts a duration such as `30d`, `12h`, `90m` or `45s` to seconds. Raises CommandError."""
     match = re.fullmatch(r"([1-9][0-9]{0,5})([smhd])", text.strip())
     if match is None:
         raise CommandError(f"--ttl takes a duration such as 30d, 12h or 90m, not {text!r}", USAGE)
     return int(match[1]) * SECONDS[match[2]]
 
 
-# -- the switch -------------------------------------------------------------------------------------------------------
+# -- enabling and disabling authentication ----------------------------------------------------------------------------
 
 
 @auth.command("enable", cls=OutputCommand)
 def enable(
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
-    name: Annotated[str, typer.Option(help="Name of the token. An earlier one of this name is revoked.")] = "admin",
+    name: Annotated[
+        str, typer.Option(help="Name of the admin token. An existing token with this name is revoked.")
+    ] = "admin",
     timeout: TimeoutOption = 30.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Let only clients with a token in, and print an administrator's token.
+    """Enable authentication and print a new admin token.
 
-    Without it, the cluster's token makes another one: run this again.
+    Afterward, every client needs a token. If you lose the admin token, run this command again to issue a new one. The
+    command needs only the cluster token.
 
     Examples:
 
@@ -91,9 +94,9 @@ def enable(
     admin = connect_admin(peer, token_file, timeout)
     _switch(admin, {"enabled": True, "name": name, "sha256": digest})
     print_change(made, {"name": name, "token": made}, output)
-    with after_change("access rights have been enabled, and the token above is valid"):
+    with after_change("authentication was enabled, and the token above is valid"):
         _wait(admin, on=True)
-    print_note("access rights are on: clients need a token from now on")
+    print_note("authentication is enabled: every client now needs a token")
 
 
 @auth.command("disable", cls=OutputCommand)
@@ -103,7 +106,9 @@ def disable(
     timeout: TimeoutOption = 30.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Let everybody do everything again. Tokens are kept, and ignored.
+    """Disable authentication, which gives every client full access.
+
+    Existing tokens are kept, but are ignored until authentication is enabled again.
 
     Examples:
 
@@ -111,19 +116,19 @@ def disable(
     """
     admin = connect_admin(peer, token_file, timeout)
     _switch(admin, {"enabled": False})
-    with after_change("access rights have been disabled"):
+    with after_change("authentication was disabled"):
         _wait(admin, on=False)
-    print_note("access rights are off: everybody who reaches a member may read and write")
+    print_note("authentication is disabled: any client that can reach a member can read and write")
     print_change("", {"enabled": False}, output)
 
 
 def _switch(admin: AdminClient, body: dict[str, Any]) -> None:
     url, _ = admin.leader()
-    admin.post(url, "/admin/access", body, AuthResponse, what="the change of access rights")
+    admin.post(url, "/admin/access", body, AuthResponse, what="the authentication change")
 
 
 def _wait(admin: AdminClient, *, on: bool) -> None:
-    """Until every member has it on its disk. Raises CommandError, and names those that have not."""
+    """Waits until every member has stored the setting. On timeout, raises CommandError with those that have not."""
     while True:
         now = admin.configuration()
         members = (*now.voters, *now.learners)
@@ -135,7 +140,11 @@ def _wait(admin: AdminClient, *, on: bool) -> None:
         if not late:
             return
         if not admin.pause():
-            raise CommandError(f"{', '.join(late)} has not answered that it knows: start it, and look again", UNKNOWN)
+            raise CommandError(
+                f"the change has not been confirmed by {', '.join(late)}: check with `oarlock member status` that every"
+                " member is running",
+                UNKNOWN,
+            )
 
 
 # -- tokens -----------------------------------------------------------------------------------------------------------
@@ -146,15 +155,30 @@ def create(
     name: NameArgument,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
-    read: Annotated[list[str], typer.Option(help="Keys that begin so may be read. Repeatable; '' is all keys.")] = NONE,
-    write: Annotated[list[str], typer.Option(help="Keys that begin so may be written, and locked.")] = NONE,
-    lock: Annotated[list[str], typer.Option(help="Locks and elections whose names begin so may be taken.")] = NONE,
-    call: Annotated[list[str], typer.Option(help="This command or query of your own machine; '*' is all.")] = NONE,
-    admin: Annotated[bool, typer.Option("--admin", help="Everything, and tokens, snapshots and compaction.")] = False,
-    ttl: Annotated[str | None, typer.Option(help="Until it expires: 30d, 12h, 90m.", show_default="never")] = None,
+    read: Annotated[
+        list[str], typer.Option(help="Allow reading the keys with this prefix; '' matches all keys. Repeatable.")
+    ] = NONE,
+    write: Annotated[
+        list[str], typer.Option(help="Allow writing, deleting and locking the keys with this prefix. Repeatable.")
+    ] = NONE,
+    lock: Annotated[
+        list[str], typer.Option(help="Allow using the locks and elections whose names have this prefix. Repeatable.")
+    ] = NONE,
+    call: Annotated[
+        list[str],
+        typer.Option(
+            help="Allow calling this command or query of your own state machine; '*' matches all. Repeatable."
+        ),
+    ] = NONE,
+    admin: Annotated[
+        bool, typer.Option("--admin", help="Allow everything, including token management, snapshots and compaction.")
+    ] = False,
+    ttl: Annotated[
+        str | None, typer.Option(help="Time until the token expires, such as 30d, 12h or 90m.", show_default="never")
+    ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Make a token, and print it. It is shown this once.
+    """Create a client token and print it. It cannot be shown again.
 
     Examples:
 
@@ -163,7 +187,9 @@ def create(
       oarlock token create nightly --lock jobs/
     """
     if not (read or write or lock or call or admin):
-        raise CommandError("this token could do nothing: give --read, --write, --lock, --call or --admin", USAGE)
+        raise CommandError(
+            "the token would have no permissions: give --read, --write, --lock, --call or --admin", USAGE
+        )
     made, digest = new_token(name)
     body: dict[str, Any] = {"name": name, "admin": admin, "sha256": digest}
     for right, names in {"read": read, "write": write, "lock": lock, "call": call}.items():
@@ -184,7 +210,7 @@ def list_tokens(
     client_token: ClientTokenOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Print all tokens, and what they may do.
+    """List all client tokens and their permissions.
 
     Examples:
 
@@ -210,7 +236,7 @@ def revoke(
     client_token: ClientTokenOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Revoke a token: no member admits it any more.
+    """Revoke a client token, so that no member accepts it.
 
     Examples:
 

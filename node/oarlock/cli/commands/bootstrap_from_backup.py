@@ -1,6 +1,6 @@
-"""`oarlock cluster bootstrap --from`: a backup goes to an Idle member, which begins a cluster with it.
+"""Implements `oarlock cluster bootstrap --from`, which uploads a backup to an Idle member and bootstraps from it.
 
-Rule of this module: the same call may be repeated with the same request id, whatever became of the one before.
+The command can be repeated with the same request ID, whatever the outcome of the previous attempt was.
 """
 
 from __future__ import annotations
@@ -20,27 +20,37 @@ from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, St
 def restore(
     admin: AdminClient, url: str, backup: BackupFile, body: dict[str, Any], *, prefix: str, keep_tokens: bool
 ) -> BootstrapResponse:
-    """`body`: of a bootstrap without a backup. Raises CommandError, also where the new cluster holds something else."""
+    """Uploads the backup and bootstraps the member. `body` is the request of a bootstrap without a backup.
+
+    Raises CallError if that fails, or if the content of the new cluster differs from the backup.
+    """
     found = backup.found
-    print_note(f"the backup is whole: {found.survey.keys} keys{f' that begin with {prefix!r}' if prefix else ''}")
+    print_note(f"verified the backup: {found.survey.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
     _send(admin, url, backup)
     wanted = RestoreModel(digest=backup.sha256, prefix=prefix, keep_tokens=keep_tokens).model_dump()
-    what = f"restoring (--request-id {body['request_id']})"
+    what = f"restore (--request-id {body['request_id']})"
     answer = admin.post(url, "/admin/bootstrap", {**body, "restore": wanted}, BootstrapResponse, what=what)
     restored = answer.restored
     if restored is None or (restored.keys, restored.content_hash) != found.survey:
-        text = f"{answer.node_id} has begun a cluster, but not with what the backup holds: reset it, and try again"
+        text = (
+            f"{answer.node_id} bootstrapped a cluster whose content does not match the backup: reset the member, and"
+            " then repeat the restore"
+        )
         raise CommandError(text, UNKNOWN, reason="content_differs")
-    print_note(
-        f"{restored.keys} keys are restored, with the backup's content hash; the revision is {restored.revision}"
-    )
+    print_note(f"restored {restored.keys} keys at revision {restored.revision}; the content hash matches the backup")
     if found.access.on and not keep_tokens:
-        print_note("access rights are on, and the old tokens void: `oarlock auth enable` issues an administrator's")
+        print_note(
+            "authentication is enabled, and the tokens in the backup are not valid: run `oarlock auth enable` to issue"
+            " an admin token"
+        )
     return answer
 
 
 def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
-    """A member that is not Idle may have begun with it already: its answer to the bootstrap says so."""
+    """Uploads the backup if the member is Idle.
+
+    Otherwise an earlier attempt may have restored it already, which the response to the bootstrap request will show.
+    """
     while (status := admin.status(url)).state is State.IDLE:
         try:
             with backup.path.open("rb") as file:
@@ -60,5 +70,5 @@ def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
 
 
 def _too_old(url: str, status: StatusResponse) -> CommandError:
-    text = f"{url} runs version {status.version}, which cannot restore a backup: update that member first"
+    text = f"{url} runs version {status.version}, which cannot restore a backup: upgrade that member first"
     return CommandError(text, reason="member_outdated")

@@ -1,4 +1,4 @@
-"""`oarlock cluster`: the first member of a new cluster, which may go on from a backup, and the last of a lost one."""
+"""Implements `oarlock cluster`, which bootstraps a cluster, optionally from a backup, or recovers a lost quorum."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note
 from oarlock.wire.admin_models import BootstrapResponse
 
-app = typer.Typer(help="Create a cluster, or recover one.", no_args_is_help=True)
+app = typer.Typer(help="Create a cluster, or recover from a loss of quorum.", no_args_is_help=True)
 
 
 @app.callback()
 def group() -> None:
-    """Create a cluster, or recover one."""
+    """Create a cluster, or recover from a loss of quorum."""
 
 
 app.command("recover", cls=OutputCommand)(recover_cluster)
@@ -34,34 +34,40 @@ def bootstrap(
     peer: Annotated[
         list[str],
         typer.Option(
-            "--peer", "-p", envvar="OARLOCK_PEERS", help="Peer URL of the member that becomes the first of the cluster."
+            "--peer", "-p", envvar="OARLOCK_PEERS", help="Peer URL of the Idle member that becomes the first voter."
         ),
     ] = DEFAULT_PEERS,
-    cluster_id: Annotated[str, typer.Option(help="Name of the cluster. A random part is added to it.")] = "oarlock",
+    cluster_id: Annotated[
+        str, typer.Option(help="Name of the cluster. A random suffix is appended to form the cluster ID.")
+    ] = "oarlock",
     min_voters: Annotated[
-        int, typer.Option(help="Refuse writes until the cluster has had this many voters.", min=1, max=9)
+        int, typer.Option(help="Reject writes until the cluster has first reached this many voters.", min=1, max=9)
     ] = 1,
     request_id: Annotated[
-        str | None, typer.Option(help="Id of an earlier attempt whose outcome is unknown, to repeat it safely.")
+        str | None, typer.Option(help="Request ID of an earlier attempt with an unknown outcome, to retry it safely.")
     ] = None,
     backup: Annotated[
         str | None,
-        typer.Option("--from", help="Begin with the keys of this backup; '-' is stdin.", show_default=False),
+        typer.Option(
+            "--from", help="Backup file to restore into the new cluster, or '-' for stdin.", show_default=False
+        ),
     ] = None,
-    prefix: Annotated[str, typer.Option(help="With --from: restore only keys that begin with this.")] = "",
+    prefix: Annotated[str, typer.Option(help="With --from, restore only the keys with this prefix.")] = "",
     keep_tokens: Annotated[
-        bool, typer.Option("--keep-tokens", help="With --from: the clients' tokens in the backup stay valid.")
+        bool, typer.Option("--keep-tokens", help="With --from, keep the client tokens in the backup valid.")
     ] = False,
     timeout: Annotated[
         float | None,
-        typer.Option(help="Timeout of the whole command in seconds.", min=1.0, show_default="30; 3600 with --from"),
+        typer.Option(help="Timeout for the whole command, in seconds.", min=1.0, show_default="30; 3600 with --from"),
     ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Create a cluster with one member. Do this once; add the other members with `member add`.
+    """Create a cluster with one member, optionally from a backup.
 
-    With --from, the cluster begins with a backup, which is checked first. Access rights that were on stay on; then
-    `auth enable` issues a new administrator's token.
+    Run this command once, and then add the other members with `oarlock member add`.
+
+    With --from, the backup is verified and then restored into the new cluster. If authentication was enabled in the
+    backup, it stays enabled. Run `oarlock auth enable` afterward to issue a new admin token.
 
     Examples:
 
@@ -75,10 +81,10 @@ def bootstrap(
     cluster_id, prefix = argument_text(cluster_id, "--cluster-id"), argument_text(prefix, "--prefix")
     urls = split_endpoints(peer)
     if len(urls) > 1:
-        raise CommandError("several peers are given: name the one that begins the cluster with --peer", USAGE)
+        raise CommandError("several peers were given: use --peer to name only the member to bootstrap", USAGE)
     url = urls[0]
     if backup is None and (prefix or keep_tokens):
-        raise CommandError("--prefix and --keep-tokens say what to take of a backup: name it with --from", USAGE)
+        raise CommandError("--prefix and --keep-tokens apply only to a restore: name the backup with --from", USAGE)
     admin = connect_admin([url], token_file, timeout or (30.0 if backup is None else 3600.0))
     body = {"request_id": request, "cluster_id": cluster_id, "min_voters": min_voters}
     if backup is None:
@@ -90,5 +96,7 @@ def bootstrap(
             answer = restore(admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens)
     print_note(f"{answer.node_id} is the first voter of cluster {answer.cluster_id}")
     if min_voters > 1:
-        print_note(f"writes begin when {min_voters} voters have joined: oarlock member add PEER_URL")
+        print_note(
+            f"the cluster accepts writes once it has {min_voters} voters; add members with: oarlock member add PEER_URL"
+        )
     print_change("", answer.model_dump(), output)

@@ -1,7 +1,7 @@
-"""`oarlock cluster recover`: a cluster that has lost its quorum goes on from one member's data (docs/rules.md, 37).
+"""Implements `oarlock cluster recover`, which rebuilds a cluster that has lost its quorum from one member's data.
 
-Rules of this module: nothing is decided here (oarlock.wire.recovery_decision does); the one step that cannot be taken
-back comes after a question; the command can be broken off anywhere, and repeated.
+See safety rule 37 (quorum recovery). The decisions are made in `oarlock.wire.recovery_decision`, not here. The command
+asks for confirmation before the one irreversible step, and it can be interrupted at any point and run again.
 """
 
 from __future__ import annotations
@@ -48,33 +48,46 @@ def recover_cluster(
     token_file: TokenFileOption,
     peer: Annotated[
         list[str],
-        typer.Option("--peer", "-p", envvar="OARLOCK_PEERS", help="Peer URLs (port 2380) of all members there are."),
+        typer.Option(
+            "--peer",
+            "-p",
+            envvar="OARLOCK_PEERS",
+            help="Peer URLs of all surviving members (port 2380 by default). Repeat the option or separate URLs with"
+            " commas.",
+        ),
     ] = DEFAULT_PEERS,
     gone: Annotated[
         list[str],
         typer.Option(
-            "--gone", help="Id of a member whose data will never run again: its disk is lost, or destroyed. Repeatable."
+            "--gone",
+            help="Node ID of a member that will never run again because its disk is lost or destroyed. Repeatable.",
         ),
     ] = [],  # noqa: B006
     start_over: Annotated[
         bool,
         typer.Option(
-            "--start-over", help="An earlier recovery made no cluster, or that cluster is lost as well: begin again."
+            "--start-over",
+            help="Recover again even though an earlier recovery had started. Use it only if that recovery did not"
+            " create a cluster, or if that cluster is lost too.",
         ),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the step that cannot be undone.")] = False,
-    cancelling: Annotated[
-        bool, typer.Option("--cancel", help="Wake the frozen members again, as long as nothing was recovered.")
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Do not ask for confirmation before the irreversible step.")
     ] = False,
-    timeout: Annotated[float, typer.Option(help="Seconds to wait, at most.", min=1.0)] = 300.0,
+    cancelling: Annotated[
+        bool, typer.Option("--cancel", help="Unfreeze the members. This works only until the new cluster is created.")
+    ] = False,
+    timeout: Annotated[float, typer.Option(help="Maximum time to wait, in seconds.", min=1.0)] = 300.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Recover a cluster that has lost its quorum for good, or turn a copy into an independent cluster.
+    """Recover a cluster that has permanently lost its quorum, or turn a copy into an independent cluster.
 
-    It freezes the members that are left, and shows what they hold. After a question, the one with the newest data
-    becomes the first of a new cluster, and the others join that one. Writes that only lost members had are lost. The
-    command can be interrupted and repeated. For members in the state Copied, give --peer the URLs of all members of
-    the copy. The original is not contacted.
+    The command freezes the surviving members and shows the last log entry of each. After you confirm, the member with
+    the newest data becomes the first voter of a new cluster, and the other members join it. Writes that were stored
+    only on the lost members are lost. You can interrupt the command and run it again.
+
+    For members in the Copied state, pass the URLs of all members of the copy to --peer. The original cluster is not
+    contacted.
 
     Examples:
 
@@ -103,17 +116,20 @@ def recover_cluster(
             done = _recover(admin, lost, gone, start_over=start_over, ask=not yes)
             successor, quarantine = done.cluster_id, done.quarantine
         elif any(isinstance(one, StatusResponse) and one.recovered_from for one in found.values()):
-            successor = lost  # by an earlier run of this command, which may not have come to its end
+            successor = lost  # An earlier run of this command recovered the cluster, but may not have finished.
         else:
-            why = f"the cluster has a quorum, and {leader} leads: `oarlock member replace` replaces lost members"
+            why = (
+                f"the cluster has a quorum, and {leader} is its leader: use `oarlock member replace` to replace lost"
+                " members"
+            )
             raise CommandError(why, reason="has_quorum")
-    with after_change(f"the cluster was recovered as {successor}: the same command goes on"):
+    with after_change(f"the cluster was recovered as {successor}: run the same command again to continue"):
         voters = _grow_back(admin, lost, successor)
     print_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
 
 
 def drive(admin: AdminClient, steps: RecoverySteps[T]) -> T:
-    """Makes the calls of a step."""
+    """Runs a recovery step: sends each admin API request that the step yields, and returns the step's result."""
     said: AdminReply = None
     while True:
         try:
@@ -139,8 +155,11 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     except httpx.HTTPError as e:
         raise no_response(call.url, e, write=changes) from None
     problem = problem_of(response) if response.status_code >= 400 else {}
-    if changes and problem.get("code") == "no_such_route":  # Every version has the status, so there it is a wrong URL.
-        return AdminFailure("too_old", "its version cannot be frozen: stop it for good, and name it with --gone")
+    # Every version serves the status route, so for a read this error means that the URL is wrong.
+    if changes and problem.get("code") == "no_such_route":
+        return AdminFailure(
+            "too_old", "its version is too old to be frozen: stop it permanently, and name it with --gone"
+        )
     admin.check(call.url, response, write=changes)
     if problem:
         return AdminFailure(problem["code"], str(problem.get("detail")))
@@ -151,28 +170,32 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
 
 
 def _clusters(found: Found) -> tuple[str, str | None]:
-    """(the cluster that it is about, and the one that it was recovered as, if it was). Raises CommandError."""
+    """Returns the ID of the cluster to recover, and its new ID if it is already recovered. Raises CommandError."""
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     if mixed := _copy_and_original(statuses):
         copy, other = mixed
-        why = f"{copy} is a copy and {other} is not: give --peer only the addresses of the copy or of the original"
+        why = f"{copy} is a copy and {other} is not: pass --peer only the URLs of the copy, or only of the original"
         if statuses[other].copied_from is not None:
             why = f"the copies {copy} and {other} have different scopes: restart them with the same new --scope"
         raise CommandError(why, USAGE)
     lost, successors = clusters_of(list(statuses.values()))
     if len(lost) > 1:
-        raise CommandError(f"these members are of several clusters, {' and '.join(sorted(lost))}: name one's", USAGE)
+        raise CommandError(
+            f"these members belong to different clusters, {' and '.join(sorted(lost))}: pass --peer the members of only"
+            " one cluster",
+            USAGE,
+        )
     if not lost:
         failures = {url: one.why for url, one in found.items() if isinstance(one, AdminFailure)}
         refused = [why if url in why else f"{url}: {why}" for url, why in failures.items()]
-        raise CommandError("; ".join(refused) or "these members are Idle, and hold nothing of a cluster")
+        raise CommandError("; ".join(refused) or "these members are Idle and have no cluster data to recover")
     return lost[0], successors.get(lost[0])
 
 
 def _copy_and_original(statuses: Mapping[str, StatusResponse]) -> tuple[str, str] | None:
     """Returns the URLs of a copy and of a member that a recovery of this copy must not freeze, if both were named.
 
-    A member that has no configuration yet does not know whether it is a copy, so its scope decides.
+    A member that has no configuration yet cannot tell whether it is a copy, so only its scope is compared.
     """
     for url, copy in statuses.items():
         for other_url, other in statuses.items():
@@ -187,14 +210,14 @@ def _cancel(
     admin: AdminClient, lost: str, successor: str | None, gone: Collection[str], start_over: bool, output: Output
 ) -> None:
     if successor is not None:
-        raise CommandError(f"it is too late: the cluster was recovered as {successor}")
+        raise CommandError(f"it is too late to cancel: the cluster was already recovered as {successor}")
     refused = drive(admin, cancel(str(uuid.uuid4()), lost, admin.urls, gone, start_over=start_over))
     if refused:
         reasons = "; ".join(f"{url}: {one.why}" for url, one in refused.items())
         raise CommandError(
-            f"not all members were woken: {reasons}. Start them, or name those with --gone that are lost"
+            f"not all members could be unfrozen: {reasons}. Start the missing members, or name lost members with --gone"
         )
-    print_note("no member is frozen any more")
+    print_note("no member is frozen anymore")
     print_change("", {"cluster_id": lost}, output)
 
 
@@ -205,24 +228,24 @@ def _recover(admin: AdminClient, lost: str, gone: Collection[str], *, start_over
         raise CommandError("; ".join(f"{url}: {one.why}" for url, one in everybody.refused.items()))
     judgement = everybody.judge(gone, start_over=start_over)
     _show(everybody, judgement, gone)
-    cancelling = "`--cancel` wakes the frozen members"
+    cancelling = "To unfreeze the members, run the command with --cancel"
     if not judgement.may_go_on:
         why = f"{_obstacle(everybody, judgement)}. {cancelling}"
         raise CommandError(why, reason="not_fenced", problem={"retryable": bool(judgement.contested)})
-    assert judgement.survivor is not None, "it may go on"
+    assert judgement.survivor is not None, "a recovery that may proceed has a survivor"
     question = f"Recover the cluster from {judgement.survivor.node_id}? This cannot be undone"
     if ask and not typer.confirm(question, err=True):
         raise CommandError(f"nothing was recovered. {cancelling}", reason="declined")
     done = drive(admin, recover(request_id, lost, everybody))
     if isinstance(done, AdminFailure):
         code = FAILED if done.code else UNKNOWN
-        raise CommandError(f"{judgement.survivor.node_id}: {done.why}. The same command tries again", code)
+        raise CommandError(f"{judgement.survivor.node_id}: {done.why}. Run the same command again to continue", code)
     print_note(f"{done.node_id} is the first voter of cluster {done.cluster_id}")
     return done
 
 
 def _show(everybody: StepResults, judgement: RecoveryDecision, gone: Collection[str]) -> None:
-    """What was found, and what may be lost."""
+    """Prints the state of each member, and warns about writes that may be lost."""
     rows = [("ID", "STATE", "LAST ENTRY", "PEER URL")]
     for url, one in everybody.frozen.items():
         last = f"{one.last_term}.{one.last_index}" if one.failure is None else "unreadable"
@@ -237,60 +260,68 @@ def _show(everybody: StepResults, judgement: RecoveryDecision, gone: Collection[
     for one in judgement.unreadable:
         print_note(f"the data of {one.node_id} cannot be read: {one.failure}")
     if lost := [*(node_id for node_id in known if node_id in gone), *(one.node_id for one in judgement.unreadable)]:
-        print_note(f"writes that nobody had but {', '.join(lost)} are lost")
+        print_note(f"writes that were stored only on {', '.join(lost)} will be lost")
 
 
 def _obstacle(everybody: StepResults, judgement: RecoveryDecision) -> str:
     if judgement.returned:
-        return f"{', '.join(judgement.returned)} answers, and is not gone: leave out its --gone"
+        return (
+            f"--gone names {', '.join(judgement.returned)}, which responded: omit --gone for members that are running"
+        )
     if judgement.outdated:
-        return "; ".join(f"the data of {one.node_id} is sound, but {one.failure}" for one in judgement.outdated)
+        return "; ".join(f"the data of {one.node_id} is intact, but {one.failure}" for one in judgement.outdated)
     if judgement.missing:
         refused = {url: one.why for url, one in everybody.refused.items()}
         return "; ".join(_missing(member, refused.get(member.peer_url)) for member in judgement.missing)
     if judgement.silent:
-        return f"nobody answers at {', '.join(judgement.silent)}: start that member, or leave it out of --peer"
+        return f"no member responds at {', '.join(judgement.silent)}: start that member, or omit its URL from --peer"
     if judgement.chosen:
-        why = "if no cluster came of it, or that one is lost as well, add --start-over"
-        return f"the cluster may have gone on from {', '.join(judgement.chosen)} already: look there first; {why}"
+        why = "if that recovery did not create a cluster, or if that cluster is lost too, add --start-over"
+        return (
+            f"the cluster may already have been recovered from {', '.join(judgement.chosen)}: check that member first;"
+            f" {why}"
+        )
     if judgement.contested:
-        return "somebody else recovers this cluster at the same time: repeat the command when they are done"
-    return "no member's data can be read: restore a backup"
+        return "another recovery of this cluster is in progress: run the command again after it has finished"
+    return "none of the members has readable data: restore a backup instead"
 
 
 def _notes(found: Found, gone: Collection[str]) -> list[str]:
-    """Returns what the user should know before confirming."""
+    """Returns the warnings that the user should read before confirming."""
     statuses = [one for one in found.values() if isinstance(one, StatusResponse)]
     known = {m.id for one in statuses if one.configuration is not None for m in members_of(one.configuration)}
     notes = [f"warning: --gone {one} matches no member; give one full node ID" for one in gone if one not in known]
     if copy := next((one for one in statuses if one.copied_from is not None), None):
         scope = f"the scope {copy.scope}" if copy.scope else "no scope"
         notes.append(
-            f"this detaches a copy from {copy.copied_from}. It has {scope}, and cannot change that afterwards: make"
-            " sure that its scope and its cluster token differ from the original's"
+            f"this recovery detaches a copy from {copy.copied_from}. The copy has {scope}, which cannot be changed"
+            " afterward: make sure that its scope and its cluster token differ from the original's"
         )
     return notes
 
 
 def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
-    """What is in the way for certain, before anybody is frozen."""
+    """Describes the missing members that are certain to block the recovery, so that it can fail before freezing."""
     here = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     of_lost = [one for one in here.values() if one.cluster_id == lost]
     known = {m.id: m for one in of_lost if one.configuration is not None for m in members_of(one.configuration)}
     accounted = {*gone, *(one.node_id for one in of_lost)}
-    why = {url: one.why if isinstance(one, AdminFailure) else f"{one.node_id} is there" for url, one in found.items()}
+    why = {
+        url: one.why if isinstance(one, AdminFailure) else f"{one.node_id} responds at its URL instead"
+        for url, one in found.items()
+    }
     return "; ".join(_missing(m, why.get(m.peer_url)) for m in known.values() if m.id not in accounted)
 
 
 def _missing(member: MemberModel, why: str | None) -> str:
     return (
         f"{member.id} is missing ({why or 'it does not respond'}): add its URL to --peer, start it, or if its data is"
-        f" lost for good, add --gone {member.id}"
+        f" permanently lost, add --gone {member.id}"
     )
 
 
 def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
-    """Resets the frozen members, and adds them and all others that are Idle. The voters' ids."""
+    """Resets the frozen members, adds all Idle members to the new cluster, and returns the node IDs of its voters."""
     found = drive(admin, survey(admin.urls))
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     frozen = {url: one.node_id for url, one in statuses.items() if one.cluster_id == lost and one.state is State.FROZEN}
@@ -299,15 +330,15 @@ def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
         if isinstance(done, AdminFailure):
             print_note(f"{frozen[url]} was not reset: {done.why}")
     admin.urls = [url for url, one in statuses.items() if one.cluster_id == successor]
-    idle: dict[str, MemberModel] = {}  # by id, because --peer may name a member by another address than its own
+    idle: dict[str, MemberModel] = {}  # The key is the node ID, because a member may be reachable at several URLs.
     for url in statuses:
         while (now := admin.try_status(url)) is not None and now.state is State.REPLAYING and admin.pause():
-            pass  # it begins anew
+            pass  # The member is restarting after its reset.
         if now is not None and now.state is State.IDLE:
             idle[now.node_id] = member_of(now, promote=learners.isdisjoint((url, now.peer_url)))
     if newcomers := list(idle.values()):
         print_note(f"adding {', '.join(m.id for m in newcomers)}")
         admin.change(adding(newcomers), wait_on=("member_unreachable",))  # They are busy right after their reset.
         voters = {m.id for m in newcomers if m.promote}
-        admin.wait_until(lambda now: voters <= {m.id for m in now.voters}, "the return of the other members")
+        admin.wait_until(lambda now: voters <= {m.id for m in now.voters}, "the promotion of the other members")
     return [m.id for m in admin.configuration().voters]

@@ -1,4 +1,4 @@
-"""`oarlock watch | txn | lease`: what the client for programs does, from a shell."""
+"""Implements `oarlock watch`, `txn` and `lease` on top of the Python client."""
 
 from __future__ import annotations
 
@@ -24,14 +24,16 @@ from oarlock.client import Change, Error
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import UNKNOWN_SENTENCE
 
-lease = typer.Typer(help="Leases: keys that end with whoever made them.", no_args_is_help=True)
+lease = typer.Typer(help="Manage leases. When a lease expires, its keys are deleted.", no_args_is_help=True)
 
-LeaseArgument = Annotated[str, typer.Argument(help="The lease, as `lease grant` has printed it.", show_default=False)]
+LeaseArgument = Annotated[
+    str, typer.Argument(help="The lease ID, as printed by `oarlock lease grant`.", show_default=False)
+]
 
 
 @contextlib.contextmanager
 def open_client(endpoints: list[str], token: str | None, *, write: bool = True) -> Iterator[CommandClient]:
-    """What its calls raise ends the command, with what the member said. Only a write has an unknown outcome."""
+    """Yields a client, and converts its errors to CommandError. Only a write can have an unknown outcome."""
     client = connect(endpoints, token)
     try:
         with client:
@@ -44,14 +46,20 @@ def open_client(endpoints: list[str], token: str | None, *, write: bool = True) 
 
 
 def watch(
-    key: Annotated[str, typer.Argument(help="The key, or with --prefix what keys begin with.")] = "",
+    key: Annotated[str, typer.Argument(help="The key to watch, or the key prefix with --prefix.")] = "",
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
-    prefix: Annotated[bool, typer.Option("--prefix", "-p", help="Watch all keys that begin so.")] = False,
-    since: Annotated[int | None, typer.Option("--from", help="Begin at this revision.", min=1)] = None,
+    prefix: Annotated[
+        bool, typer.Option("--prefix", "-p", help="Treat KEY as a prefix, and watch all keys that start with it.")
+    ] = False,
+    since: Annotated[
+        int | None, typer.Option("--from", help="Start at this revision instead of with the next change.", min=1)
+    ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Print every change of a key, until Ctrl-C: revision, put or delete, key, value.
+    """Watch a key or a prefix, and print each change until interrupted.
+
+    Each line contains these tab-separated fields: the revision, `put` or `delete`, the key, and for a put the value.
 
     Examples:
 
@@ -60,7 +68,7 @@ def watch(
       oarlock watch app/ --prefix --from 42
     """
     if not key and not prefix:
-        raise CommandError("name a key; or watch all of them with --prefix", USAGE)
+        raise CommandError("no key was given: name a key, or use --prefix to watch all keys", USAGE)
     key = key_text(key)
     with open_client(endpoint, client_token, write=False) as client:
         changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
@@ -80,12 +88,17 @@ def _line(change: Change, output: Output) -> str:
 
 
 def txn(
-    file: Annotated[Path | None, typer.Argument(help="JSON as for POST /v1/txn; without it, stdin.")] = None,
+    file: Annotated[
+        Path | None,
+        typer.Argument(help="JSON file with the request body of POST /v1/txn. If it is '-' or omitted, stdin is read."),
+    ] = None,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Run a transaction: if all comparisons hold, do one thing, else another. It prints the answer as JSON.
+    """Run a transaction and print the response as JSON.
+
+    If all comparisons in "if" are true, the operations in "then" are applied. Otherwise, those in "else" are applied.
 
     Examples:
 
@@ -121,12 +134,14 @@ def _lease_id(argument: str) -> str:
 
 @lease.command("grant", cls=OutputCommand)
 def grant(
-    ttl: Annotated[float, typer.Argument(help="Seconds until it ends, if it is not kept alive.", show_default=False)],
+    ttl: Annotated[
+        float, typer.Argument(help="Seconds until the lease expires, unless it is kept alive.", show_default=False)
+    ],
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Make a lease, and print its name.
+    """Create a lease and print its lease ID.
 
     Examples:
 
@@ -146,7 +161,7 @@ def keepalive(
     client_token: ClientTokenOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Keep a lease alive: its time starts again.
+    """Renew a lease once, which restarts its TTL.
 
     Examples:
 
@@ -162,7 +177,7 @@ def list_leases(
     client_token: ClientTokenOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Print all leases, and their time in seconds.
+    """List all leases with their TTL in seconds.
 
     Examples:
 
@@ -180,7 +195,7 @@ def revoke(
     client_token: ClientTokenOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """End a lease, and delete its keys.
+    """Revoke a lease and delete its keys.
 
     Examples:
 

@@ -1,7 +1,8 @@
-"""`oarlock dev`: a cluster of real members on loopback, in one terminal.
+"""Implements `oarlock dev`, which runs a cluster on the loopback interface from one terminal.
 
-Real processes, real disks, the same commands and calls that a person would use: what is seen here is what is run
-elsewhere. The members end with this command, however it ends.
+The members are real processes with real data directories, and they are set up with the same commands and API calls that
+an administrator would use, so the cluster behaves as it does in production. The members always exit with this command,
+even if it is killed.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ LOOK_SECONDS = 0.25
 
 @dataclass(slots=True)
 class MemberProcess:
-    """One member: where it is, and its process while it runs."""
+    """The ports and files of one member, and its process while it is running."""
 
     name: str
     client_port: int
@@ -80,40 +81,47 @@ class MemberProcess:
         if self.tls is not None:
             command += ["--tls-cert", str(self.tls.certificate), "--tls-key", str(self.tls.key)]
             command += ["--tls-ca", str(self.tls.authority), "--peer-url", self.peer_url]
-            command += ["--tls-peer", Mode.PERMISSIVE]  # a cluster that has begun without goes on
+            command += ["--tls-peer", Mode.PERMISSIVE]  # A cluster that was created without TLS keeps working.
         with self.log_file.open("ab") as log:
             self.child = children.start(command, log)
 
 
 def dev(
-    members: Annotated[int, typer.Option("--members", "-m", min=1, max=9, help="Number of members.")] = 3,
+    members: Annotated[int, typer.Option("--members", "-m", min=1, max=9, help="Number of members to run.")] = 3,
     directory: Annotated[
         Path | None,
         typer.Option(
             "--dir",
             "-d",
-            help="Directory for the data. The next start uses it again.",
+            help="Directory for data and logs. Start with the same directory again to resume the cluster.",
             show_default="a temporary directory",
         ),
     ] = None,
     port: Annotated[
         int,
-        typer.Option("--port", "-P", min=1, max=65_000, help="First port P. Member i uses P+10i, P+10i+1 and P+10i+2."),
+        typer.Option(
+            "--port",
+            "-P",
+            min=1,
+            max=65_000,
+            help="Client port of the first member. Its peer and metrics ports are the next two, and each further"
+            " member's ports are 10 higher.",
+        ),
     ] = 2379,
     machine: Annotated[
         str | None,
         typer.Option(
             envvar="OARLOCK_MACHINE",
-            help="State machine of your own: MODULE:CLASS or FILE.py:CLASS.",
+            help="Run your own state machine, given as MODULE:CLASS or FILE.py:CLASS.",
             show_default="the key-value store",
         ),
     ] = None,
     reload: Annotated[
-        bool, typer.Option("--reload", help="Restart the members when the file of --machine changes.")
+        bool, typer.Option("--reload", help="Restart the members when the source file of --machine changes.")
     ] = False,
-    tls: Annotated[bool, typer.Option("--tls", help="Encrypt connections, with certificates made for it.")] = False,
+    tls: Annotated[bool, typer.Option("--tls", help="Enable TLS with automatically generated certificates.")] = False,
 ) -> None:
-    """Run a cluster on this machine, and show its state, until Ctrl-C.
+    """Run a local development cluster and show its state until you press Ctrl-C.
 
     Examples:
 
@@ -127,7 +135,7 @@ def dev(
     """
     try:
         if reload and machine is None:
-            raise CommandError("--reload is for a machine of your own: give --machine", USAGE)
+            raise CommandError("--reload works only with your own state machine: add --machine", USAGE)
         runs = load(machine) if machine is not None else None
         with _home(directory) as home:
             _Cluster(home, members, port, machine, runs, reload, _certificates(home) if tls else None).run()
@@ -149,12 +157,12 @@ def _home(directory: Path | None) -> Iterator[Path]:
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as e:
-        raise CommandError(f"{directory} cannot be made: {e.strerror}") from None
+        raise CommandError(f"the directory {directory} cannot be created: {e.strerror}") from None
     yield directory.resolve()
 
 
 def _certificates(home: Path) -> TlsFiles:
-    """Those of the last time, if they are there. This command trusts them too."""
+    """Returns the certificates from a previous run, or generates new ones. This process also trusts their CA."""
     place = home / "tls"
     files = TlsFiles(place / "members.pem", place / "members.key", place / "ca.pem")
     if not all(file.exists() for file in files):
@@ -189,10 +197,11 @@ class _Cluster:
         kept = sorted(p.name for p in home.glob("m[1-9]") if p.is_dir())
         if len(kept) > count:
             raise CommandError(
-                f"{home} holds {len(kept)} members: start it with --members {len(kept)}, or with another --dir", USAGE
+                f"{home} contains the data of {len(kept)} members: use --members {len(kept)}, or a different --dir",
+                USAGE,
             )
         if port + PORTS_APART * (count - 1) + 2 > 65_535:
-            raise CommandError(f"--port {port} leaves no room for {count} members", USAGE)
+            raise CommandError(f"--port {port} is too high for {count} members: choose a lower port", USAGE)
         self._home, self._machine, self._runs = home, machine, runs
         self._source = Path(inspect.getfile(runs)) if runs is not None and reload else None
         self._source_time = _changed_at(self._source)
@@ -204,7 +213,7 @@ class _Cluster:
         ]
         self._client = http_client(read_token(self._token_file), timeout_seconds=1.0)
         self._leader: tuple[str | None, int] = (None, -1)
-        self._ends = 0  # of members, however often each
+        self._ends = 0  # The total number of times that a member process has exited.
         self._stop = False
 
     def run(self) -> None:
@@ -225,16 +234,18 @@ class _Cluster:
             self._end()
 
     def _on_signal(self, number: int, frame: object) -> None:
-        """The first one stops the watching; a second one cannot interrupt the members' clean stop."""
+        """The first signal starts the shutdown. Later signals are ignored, so that the members can stop cleanly."""
         if not self._stop:
             self._stop = True
             raise KeyboardInterrupt
 
-    # -- forming ----------------------------------------------------------------------------------------------------
+    # -- forming the cluster ----------------------------------------------------------------------------------------
 
     def _form(self) -> None:
-        """Makes one cluster of all members. When one dies on the way, it starts again, and so does this: each step
-        finds what was done before."""
+        """Forms a cluster from all members.
+
+        If a member exits in the meantime, it is restarted and the steps are repeated. Each step is idempotent.
+        """
         client = http_client(read_token(self._token_file), timeout_seconds=10.0)
         while True:
             ends = self._ends
@@ -250,13 +261,13 @@ class _Cluster:
                 self._join(admin, statuses)
                 return
             except CallError:
-                time.sleep(LOOK_SECONDS)  # its ports close a moment before a process has ended
+                time.sleep(LOOK_SECONDS)  # A process closes its ports shortly before it has exited.
                 self._keep_all_running()
                 if self._ends == ends:
                     raise
 
     def _join(self, admin: AdminClient, statuses: list[StatusResponse]) -> None:
-        """Bootstraps one member if all are Idle, then adds those that belong to no cluster yet."""
+        """Bootstraps the first member if all are Idle, and then adds the members that are still Idle."""
         newcomers = [s for s in statuses if s.state is State.IDLE]
         if len(newcomers) == len(statuses):
             body = {"request_id": secrets.token_hex(8), "cluster_id": "dev", "min_voters": len(statuses)}
@@ -265,29 +276,31 @@ class _Cluster:
         if newcomers:
             admin.change(adding([member_of(s, promote=True) for s in newcomers]))
         wanted = {s.node_id for s in statuses}
-        admin.wait_until(lambda now: wanted <= {m.id for m in now.voters}, "the joining of all members")
-        for status in statuses:  # which may be elsewhere than the last time
+        admin.wait_until(lambda now: wanted <= {m.id for m in now.voters}, "the promotion of all members")
+        for status in statuses:  # Their URLs may have changed since the previous run.
             admin.change(moving(member_of(status, promote=True)))
 
     def _wait_for(self, admin: AdminClient, process: MemberProcess) -> StatusResponse:
-        """Until the member has read its log and says what it is. One that refuses to start is not started again."""
+        """Waits until the member has replayed its log, and returns its status. A failed first start is not retried."""
         while time.monotonic() < admin.deadline:
             code = process.child.poll() if process.child is not None else None
             if code is not None and code >= 0 and not process.answered:
                 said = _last_line(process.log_file)
-                remedy = "; --port chooses others" if "Address already in use" in said else ""
-                raise CommandError(f"{process.name} ended at once: {said}{remedy}")
+                remedy = "; use --port to choose different ports" if "Address already in use" in said else ""
+                raise CommandError(f"{process.name} exited during startup: {said}{remedy}")
             self._keep_running(process)
             status = admin.try_status(process.peer_url)
             if status is not None and status.state is not State.REPLAYING:
                 if status.name != process.name:
-                    raise CommandError(f"port {process.client_port + 1} belongs to another member, {status.node_id}")
+                    raise CommandError(
+                        f"port {process.client_port + 1} is in use by a different member, {status.node_id}"
+                    )
                 process.answered = True
                 return status
             time.sleep(0.1)
         raise CommandError(f"{process.name} did not start in time: {_last_line(process.log_file)}")
 
-    # -- watching ---------------------------------------------------------------------------------------------------
+    # -- monitoring -------------------------------------------------------------------------------------------------
 
     def _introduce(self) -> None:
         first, last = self._processes[0], self._processes[-1]
@@ -308,12 +321,12 @@ class _Cluster:
         typer.echo(f"  curl {first.client_url}/v1/cluster          # or {first.client_url}/docs in a browser")
         program = "oarlock" if shutil.which("oarlock") else Path(sys.executable).with_name("oarlock")
         enable = [str(program), "auth", "enable", "--token-file", str(self._token_file), "--peer", first.peer_url]
-        typer.echo(f"  {shlex.join(enable)}   # tokens for clients")
-        typer.echo("  kill -9 PID                                  # of the leader: watch the election here,")
+        typer.echo(f"  {shlex.join(enable)}   # require client tokens")
+        typer.echo("  kill -9 PID                                  # kill the leader to see an election here")
         if first is not last:
-            typer.echo("  #   and write on the URL of a member that lives")
+            typer.echo("  #   then write through the URL of a member that is still running")
         typer.echo("")
-        typer.echo("Elections are shown below. Ctrl-C stops everything.")
+        typer.echo("Elections are shown below. Press Ctrl-C to stop the cluster.")
 
     def _look(self) -> None:
         best: tuple[str | None, int] | None = None
@@ -330,10 +343,14 @@ class _Cluster:
         if best is not None and best != self._leader and (best[0] or self._leader[0]):
             self._leader = best
             leader, term = best
-            _tell(f"term {term}: {self._shown(leader)} leads" if leader else f"term {term}: no leader, election")
+            _tell(
+                f"term {term}: {self._shown(leader)} is the leader"
+                if leader
+                else f"term {term}: no leader, election in progress"
+            )
 
     def _shown(self, leader: str) -> str:
-        """With the pid, for who wants to see an election."""
+        """Returns the leader's name with its PID, so that the user can kill it to see an election."""
         name = leader.rpartition("-")[0]
         pids = [p.child.pid for p in self._processes if p.name == name and p.child is not None]
         return f"{name} (pid {pids[0]})" if pids else name
@@ -351,7 +368,7 @@ class _Cluster:
             self._keep_running(process)
 
     def _keep_running(self, process: MemberProcess) -> None:
-        """A member that was killed comes back a little later, so that both can be watched."""
+        """Restarts a member that has exited. The delay lets the user observe both the failure and the recovery."""
         now = time.monotonic()
         if process.child is not None:
             code = process.child.poll()
@@ -359,15 +376,15 @@ class _Cluster:
                 return
             self._ends += 1
             process.child, process.restart_at, process.seen = None, now + RESTART_SECONDS, {}
-            how = f"was ended by {signal.Signals(-code).name}" if code < 0 else f"ended with code {code}"
-            _tell(f"{process.name} {how}; it starts again in {RESTART_SECONDS:g} s (its log: {process.log_file})")
+            how = f"was killed by {signal.Signals(-code).name}" if code < 0 else f"exited with code {code}"
+            _tell(f"{process.name} {how}; restarting it in {RESTART_SECONDS:g} s (log: {process.log_file})")
         elif now >= process.restart_at:
             process.start(self._children, self._token_file, self._machine)
             assert process.child is not None, "just started"
-            _tell(f"{process.name} starts again, pid {process.child.pid}")
+            _tell(f"{process.name} restarted with pid {process.child.pid}")
 
     def _reload(self) -> None:
-        """One member after the other, so that a quorum stays."""
+        """Restarts the members if the source file has changed, one at a time so that the cluster keeps its quorum."""
         changed = _changed_at(self._source)
         if changed == self._source_time:
             return
@@ -381,10 +398,10 @@ class _Cluster:
             until = time.monotonic() + RESTART_SECONDS
             while time.monotonic() < until and (self._ask(process) or {}).get("state") != State.PARTICIPATING:
                 time.sleep(0.1)
-            _tell(f"{process.name} runs it")
+            _tell(f"{process.name} restarted with the new code")
 
     def _end(self) -> None:
-        """SIGTERM for all, and SIGKILL for those that have not ended in time."""
+        """Sends SIGTERM to all members, and then SIGKILL to those that do not exit in time."""
         self._stop = True
         running = [p.child for p in self._processes if p.child is not None and p.child.poll() is None]
         if running:
@@ -403,7 +420,7 @@ class _Cluster:
 def _changed_at(path: Path | None) -> float:
     try:
         return path.stat().st_mtime if path is not None else 0.0
-    except OSError:  # an editor is replacing it
+    except OSError:  # An editor may be replacing the file.
         return 0.0
 
 

@@ -1,4 +1,4 @@
-"""A certificate authority for trying things out: `oarlock dev --tls`, and tests. Its key is in memory alone."""
+"""Provides a throwaway CA for `oarlock dev --tls` and for tests. The CA's private key is never written to disk."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ DAYS = 365
 
 
 class DevCa:
-    """In a directory: `ca.pem`, and NAME.pem and NAME.key of each certificate."""
+    """Writes `ca.pem` to a directory, and NAME.pem and NAME.key for each certificate that it issues."""
 
-    def __init__(self, directory: Path, now: datetime.datetime, name: str = "Oarlock for trying out") -> None:
+    def __init__(self, directory: Path, now: datetime.datetime, name: str = "Oarlock development CA") -> None:
         self.file = directory / "ca.pem"
         self._directory, self._now = directory, now
         self._pair = new_ca(name, now, DAYS)

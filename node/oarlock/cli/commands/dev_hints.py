@@ -1,4 +1,4 @@
-"""Lines to try, which `oarlock dev` shows."""
+"""Builds the example commands that `oarlock dev` prints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SAMPLES = {"string": "ann", "integer": 1, "number": 1.0, "boolean": True, "array
 
 
 def store_hints(first: str, last: str) -> list[str]:
-    """`first`, `last`: the client URLs of two members, or of one."""
+    """Returns examples for the key-value store. `first` and `last` are client URLs, which may be the same."""
     return [
         f"curl -X PUT {first}/v1/kv/greeting -d hello",
         f"curl -i {last}/v1/kv/greeting",
@@ -46,7 +46,7 @@ def _asked(url: str, call: Call) -> str:
 
 
 def _arguments(call: Call) -> dict[str, object]:
-    """Those that must be given."""
+    """Returns a sample value for each required argument."""
     (schema,), components = msgspec.json.schema_components([call.arguments])
     schema = components.get(call.arguments.__name__, schema)
     kinds = schema.get("properties", {})

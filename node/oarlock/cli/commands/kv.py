@@ -1,4 +1,4 @@
-"""`oarlock get | put | delete | list`: keys from a shell."""
+"""Implements `oarlock get`, `put`, `delete` and `list`, which read and write keys from a shell."""
 
 from __future__ import annotations
 
@@ -24,19 +24,24 @@ from oarlock.client.encoding import key_path, query_of
 from oarlock.stdio import printable
 
 LIMITS = Limits()
-PAGE_KEYS = 1000  # The most that a member returns in one response.
+PAGE_KEYS = 1000  # A member returns at most this many keys in one response.
 
 KeyArgument = Annotated[str, typer.Argument(help="The key. It may contain slashes.", show_default=False)]
-StaleOption = Annotated[bool, typer.Option("--stale", help="Read the local state of this member, which may be old.")]
+StaleOption = Annotated[
+    bool,
+    typer.Option(
+        "--stale", help="Read the member's local state. This works without a leader, but may return old data."
+    ),
+]
 IdempotencyOption = Annotated[
     str | None,
     typer.Option(
         "--idempotency-key",
-        help="Unique id of this write. The command can then retry it safely. Use a UUIDv7.",
+        help="Unique ID of this write, which makes it safe to retry. Use a UUIDv7.",
     ),
 ]
 IfMatchOption = Annotated[
-    int | None, typer.Option("--if-match", help="Write only if the key has this revision.", min=1)
+    int | None, typer.Option("--if-match", help="Change the key only if it was last modified at this revision.", min=1)
 ]
 
 
@@ -47,7 +52,7 @@ class _Page(msgspec.Struct):
 
 
 def key_bytes(argument: str, what: str = "the key") -> bytes:
-    """Returns the bytes of a key or a prefix. Raises CommandError if there are too many."""
+    """Returns the bytes of a key or a prefix. Raises CommandError if it is too long."""
     raw = argument_bytes(argument)
     if len(raw) > LIMITS.max_key_bytes:
         raise too_large(what, LIMITS.max_key_bytes)
@@ -71,7 +76,7 @@ def _given(parameters: dict[str, str | None]) -> dict[str, str]:
 
 
 def _idempotency(given: str | None, client: CommandClient) -> dict[str, str]:
-    """Returns the header that makes a write safe to repeat, if the user gave a key or another member can take over.
+    """Returns the idempotency header if the user gave a key, or if the write may be retried on a different member.
 
     Raises CommandError.
     """
@@ -96,9 +101,9 @@ def get(
 
       oarlock get app/config
 
-      oarlock get app/config --json     # with its revisions
+      oarlock get app/config --json     # include the key's revisions
 
-      oarlock get app/config --stale    # answers without a leader too
+      oarlock get app/config --stale    # works without a leader
     """
     path = _path(
         key,
@@ -120,15 +125,18 @@ def get(
 def put(
     key: KeyArgument,
     value: Annotated[
-        str | None, typer.Argument(help="The value. It is read from stdin if it is '-' or missing.")
+        str | None, typer.Argument(help="The value. If it is '-' or omitted, the value is read from stdin.")
     ] = None,
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     file: Annotated[Path | None, typer.Option("--file", "-f", help="Read the value from this file.")] = None,
     if_match: IfMatchOption = None,
     create: Annotated[bool, typer.Option("--create", help="Write only if the key does not exist.")] = False,
-    lease: Annotated[str | None, typer.Option("--lease", help="Let the key end with this lease.")] = None,
-    ttl: Annotated[float | None, typer.Option("--ttl", help="Let the key end after so many seconds.", min=1)] = None,
+    lease: Annotated[
+        str | None,
+        typer.Option("--lease", help="Attach the key to this lease ID. The key is deleted when the lease expires."),
+    ] = None,
+    ttl: Annotated[float | None, typer.Option("--ttl", help="Delete the key after this many seconds.", min=1)] = None,
     idempotency_key: IdempotencyOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
@@ -140,16 +148,16 @@ def put(
 
       oarlock put app/config --file config.json
 
-      oarlock put app/config new --if-match 42      # only if nobody changed it since
+      oarlock put app/config new --if-match 42      # only if last modified at revision 42
 
-      oarlock put jobs/7 host-1 --create            # only if there is none
+      oarlock put jobs/7 host-1 --create            # only if the key does not exist
 
       oarlock put services/web/1 10.0.0.7:80 --ttl 30
     """
     if file is not None and value is not None:
         raise CommandError("give a value or --file, not both", code=2)
     if create and if_match is not None:
-        raise CommandError("--create and --if-match exclude each other", code=2)
+        raise CommandError("--create and --if-match are mutually exclusive", code=2)
     content = _value(value, file)
     headers = {"content-type": "application/octet-stream"}
     if if_match is not None:
@@ -204,18 +212,20 @@ def delete(
 
 def list_keys(
     prefix: Annotated[
-        str, typer.Argument(help="List the keys that begin with this prefix; all keys if it is missing.")
+        str, typer.Argument(help="List only the keys with this prefix. By default, all keys are listed.")
     ] = "",
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
     keys_only: Annotated[bool, typer.Option("--keys-only", "-k", help="Print keys without values.")] = False,
     count: Annotated[bool, typer.Option("--count", help="Print only the number of keys.")] = False,
-    limit: Annotated[int | None, typer.Option("--limit", "-n", help="Maximum number of keys.", min=1)] = None,
-    revision: Annotated[int | None, typer.Option(help="List the store as it was at this revision.", min=1)] = None,
+    limit: Annotated[int | None, typer.Option("--limit", "-n", help="Maximum number of keys to list.", min=1)] = None,
+    revision: Annotated[int | None, typer.Option(help="List the keys as they were at this revision.", min=1)] = None,
     stale: StaleOption = False,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """List keys and values by prefix, one key per line, separated by a tab.
+    """List keys and their values by prefix.
+
+    Each line contains one key and its value, separated by a tab.
 
     Examples:
 
@@ -241,7 +251,7 @@ def list_keys(
             raise call_error(response, write=False)
         print_result(str(response.json()["count"]))
         return
-    # All pages are fetched before the first line is printed, so that a slow reader cannot outlast their revision.
+    # All pages are fetched before printing, so that their revision cannot be compacted while a slow reader blocks.
     for item in list(_items(client, path, limit)):
         print_result(json_text(item) if output is Output.JSON else _line(msgspec.json.decode(item), keys_only))
 
@@ -249,7 +259,7 @@ def list_keys(
 def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[bytes]:
     """Yields the JSON of each item. Raises CommandError.
 
-    It asks for pages, not for a stream, because a proxy can end a broken stream as if it were complete.
+    It requests pages instead of a stream, because a proxy can end a broken stream as if it were complete.
     """
     count = 0
     while path and count != limit:
@@ -259,7 +269,7 @@ def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[byte
         try:
             page = msgspec.json.decode(response.content, type=_Page)
         except msgspec.DecodeError:
-            raise CommandError("the response was cut off: list the keys again", reason="no_answer") from None
+            raise CommandError("the response was truncated: run the command again", reason="no_answer") from None
         items = page.items if limit is None else page.items[: limit - count]
         count += len(items)
         yield from map(bytes, items)

@@ -1,4 +1,4 @@
-"""`oarlock lock | elect`: run a command while holding a lock or leading an election."""
+"""Implements `oarlock lock` and `oarlock elect`, which run a command while holding a lock or leading an election."""
 
 from __future__ import annotations
 
@@ -26,11 +26,13 @@ WaitOption = Annotated[
 ]
 TtlOption = Annotated[
     float,
-    typer.Option("--ttl", help="Seconds until the lock expires if oarlock is killed, suspended or cut off.", min=1.0),
+    typer.Option(
+        "--ttl", help="Seconds until the lock expires if oarlock is killed, suspended or disconnected.", min=1.0
+    ),
 ]
 CommandArgument = Annotated[
     list[str],
-    typer.Argument(help="The command and its arguments. Options of oarlock go before it.", show_default=False),
+    typer.Argument(help="The command to run and its arguments. Put oarlock's options before it.", show_default=False),
 ]
 
 
@@ -71,17 +73,18 @@ def lock(
 ) -> None:
     """Run a command while holding a lock, and exit with the command's status.
 
-    The lock is held until every process in the command's process group has exited. Signals are forwarded.
+    The lock is held until every process in the command's process group has exited. Signals are forwarded to the
+    command.
 
     If the lock is lost, the process group is terminated, and the exit code is never 0.
 
-    The command finds the fencing token in OARLOCK_TOKEN_HELD.
+    The command receives the fencing token in the environment variable OARLOCK_TOKEN_HELD.
 
     Examples:
 
       oarlock lock nightly -- ./backup.sh
 
-      oarlock lock nightly --wait 0 -- ./backup.sh   # fail if it is held
+      oarlock lock nightly --wait 0 -- ./backup.sh   # fail if the lock is held
     """
     name = key_text(name, "the name")
     connection = open_client(endpoint, client_token)
@@ -100,11 +103,12 @@ def elect(
 ) -> None:
     """Run a command while leading an election, and exit with the command's status.
 
-    Leadership is held until every process in the command's process group has exited. Signals are forwarded.
+    Leadership is held until every process in the command's process group has exited. Signals are forwarded to the
+    command.
 
     If leadership is lost, the process group is terminated, and the exit code is never 0.
 
-    The command finds the fencing token in OARLOCK_TOKEN_HELD.
+    The command receives the fencing token in the environment variable OARLOCK_TOKEN_HELD.
 
     Examples:
 
@@ -123,7 +127,7 @@ def _run(
     wait: float | None,
     command: list[str],
 ) -> NoReturn:
-    """Acquires the lock, with a message if that means waiting, runs the command, and exits as the command did."""
+    """Acquires the lock, runs the command, and exits with its status. Prints a message if it has to wait."""
     reserve_standard_descriptors()
     signals = Signals()
     try:
@@ -133,10 +137,10 @@ def _run(
             try:
                 code = _run_locked(first, signals, subject, ttl, command, waited=False)
             except Held as e:
-                holder = f"{e.owner or 'another'} holds {first.name}"
+                holder = f"{e.owner or 'another client'} holds {first.name}"
                 if wait == 0:
                     problem = {"code": e.code, "status": e.status, "owner": e.owner}
-                    raise CommandError(f"{holder}: --wait SECONDS waits for it", problem=problem) from None
+                    raise CommandError(f"{holder}: use --wait SECONDS to wait for it", problem=problem) from None
                 report(f"{holder}: waiting")
                 code = _run_locked(make_lock(client, wait), signals, subject, ttl, command, waited=True)
     except SignalReceived as e:
@@ -154,7 +158,7 @@ def _run_locked(held: Lock, signals: Signals, subject: str, ttl: float, command:
         with held:
             signals.start_queueing()
             if waited:
-                report(f"{held.name} is held now")
+                report(f"acquired {subject}")
             code = supervisor.run(command, {"OARLOCK_TOKEN_HELD": str(held.token)})
         lost = supervisor.lost
     except Error as e:

@@ -1,4 +1,4 @@
-"""`oarlock member …`: who takes part. Every change is one compare-and-set in the Raft log."""
+"""Implements `oarlock member`, which shows and changes the membership. Each change is a compare-and-set in the log."""
 
 from __future__ import annotations
 
@@ -32,8 +32,12 @@ from oarlock.wire.admin_models import (
 
 app = typer.Typer(help="Show and change the members of a cluster.", no_args_is_help=True)
 
-IdArgument = Annotated[str, typer.Argument(help="Node id, as `member list` shows it.", show_default=False)]
-UrlArgument = Annotated[str, typer.Argument(help="Peer URL of the new member. It must be Idle.", show_default=False)]
+IdArgument = Annotated[
+    str, typer.Argument(help="Node ID of the member, as shown by `oarlock member list`.", show_default=False)
+]
+UrlArgument = Annotated[
+    str, typer.Argument(help="Peer URL of the new member, which must be running and Idle.", show_default=False)
+]
 
 
 @app.command("list", cls=OutputCommand)
@@ -43,7 +47,7 @@ def list_members(
     timeout: TimeoutOption = 10.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """List the members, as the leader knows them.
+    """List the members in the leader's configuration.
 
     Examples:
 
@@ -114,11 +118,13 @@ def _disagreements(statuses: Sequence[StatusResponse]) -> list[str]:
     elif scope := next((one.scope for one in members if one.scope), None):
         warnings += [_missing_scope(one.node_id, scope) for one in members if not one.scope]
     repeated = [node_id for node_id, count in Counter(one.node_id for one in members).items() if count > 1]
-    return warnings + [f"two processes run as {node_id}: stop the one that runs on a copy" for node_id in repeated]
+    return warnings + [
+        f"two processes run as {node_id}: stop the process that runs on a copied data directory" for node_id in repeated
+    ]
 
 
 def _missing_scope(node_id: str, scope: str) -> str:
-    return f"{node_id} has no scope, so a copy of its data could take its place: restart it with --scope {scope}"
+    return f"{node_id} has no scope, so a copy of its data could impersonate it: restart it with --scope {scope}"
 
 
 def _remarks(status: StatusResponse) -> list[str]:
@@ -128,7 +134,7 @@ def _remarks(status: StatusResponse) -> list[str]:
     if status.duplicates:
         remarks.append(
             f"it recently rejected a duplicate of {', '.join(status.duplicates)}: find out which of the two processes"
-            " runs on a copy, and stop it. The log event member_duplicated has the URL that it advertises"
+            " runs on a copy, and stop it. The log event member_duplicated shows the URL that the duplicate advertises"
         )
     return remarks
 
@@ -141,9 +147,9 @@ def _status_cells(answer: StatusResponse | CallError) -> tuple[object, ...]:
 
 
 def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
-    """Returns the status, or the error, of the given members and of those that their configurations name.
+    """Returns the status, or the error, of the given members and of all members in their configurations.
 
-    The members are asked concurrently, so that the timeouts of silent members do not add up.
+    The members are queried concurrently, so that the timeouts of unresponsive members do not add up.
     """
 
     def ask(url: str) -> StatusResponse | CallError:
@@ -158,7 +164,7 @@ def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
         with ThreadPoolExecutor(len(new)) as threads:
             answers |= zip(new, threads.map(ask, new), strict=True)
         urls = [url for one in answers.values() if isinstance(one, StatusResponse) for _, url in one.peer_urls()]
-    # A member that was asked at two addresses is shown once. A duplicate process may advertise the same URL, but the
+    # A member that was queried at two addresses is shown once. A duplicate process may advertise the same URL, but the
     # cluster has rejected it, so its state differs.
     seen: set[tuple[str, str, State]] = set()
     for url, said in reversed(list(answers.items())):
@@ -174,11 +180,15 @@ def add(
     url: UrlArgument,
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
-    learner: Annotated[bool, typer.Option("--learner", help="Keep it a learner, which has no vote.")] = False,
+    learner: Annotated[
+        bool, typer.Option("--learner", help="Keep the member a learner (non-voting) instead of promoting it.")
+    ] = False,
     timeout: TimeoutOption = 120.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Add a member. It becomes a learner first, and a voter when it has caught up.
+    """Add a member to the cluster and print its node ID.
+
+    The member joins as a learner, and is promoted to voter once it has caught up.
 
     Examples:
 
@@ -190,9 +200,9 @@ def add(
     newcomer = _newcomer(admin, url)
     member = member_of(newcomer, promote=not learner)
     admin.change(adding([member]))
-    print_note(f"{member.id} is a learner")
+    print_note(f"added {member.id} as a learner")
     if not learner:
-        with after_change(f"{member.id} became a learner: `oarlock member promote {member.id}` goes on"):
+        with after_change(f"{member.id} became a learner: run `oarlock member promote {member.id}` to continue"):
             admin.change(promoting(member.id))
             admin.wait_until(lambda now: any(m.id == member.id for m in now.voters), f"the promotion of {member.id}")
         print_note(f"{member.id} is a voter")
@@ -200,17 +210,19 @@ def add(
 
 
 def _newcomer(admin: AdminClient, url: str) -> StatusResponse:
-    """The member at `url`, fit to join: Idle, or on its way into this very cluster by an earlier try."""
+    """Returns the status of the member at `url` if it can join: it is Idle, or an earlier attempt already added it."""
     status = admin.status(single_endpoint(url))
     if status.state in (State.REMOVED, State.STALE, State.CORRUPT):
-        raise CommandError(f"{status.node_id} is {status.state}: reset it first. {status.reason}")
+        raise CommandError(
+            f"{status.node_id} is {status.state}: reset it first with `oarlock member reset`. {status.reason}"
+        )
     if status.state is State.FROZEN:
         raise CommandError(f"{status.node_id} is Frozen: {status.reason}")
     if status.state is State.OUTDATED:
-        raise CommandError(f"{status.node_id} is Outdated: its data is sound. {status.reason}")
+        raise CommandError(f"{status.node_id} is Outdated, but its data is intact. {status.reason}")
     _, leading = admin.leader()
     if status.cluster_id not in (None, leading.cluster_id):
-        raise CommandError(f"{status.node_id} belongs to another cluster, {status.cluster_id}")
+        raise CommandError(f"{status.node_id} belongs to a different cluster, {status.cluster_id}")
     if leading.scope and not status.scope:  # This is not an error, because earlier releases have no scopes.
         print_note(f"warning: {_missing_scope(status.node_id, leading.scope)}")
     for problem in status.certificate.problems if status.certificate is not None else ():
@@ -226,7 +238,7 @@ def promote(
     timeout: TimeoutOption = 120.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Make a learner a voter when it has caught up.
+    """Promote a learner to voter once it has caught up.
 
     Example:
 
@@ -247,14 +259,16 @@ def remove(
     timeout: TimeoutOption = 60.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Remove a member. Its id can never join again. Stop its process afterwards.
+    """Remove a member from the cluster.
+
+    Its node ID can never rejoin the cluster. Stop the member's process afterward.
 
     Example:
 
       oarlock member remove m4-0123456789abcdef --token-file token
     """
     changed = connect_admin(peer, token_file, timeout).change(removing(node_id))
-    print_note(f"{node_id} is removed" if changed else f"{node_id} was removed before")
+    print_note(f"removed {node_id}" if changed else f"{node_id} was already removed")
     print_change("", {"node_id": node_id}, output)
 
 
@@ -267,9 +281,10 @@ def replace(
     timeout: TimeoutOption = 300.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Replace a member by a new one in one step, for example after a lost disk.
+    """Replace a member with a new one, for example after a disk failure.
 
-    The new one catches up as a learner first; the cluster never has an even number of voters on the way.
+    The new member first catches up as a learner. A single membership change then swaps the two members, so the number
+    of voters stays the same throughout.
 
     Example:
 
@@ -279,13 +294,13 @@ def replace(
     new = member_of(_newcomer(admin, url), promote=False)
     now = admin.configuration()
     check_id(now, node_id)
-    if {node_id, new.id} <= {m.id for m in now.voters}:  # one voter less would be all that came of it
-        raise CommandError(f"{new.id} at {url} votes already: give the peer URL of a new, Idle member")
+    if {node_id, new.id} <= {m.id for m in now.voters}:  # The swap would only remove a voter.
+        raise CommandError(f"{new.id} at {url} is already a voter: give the peer URL of a new, Idle member")
     admin.change(adding([new]))
-    print_note(f"{new.id} is a learner, and catches up")
-    with after_change(f"{new.id} became a learner: the same command goes on"):
+    print_note(f"added {new.id} as a learner; waiting for it to catch up")
+    with after_change(f"{new.id} became a learner: run the same command again to continue"):
         admin.change(swapping(node_id, new), wait_on=("not_caught_up",))
-    print_note(f"{new.id} is a voter in the place of {node_id}")
+    print_note(f"{new.id} is a voter and has replaced {node_id}")
     print_change(new.id, {"node_id": new.id}, output)
 
 
@@ -297,7 +312,7 @@ def move(
     timeout: TimeoutOption = 30.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Store the new addresses of a member that has moved.
+    """Update the configuration with the new URLs of a member that has moved.
 
     Example:
 
@@ -307,7 +322,7 @@ def move(
     admin = connect_admin([*peer, there], token_file, timeout)
     member = member_of(admin.status(there), promote=False)
     changed = admin.change(moving(member))
-    print_note(f"{member.id} is at {member.peer_url}" if changed else f"{member.id} was at {member.peer_url} already")
+    print_note(f"{member.id} is at {member.peer_url}" if changed else f"{member.id} was already at {member.peer_url}")
     print_change("", {"node_id": member.id, "peer_url": member.peer_url, "client_url": member.client_url}, output)
 
 
@@ -328,8 +343,8 @@ def transfer(
     admin = connect_admin(peer, token_file, timeout)
     check_id(admin.configuration(), node_id)
     url, _ = admin.leader()
-    answer = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the transfer")
-    print_note(f"{answer.leader} leads in term {answer.term}")
+    answer = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the leadership transfer")
+    print_note(f"{answer.leader} is the leader in term {answer.term}")
     print_change("", answer.model_dump(), output)
 
 
@@ -341,11 +356,13 @@ def reset(
     timeout: TimeoutOption = 30.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Reset a member: move its data to a quarantine, and give it a new id.
+    """Reset a member: quarantine its data and give it a new node ID.
 
-    It must have been removed from the cluster before, unless its data is damaged (Corrupt) or another cluster's
-    (Stale). The old data stays beside the new, in the directory `quarantine-...`. That of a removed member is deleted
-    when the disk runs short; other data is yours to delete.
+    The member must have been removed from the cluster first, unless its data is damaged (Corrupt) or belongs to a
+    different cluster (Stale).
+
+    The old data is moved to a `quarantine-...` directory inside the data directory. The quarantine of a removed member
+    is deleted automatically when the disk runs low on space. You must delete any other quarantine yourself.
 
     Example:
 
@@ -354,9 +371,11 @@ def reset(
     target = single_endpoint(url)
     admin = connect_admin([target], token_file, timeout)
     if not re.fullmatch(NODE_ID, node_id):
-        raise CommandError(f"{node_id} is no id: the member at {target} is {admin.status(target).node_id}", USAGE)
-    # The same request for the same id: a repeat of one that was done gets its answer.
+        raise CommandError(
+            f"{node_id} is not a node ID: the member at {target} has the node ID {admin.status(target).node_id}", USAGE
+        )
+    # The request ID is derived from the node ID, so repeating a completed reset returns the original response.
     body = {"request_id": f"cli.{node_id}", "node_id": node_id}
     answer = admin.post(target, "/admin/reset", body, ResetResponse, what="the reset")
-    print_note(f"{node_id} is set aside in {answer.quarantine}")
+    print_note(f"the data of {node_id} is quarantined in {answer.quarantine}")
     print_change(answer.node_id, answer.model_dump(), output)

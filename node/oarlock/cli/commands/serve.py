@@ -1,7 +1,8 @@
-"""`oarlock serve`: one member, in this process.
+"""Implements `oarlock serve`, which runs one member in this process.
 
-* SIGTERM and SIGINT: leadership is handed over, the log is settled, the ports close; within 25 seconds.
-* A failed write to the log ends the process at once, with nothing more acknowledged (rule 5).
+* On SIGTERM or SIGINT, the member transfers leadership, flushes its log and closes its ports within 25 seconds.
+* If a write to the log fails, the process exits immediately and acknowledges nothing more. See safety rule 5 (disk
+  failures and full disks).
 """
 
 from __future__ import annotations
@@ -51,18 +52,18 @@ class ListenAddress:
 
     @classmethod
     def parse(cls, text: str, option: str) -> ListenAddress:
-        """`host:port`, `[v6]:port`, or `:port` and `*:port` for every address. Raises CommandError."""
+        """Parses `host:port` or `[v6]:port`. `:port` and `*:port` mean all addresses. Raises CommandError."""
         host, colon, port = text.strip().rpartition(":")
         if not colon or "/" in host or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
             raise CommandError(f"{option} takes HOST:PORT, not {text!r}", USAGE)
         try:
-            host.encode("idna")  # The resolver does this.
+            host.encode("idna")  # The resolver would fail on the same encoding step.
         except UnicodeError:
             raise CommandError(f"{option} takes HOST:PORT, and {host!r} is not a valid host name", USAGE) from None
         return cls("" if host == "*" else host.removeprefix("[").removesuffix("]"), int(port))
 
     def url(self, mode: Mode) -> str:
-        """How others may reach it, as far as this machine can tell."""
+        """Returns the default URL to advertise for this address. A wildcard address is replaced by the host name."""
         host = socket.gethostname() if self.host in WILDCARDS else self.host
         scheme = "https" if mode is Mode.REQUIRED else "http"
         return f"{scheme}://[{host}]:{self.port}" if ":" in host else f"{scheme}://{host}:{self.port}"
@@ -78,22 +79,23 @@ def serve(
     cluster_token_file: Annotated[
         Path,
         typer.Option(
-            envvar="OARLOCK_CLUSTER_TOKEN_FILE", help="File with the cluster's token. All members use the same one."
+            envvar="OARLOCK_CLUSTER_TOKEN_FILE",
+            help="File that contains the cluster token. All members must use the same token.",
         ),
     ],
     accept_token_file: Annotated[
         list[Path] | None,
         typer.Option(
             envvar="OARLOCK_ACCEPT_TOKEN_FILE",
-            help="File with a second token to accept during a token rotation. It may be absent. "
-            "Repeatable; separate paths by colons in the variable.",
+            help="File with an additional cluster token to accept during a token rotation. The file may be absent. "
+            "Repeatable; in the environment variable, separate paths with colons.",
         ),
     ] = None,
     machine: Annotated[
         str | None,
         typer.Option(
             envvar="OARLOCK_MACHINE",
-            help="State machine of your own: MODULE:CLASS or FILE.py:CLASS.",
+            help="Run your own state machine, given as MODULE:CLASS or FILE.py:CLASS.",
             show_default="the key-value store",
         ),
     ] = None,
@@ -102,64 +104,83 @@ def serve(
         typer.Option(
             envvar="OARLOCK_SKIP",
             min=1,
-            help="Index of a command that must not run, because it does not end. Give it to all members.",
+            help="Index of a state machine command to skip because it never finishes, as reported by the log event"
+            " command_stuck. Pass the same value to all members. Repeatable.",
         ),
     ] = None,
     name: Annotated[
         str | None,
         typer.Option(
-            envvar="OARLOCK_NAME", help="Name of this member. It must stay the same.", show_default="the host's name"
+            envvar="OARLOCK_NAME",
+            help="Name of this member. It must stay the same across restarts.",
+            show_default="the host name",
         ),
     ] = None,
     listen_client: Annotated[
-        str, typer.Option(envvar="OARLOCK_LISTEN_CLIENT", help="HOST:PORT for clients; :PORT listens on all addresses.")
+        str,
+        typer.Option(
+            envvar="OARLOCK_LISTEN_CLIENT",
+            help="Address of the client port, as HOST:PORT. Use :PORT to listen on all addresses.",
+        ),
     ] = "127.0.0.1:2379",
     listen_peer: Annotated[
-        str, typer.Option(envvar="OARLOCK_LISTEN_PEER", help="HOST:PORT for other members and admin calls.")
+        str,
+        typer.Option(
+            envvar="OARLOCK_LISTEN_PEER",
+            help="Address of the peer port, as HOST:PORT. It serves the other members and the admin API.",
+        ),
     ] = "127.0.0.1:2380",
     listen_ops: Annotated[
-        str, typer.Option(envvar="OARLOCK_LISTEN_OPS", help="HOST:PORT for probes and metrics.")
+        str,
+        typer.Option(
+            envvar="OARLOCK_LISTEN_OPS",
+            help="Address of the metrics port, as HOST:PORT. It serves metrics and health probes.",
+        ),
     ] = "127.0.0.1:2381",
     client_url: Annotated[
         str | None,
         typer.Option(
             envvar="OARLOCK_CLIENT_URL",
             help="URL at which clients reach this member.",
-            show_default="made of --listen-client",
+            show_default="derived from --listen-client",
         ),
     ] = None,
     peer_url: Annotated[
         str | None,
         typer.Option(
             envvar="OARLOCK_PEER_URL",
-            help="URL at which other members reach this one.",
-            show_default="made of --listen-peer",
+            help="URL at which the other members reach this member.",
+            show_default="derived from --listen-peer",
         ),
     ] = None,
     advertise_ip: Annotated[
         str,
         typer.Option(
-            envvar="OARLOCK_ADVERTISE_IP", help="IP address that peers try before the host name in --peer-url."
+            envvar="OARLOCK_ADVERTISE_IP",
+            help="IP address of this member, which peers try before they resolve the host name in --peer-url.",
         ),
     ] = "",
     peers: Annotated[
         str,
         typer.Option(
             envvar="OARLOCK_PEERS",
-            help="URL,... Further peer URLs to try for members that do not answer at their configured ones.",
+            help="Comma-separated peer URLs to try for members that do not respond at their configured URLs.",
         ),
     ] = "",
     scope: Annotated[
         str,
         typer.Option(
             envvar="OARLOCK_SCOPE",
-            help="Name of this installation, such as production. All members use the same one. A data directory that is"
-            " started in a different scope is a copy, and contacts nobody.",
-            show_default="NAMESPACE/NAME under the operator, else none",
+            help="Name of this installation, such as production. All members must use the same scope. A member whose"
+            " data directory comes from a different scope is treated as a copy, and does not contact other members.",
+            show_default="NAMESPACE/NAME under the operator, otherwise none",
         ),
     ] = "",
     pod_uid: Annotated[
-        str, typer.Option(envvar="OARLOCK_POD_UID", help="UID of the pod. The admin status returns it to the operator.")
+        str,
+        typer.Option(
+            envvar="OARLOCK_POD_UID", help="UID of the member's Pod, which the admin API reports to the operator."
+        ),
     ] = "",
     election_timeout_ms: Annotated[
         int,
@@ -167,11 +188,18 @@ def serve(
             envvar="OARLOCK_ELECTION_TIMEOUT_MS",
             min=50,
             max=60_000,
-            help="Election timeout T. Each wait is random, from T to 2T.",
+            help="Election timeout T in milliseconds. A follower that receives nothing from the leader for a random"
+            " time between T and 2T starts an election.",
         ),
     ] = 1000,
     heartbeat_ms: Annotated[
-        int, typer.Option(envvar="OARLOCK_HEARTBEAT_MS", min=10, max=10_000, help="Heartbeat interval, at most T/3.")
+        int,
+        typer.Option(
+            envvar="OARLOCK_HEARTBEAT_MS",
+            min=10,
+            max=10_000,
+            help="Heartbeat interval in milliseconds. It must be at most a third of the election timeout.",
+        ),
     ] = 100,
     snapshot_entries: Annotated[
         int, typer.Option(envvar="OARLOCK_SNAPSHOT_ENTRIES", min=1, help="Take a snapshot after this many log entries.")
@@ -181,7 +209,8 @@ def serve(
         typer.Option(
             envvar="OARLOCK_SNAPSHOT_WAL_MIB",
             min=1,
-            help="Take a snapshot when the log has grown by this much, and by a quarter of the last snapshot.",
+            help="Take a snapshot when the log has grown by this many MiB, and also by at least a quarter of the size"
+            " of the last snapshot.",
         ),
     ] = 64,
     max_connections: Annotated[
@@ -189,8 +218,8 @@ def serve(
         typer.Option(
             envvar="OARLOCK_MAX_CONNECTIONS",
             min=16,
-            help="Maximum connections per port, within the limit of open files. At the maximum, the longest idle one is"
-            " closed; without one, 503.",
+            help="Maximum number of connections per port. A low open file limit reduces it. At the maximum, the"
+            " connection that has been idle longest is closed. If none is idle, the new connection gets status 503.",
         ),
     ] = 4096,
     idle_timeout_ms: Annotated[
@@ -198,57 +227,65 @@ def serve(
         typer.Option(
             envvar="OARLOCK_IDLE_TIMEOUT_MS",
             min=1000,
-            help="Close idle client connections after this time. It must exceed the timeout of a proxy in front.",
+            help="Close client connections that have been idle for this many milliseconds. It must exceed the idle"
+            " timeout of any proxy in front of the member.",
         ),
     ] = 3_660_000,
     request_timeout_ms: Annotated[
         int,
         typer.Option(
-            envvar="OARLOCK_REQUEST_TIMEOUT_MS", min=100, help="Timeout of a read or write; then it gets 504."
+            envvar="OARLOCK_REQUEST_TIMEOUT_MS",
+            min=100,
+            help="Timeout for a read or a write in milliseconds, after which the request fails with status 504.",
         ),
     ] = 5000,
     tls_cert: Annotated[
         Path | None,
         typer.Option(
             envvar="OARLOCK_TLS_CERT",
-            help="Certificate of this member, in PEM. A new file is loaded within five seconds.",
+            help="PEM file with this member's certificate. Changes to the file are loaded within five seconds.",
         ),
     ] = None,
     tls_key: Annotated[
-        Path | None, typer.Option(envvar="OARLOCK_TLS_KEY", help="Private key of the certificate (PEM).")
+        Path | None, typer.Option(envvar="OARLOCK_TLS_KEY", help="PEM file with the private key for --tls-cert.")
     ] = None,
     tls_ca: Annotated[
         Path | None,
-        typer.Option(envvar="OARLOCK_TLS_CA", help="Certificates of the authorities that sign those of members."),
+        typer.Option(envvar="OARLOCK_TLS_CA", help="PEM file with the CAs that sign the members' certificates."),
     ] = None,
     tls_client: Annotated[
         Mode | None,
         typer.Option(
             envvar="OARLOCK_TLS_CLIENT",
-            help="TLS for clients. permissive also admits plain HTTP.",
-            show_default="required with --tls-cert, else off",
+            help="TLS mode of the client port. In permissive mode, the port also accepts plain HTTP.",
+            show_default="required with --tls-cert, otherwise off",
         ),
     ] = None,
     tls_peer: Annotated[
         Mode | None,
         typer.Option(
             envvar="OARLOCK_TLS_PEER",
-            help="TLS between members, and for admin calls.",
-            show_default="required with --tls-cert, else off",
+            help="TLS mode of the peer port, which serves the other members and the admin API.",
+            show_default="required with --tls-cert, otherwise off",
         ),
     ] = None,
-    tls_ops: Annotated[Mode, typer.Option(envvar="OARLOCK_TLS_OPS", help="TLS for probes and metrics.")] = Mode.OFF,
+    tls_ops: Annotated[Mode, typer.Option(envvar="OARLOCK_TLS_OPS", help="TLS mode of the metrics port.")] = Mode.OFF,
     log_format: Annotated[
         LogFormat | None,
         typer.Option(
             envvar="OARLOCK_LOG_FORMAT",
-            help="json, or console for people.",
-            show_default="console on a terminal, else json",
+            help="Log format: json for log collectors, or console for human-readable output.",
+            show_default="console on a terminal, otherwise json",
         ),
     ] = None,
-    log_level: Annotated[LogLevel, typer.Option(envvar="OARLOCK_LOG_LEVEL")] = LogLevel.INFO,
+    log_level: Annotated[
+        LogLevel, typer.Option(envvar="OARLOCK_LOG_LEVEL", help="Minimum level of the events that are logged.")
+    ] = LogLevel.INFO,
 ) -> None:
-    """Run one member. With an empty data directory it waits for `cluster bootstrap` or `member add`.
+    """Run one member of a cluster.
+
+    With an empty data directory, the member stays Idle until you run `oarlock cluster bootstrap` or
+    `oarlock member add`.
 
     Examples:
 
@@ -266,7 +303,7 @@ def serve(
         ]
         own_name = _checked_name(name if name is not None else socket.gethostname().split(".")[0].lower(), data_dir)
         if heartbeat_ms * 3 > election_timeout_ms:
-            raise CommandError("--heartbeat-ms is at most a third of --election-timeout-ms", USAGE)
+            raise CommandError("--heartbeat-ms must be at most a third of --election-timeout-ms", USAGE)
         modes = _modes(tls_cert, tls_client, tls_peer, tls_ops)
         peer_url = _checked_url(peer_url or listen[1].url(modes[1]), "--peer-url")
         client_url = _checked_url(client_url or listen[0].url(modes[0]), "--client-url")
@@ -317,7 +354,7 @@ def serve(
 
 
 def _further(peers: str) -> tuple[str, ...]:
-    """Raises CommandError."""
+    """Parses the value of --peers. Raises CommandError."""
     if not peers.strip(" ,"):
         return ()
     from oarlock.cli.connections import split_endpoints
@@ -402,7 +439,9 @@ async def _run(
         async with asyncio.timeout(STOP_SECONDS):
             await node.stop()
     except TimeoutError:
-        log.error("stop_timed_out", effect="the process ends; what it acknowledged is durable")
+        log.error(
+            "stop_timed_out", effect="the process exits without a clean shutdown; acknowledged writes are durable"
+        )
         stdio.flush()
         os._exit(1)
     await servers.stop()
@@ -410,24 +449,24 @@ async def _run(
 
 
 def _end_process(why: str) -> None:
-    """The member has said why in its log. Nothing is cleaned up: nothing more may be acknowledged or written."""
+    """Exits without cleanup, because nothing more may be written or acknowledged. The cause is already logged."""
     stdio.flush()
     os._exit(FATAL_EXIT)
 
 
 def _modes(cert: Path | None, client: Mode | None, peer: Mode | None, ops: Mode) -> list[Mode]:
-    """Of the three ports."""
+    """Returns the TLS modes of the client, peer and metrics ports."""
     usual = Mode.REQUIRED if cert is not None else Mode.OFF
     return [client or usual, peer or usual, ops]
 
 
 def _certificates(modes: list[Mode], client_url: str, peer_url: str, *files: Path | None) -> CertificateReloader | None:
-    """Raises CommandError."""
+    """Loads the TLS files, or returns None if TLS is not configured. Raises CommandError."""
     if all(mode is Mode.OFF for mode in modes) and not any(files):
         return None
     certificate, key, authority = files
     if certificate is None or key is None or authority is None:
-        raise CommandError("TLS takes --tls-cert, --tls-key and --tls-ca together", USAGE)
+        raise CommandError("TLS requires all of --tls-cert, --tls-key and --tls-ca", USAGE)
     try:
         files_used = TlsFiles(certificate, key, authority)
         return CertificateReloader(files_used, _tls_host(peer_url, modes[1]), _tls_host(client_url, modes[0]))
@@ -448,10 +487,12 @@ def _tls_host(url: str, mode: Mode) -> str | None:
 def _checked_name(name: str, data_dir: Path) -> str:
     if not NAME.fullmatch(name):
         raise CommandError(
-            f"{name!r} is no name for a member: lower-case letters, digits, '-' and '.', at most 100, as in m1", USAGE
+            f"{name!r} is not a valid member name: use up to 100 lowercase letters, digits, '-' and '.', starting and"
+            " ending with a letter or a digit, such as m1",
+            USAGE,
         )
     if re.fullmatch(NODE_ID, name) and not (data_dir / "identity").exists():
-        raise CommandError(f"{name} is a member's id: --name takes its name, {name.rpartition('-')[0]}", USAGE)
+        raise CommandError(f"{name} is a node ID, but --name takes the member's name, {name.rpartition('-')[0]}", USAGE)
     return name
 
 
@@ -465,7 +506,7 @@ def _checked_scope(scope: str) -> str:
 
 
 def _checked_directory(path: Path) -> Path:
-    """LMDB encodes paths as UTF-8, and would otherwise look in a different directory. Raises CommandError."""
+    """Rejects a path that LMDB, which always encodes paths as UTF-8, would resolve differently. Raises CommandError."""
     if argument_text(str(path), "--data-dir") != str(path):
         raise CommandError(f"--data-dir {path} is not ASCII: rename it, or run the member in a UTF-8 locale", USAGE)
     return path

@@ -1,4 +1,4 @@
-"""`oarlock snapshot save` and `inspect`: a consistent backup as a file, and what is in one."""
+"""Implements `oarlock snapshot`, which saves a consistent backup to a file and inspects backup files."""
 
 from __future__ import annotations
 
@@ -23,27 +23,30 @@ from oarlock.client.command_client import TEMPORARY
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response
 from oarlock.errors import WrongEndpoint
 
-app = typer.Typer(help="Backups.", no_args_is_help=True)
+app = typer.Typer(help="Save and inspect backups.", no_args_is_help=True)
 
-TAKING_SECONDS = 300.0  # until the first byte: a large store is copied first
+TAKING_SECONDS = 300.0  # The first byte can take this long, because the member copies a large store first.
 
 
 @app.callback()
 def group() -> None:
-    """Backups."""
+    """Save and inspect backups."""
 
 
 @app.command("save", cls=OutputCommand)
 def save(
-    file: Annotated[str, typer.Argument(help="File to write; '-' is stdout.", show_default=False)],
+    file: Annotated[str, typer.Argument(help="File to write, or '-' for stdout.", show_default=False)],
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
-    last: Annotated[bool, typer.Option("--last", help="Save the last existing snapshot instead of a new one.")] = False,
+    last: Annotated[
+        bool, typer.Option("--last", help="Save the member's most recent snapshot instead of taking a new one.")
+    ] = False,
     output: OutputOption = Output.TEXT,
 ) -> None:
     """Save a snapshot of all keys to a file, and verify it.
 
-    A file that is there is replaced only by a whole snapshot. A new one can be read by its owner alone.
+    An existing file is replaced only after the whole snapshot has been received and verified. A new file is readable
+    only by its owner.
 
     Examples:
 
@@ -57,19 +60,19 @@ def save(
         urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
         with client.connection(TAKING_SECONDS) as http:
             size, index = _fetch(http, urls, path, out)
-    print_note(f"saved {size} bytes, the state after log index {index}, to {file}")
+    print_note(f"saved {size} bytes to {file} (the state at log index {index})")
 
 
 @app.command("inspect", cls=OutputCommand)
 def inspect(
-    file: Annotated[str, typer.Argument(help="File to read; '-' is stdin.", show_default=False)],
-    prefix: Annotated[str, typer.Option(help="Count only keys that begin with this.")] = "",
+    file: Annotated[str, typer.Argument(help="Backup file to read, or '-' for stdin.", show_default=False)],
+    prefix: Annotated[str, typer.Option(help="Count and hash only the keys with this prefix.")] = "",
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Show what a backup holds, and check that it is whole.
+    """Verify a backup and show what it contains.
 
-    All of it is read, and compared with its digests. The content hash is equal for equal keys and values: a cluster
-    that begins with this backup says the same one.
+    The command reads the whole backup and checks it against its digests. The content hash depends only on the keys and
+    values, so a cluster that is restored from this backup reports the same hash.
 
     Examples:
 
@@ -104,7 +107,10 @@ def inspect(
 
 
 def _fetch(client: httpx.Client, urls: list[str], path: str, out: BinaryIO) -> tuple[int, str]:
-    """From the first member that gives one: its size and log index. Raises CommandError."""
+    """Downloads a snapshot from the first member that serves it, and returns its size and log index.
+
+    Raises CallError.
+    """
     for number, url in enumerate(urls):
         another = number + 1 < len(urls)
         try:
@@ -124,11 +130,11 @@ def _fetch(client: httpx.Client, urls: list[str], path: str, out: BinaryIO) -> t
         except httpx.HTTPError as e:
             if not another:  # `_receive` handles errors after the first byte, so nothing has been written yet.
                 raise no_response(url, e) from None
-    raise AssertionError("the last one answers or raises")
+    raise AssertionError("the attempt with the last URL always returns or raises")
 
 
 def _receive(response: httpx.Response, out: BinaryIO) -> int:
-    """Writes and verifies. Raises CommandError if what came is not what was announced."""
+    """Writes the response body to `out` and returns its size. Raises CommandError if it is incomplete or damaged."""
     digest = hashlib.sha256()
     size = 0
     try:
@@ -137,10 +143,10 @@ def _receive(response: httpx.Response, out: BinaryIO) -> int:
             digest.update(chunk)
             size += len(chunk)
     except httpx.HTTPError as e:
-        why = f"the snapshot is not whole, its sender broke off: {str(e) or type(e).__name__}"
+        why = f"the snapshot is incomplete because the download was interrupted: {str(e) or type(e).__name__}"
         raise CommandError(why, reason="no_answer") from None
     wanted = response.headers.get("repr-digest", "").removeprefix("sha-256=:").removesuffix(":")
     if base64.b64encode(digest.digest()).decode() != wanted:
-        why = "the snapshot does not match its digest: it was damaged on the way, try again"
+        why = "the snapshot does not match its digest, so it was damaged in transit: try again"
         raise CommandError(why, problem={"retryable": True})
     return size

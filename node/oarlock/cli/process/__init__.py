@@ -1,1 +1,1 @@
-"""What a member process needs from the operating system: limits, log output, and files that are reloaded."""
+"""Sets up the process of a member: resource limits, log output, and the reloading of token and certificate files."""

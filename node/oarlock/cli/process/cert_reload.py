@@ -1,6 +1,7 @@
 """Reloads a member's certificate, key and CA files while it runs, so that they can be replaced without a restart.
 
-Rules of this module:
+Invariants:
+
 * The files are read once per attempt, and the bytes that were checked are the bytes that are used.
 * New files are rejected if they have a kind of problem that the files in use do not have, unless those have expired.
 * Rejected files are checked again at every interval, because a certificate can become valid without changing.
@@ -66,7 +67,7 @@ class CertificateReloader:
 
         credentials = credentials_of(self._files, pem)
         before, after = self._problems(self._pem), self._problems(pem)
-        tolerated = {*before} if self.has_peers() else {*before, SELF_RENEWED}  # Only members use the CA file.
+        tolerated = {*before} if self.has_peers() else {*before, SELF_RENEWED}  # Only peers verify with the CA file.
         if EXPIRED not in before and (new := [why for kind, why in after.items() if kind not in tolerated]):
             raise TlsError(". Also, ".join(new))
         self._pem, self.now = pem, credentials._replace(problems=tuple(after.values()))

@@ -1,7 +1,7 @@
-"""How many files this process may have open, and who may have how many of them.
+"""Raises the open file limit of the process, and divides the file descriptors among the three ports.
 
-Each connection is one. What the member needs for itself, for its peers and for its operator is set aside first: clients
-get what remains, or enough of them would leave the log without a file.
+Each connection uses one descriptor. Descriptors for the member's own files, the peer port and the metrics port are
+reserved first, and clients get the remainder. Otherwise, enough clients could prevent the log from opening a file.
 """
 
 from __future__ import annotations
@@ -10,17 +10,17 @@ from dataclasses import dataclass
 
 from oarlock import system
 
-OWN_FILES = 80  # log, state, snapshots and their readers, streams to eight peers, look-ups of names
-LEAST_PEER_CONNECTIONS = 48  # streams of eight peers, transfers of snapshots, admin calls
+OWN_FILES = 80  # the log, the state file, snapshots and their readers, streams to eight peers, and DNS lookups
+LEAST_PEER_CONNECTIONS = 48  # streams from eight peers, snapshot transfers, and admin API calls
 LEAST_OPS_CONNECTIONS = 16  # probes and metrics
 LEAST_CLIENT_CONNECTIONS = 16
 LEAST_FILES = OWN_FILES + LEAST_PEER_CONNECTIONS + LEAST_OPS_CONNECTIONS + LEAST_CLIENT_CONNECTIONS
-USUAL_FILES = 65_536  # asked for in any case
+USUAL_FILES = 65_536  # The process always requests at least this limit.
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectionLimits:
-    """The most that each port may have."""
+    """The maximum number of connections on each port."""
 
     client: int
     peer: int
@@ -28,14 +28,14 @@ class ConnectionLimits:
 
 
 def divide_descriptors(files: int, wanted: int) -> ConnectionLimits:
-    """Of `files` that may be open, at most `wanted` connections a port. Raises ValueError where they are too few."""
+    """Divides `files` descriptors among the ports, which each want `wanted`. Raises ValueError if there are too few."""
     if files < LEAST_FILES:
-        raise ValueError(f"this process may have {files} files open, and a member needs {LEAST_FILES}")
+        raise ValueError(f"this process may open only {files} files, but a member needs at least {LEAST_FILES}")
     peer = max(LEAST_PEER_CONNECTIONS, min(wanted, files // 8))
     ops = max(LEAST_OPS_CONNECTIONS, min(wanted, files // 16))
     return ConnectionLimits(min(wanted, files - OWN_FILES - peer - ops), peer, ops)
 
 
 def raise_limit(wanted: int) -> int:
-    """How many files may be open, after the limit was raised for `wanted` connections a port, as far as that goes."""
+    """Tries to raise the open file limit enough for `wanted` connections per port, and returns the resulting limit."""
     return system.raise_open_file_limit(max(USUAL_FILES, OWN_FILES + 3 * wanted))

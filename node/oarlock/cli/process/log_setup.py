@@ -1,4 +1,7 @@
-"""Logs of a member: structured, one event a line on stderr, JSON or for people. Values are escaped, never rendered."""
+"""Configures a member's structured log, which has one event per line on stderr, in JSON or console format.
+
+Control characters in values are escaped.
+"""
 
 from __future__ import annotations
 
@@ -26,19 +29,19 @@ class LogLevel(StrEnum):
 
 
 QUIET = {"uvicorn": logging.ERROR, "httpx": logging.WARNING, "httpcore": logging.WARNING, "asyncio": logging.WARNING}
-"""Libraries whose chatter a client could provoke at will."""
+"""The minimum log levels of libraries whose messages a client could trigger at will."""
 
 
 def configure(format_: LogFormat, level: LogLevel, **always: str) -> None:
-    """Sends structlog and the standard library's logging to stderr. `always` stands in every line."""
-    import structlog  # here, as no other command than `serve` writes a log
+    """Sends structlog and the standard library's logging to stderr. The fields in `always` are added to every line."""
+    import structlog  # It is imported here because only `serve` writes a log.
 
     shared: list[Processor] = [
         structlog.contextvars.merge_contextvars,
         structlog.stdlib.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True),
         _adding(always),
-        structlog.processors.format_exc_info,  # not left to the renderer: for people it would show local variables too
+        structlog.processors.format_exc_info,  # The console renderer's own tracebacks would show local variables.
     ]
     if format_ is LogFormat.JSON:
         renderer: Processor = structlog.processors.JSONRenderer()

@@ -1,4 +1,4 @@
-"""The state machine that a member runs: the key-value store, or a class of the user's own (`--machine`)."""
+"""Loads the state machine that a member runs: the key-value store, or a user's class that `--machine` names."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def load_machine(given: str | None, skip: frozenset[int] = frozenset()) -> StateMachine:
-    """Raises CommandError."""
+    """Returns the state machine that `given` names, or the key-value store for None. Raises CommandError."""
     if given is None:
         from oarlock.kv import KvMachine
 
@@ -31,16 +31,16 @@ def load_machine(given: str | None, skip: frozenset[int] = frozenset()) -> State
 
 
 def watch_commands(machine: StateMachine, data_dir: Path) -> None:
-    """For those of a user's machine that do not end."""
+    """Starts the watchdog that detects stuck commands, if the member runs a user's state machine."""
     from oarlock.typed import TypedMachine
     from oarlock.typed.watchdog import start_watching
 
     if isinstance(machine, TypedMachine):
-        start_watching(machine, data_dir, threading.Event())  # until the process ends
+        start_watching(machine, data_dir, threading.Event())  # The watchdog runs until the process exits.
 
 
 def load(given: str) -> type[UserMachine]:
-    """The class in `module:Class` or `path/to/file.py:Class`. Raises CommandError, which says what is wrong."""
+    """Imports the class that is named as `module:Class` or `path/to/file.py:Class`. Raises CommandError."""
     from oarlock.typed import Machine
 
     where, colon, name = given.rpartition(":")
@@ -52,8 +52,8 @@ def load(given: str) -> type[UserMachine]:
         there = [
             n for n, c in vars(module).items() if isinstance(c, type) and issubclass(c, Machine) and c is not Machine
         ]
-        has = f"it has {', '.join(there)}" if there else "it has no class that is an oarlock.Machine"
-        raise CommandError(f"{where} has no machine {name!r}: {has}", USAGE)
+        has = f"it defines {', '.join(there)}" if there else "it defines no subclass of oarlock.Machine"
+        raise CommandError(f"{where} has no state machine class named {name!r}: {has}", USAGE)
     return found
 
 
@@ -62,11 +62,11 @@ def _module(where: str) -> ModuleType:
     try:
         if where.endswith(".py"):
             if not file.is_file():
-                raise CommandError(f"there is no file {where}", USAGE)
+                raise CommandError(f"the file {where} does not exist", USAGE)
             sys.path.insert(0, str(file.resolve().parent))
             module = importlib.import_module(file.stem)
             if Path(getattr(module, "__file__", None) or "").resolve() != file.resolve():
-                raise CommandError(f"{where} has the name of another module, {file.stem}: rename the file", USAGE)
+                raise CommandError(f"{where} conflicts with another module named {file.stem}: rename the file", USAGE)
             return module
         sys.path.insert(0, str(Path.cwd()))
         return importlib.import_module(where)
@@ -75,7 +75,7 @@ def _module(where: str) -> ModuleType:
     except ModuleNotFoundError as e:
         if e.name == where.partition(".")[0]:
             raise CommandError(
-                f"there is no module {e.name!r} here; a file is given as {e.name}.py:CLASS", USAGE
+                f"the module {e.name!r} was not found; to load a file, use the form {e.name}.py:CLASS", USAGE
             ) from None
         raise CommandError(f"{where} cannot be imported: {e}", USAGE) from None
     except BaseException as e:

@@ -1,4 +1,4 @@
-"""Child processes that do not outlive their parent, even if the parent is killed with SIGKILL."""
+"""Starts child processes that do not outlive their parent, even if the parent is killed with SIGKILL."""
 
 from __future__ import annotations
 

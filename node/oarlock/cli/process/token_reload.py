@@ -1,7 +1,8 @@
-"""The files that hold a member's tokens, read again while it runs: so a token is replaced without a restart.
+"""Reads a member's cluster token files, and reloads them so that the token can be rotated without a restart.
 
-The token that is sent stands in one file. Others, which may be absent, hold one each that is accepted too, for as long
-as the file is there. A file that cannot be used changes nothing, and the log says so once.
+One file contains the token that the member sends. Each optional further file contains a token that the member also
+accepts for as long as that file exists. If a file cannot be used, the tokens stay unchanged and the error is logged
+once.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ if TYPE_CHECKING:
     from oarlock.peers.tokens import ClusterTokens
 
 EVERY_SECONDS = 5.0
-MAX_FILE_BYTES = 64 * 1024  # Twice the limit for the headers of a request, because UTF-16 has two bytes a character.
+MAX_FILE_BYTES = 64 * 1024  # This is twice the limit for request headers, because UTF-16 uses two bytes per character.
 
 
 def read_token(path: Path) -> str:
-    """The token in a file, however it was saved. Raises CommandError."""
+    """Returns the token in a file, which may be in any encoding that `decode_token` supports. Raises CommandError."""
     try:
         with path.open("rb") as file:
             data = read_up_to(file, MAX_FILE_BYTES + 1)
@@ -38,11 +39,11 @@ def read_token(path: Path) -> str:
             text = f"the token file {path} cannot be read: {e.strerror}"
         raise CommandError(text, reason="file_error") from None
     except ValueError as e:
-        raise CommandError(f"the token file {path} holds no token: {e}", reason="file_error") from None
+        raise CommandError(f"the token file {path} does not contain a valid token: {e}", reason="file_error") from None
 
 
 def _is_absent(path: Path) -> bool:
-    """A file that cannot be examined is not absent: reading it reports the cause."""
+    """Returns False for a file that cannot be examined, so that reading it reports the cause."""
     try:
         path.stat()
     except OSError as e:
@@ -51,12 +52,12 @@ def _is_absent(path: Path) -> bool:
 
 
 def read_tokens(sent: Path, accepted: Sequence[Path]) -> tuple[str, ...]:
-    """The token to send, then those to accept besides; each once. Raises CommandError."""
+    """Returns the token to send, followed by the other tokens to accept, without duplicates. Raises CommandError."""
     return tuple(dict.fromkeys((read_token(sent), *(read_token(file) for file in accepted if not _is_absent(file)))))
 
 
 async def reload_tokens(tokens: ClusterTokens, sent: Path, accepted: Sequence[Path]) -> None:
-    """For ever."""
+    """Reloads the token files periodically until it is canceled."""
     from oarlock.event_logging import log
 
     said = ""

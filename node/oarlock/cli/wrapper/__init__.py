@@ -6,5 +6,6 @@ starts. The rest of this package hides that group from the command and from the 
 * `launch` starts the command with the environment, descriptors and signal state that the wrapper inherited.
 * `signals` receives the wrapper's signals, and `supervision` forwards them.
 * `terminal` moves the terminal between the caller's process group and the command's.
-* `helpers` starts small processes that watch the wrapper and observe signals: the guardian, listener and canary.
+* `helper_processes` starts small processes that watch the wrapper and observe signals: the guardian, the listener and
+  the canary.
 """

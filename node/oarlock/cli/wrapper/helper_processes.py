@@ -1,4 +1,4 @@
-"""The wrapper's helper processes. The guardian and the listener run `helper_program`, which describes what they do."""
+"""Starts the wrapper's helper processes. `helper_program` implements and describes the guardian and the listener."""
 
 from __future__ import annotations
 

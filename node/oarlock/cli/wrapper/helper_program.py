@@ -1,4 +1,4 @@
-"""The program of the guardian and the listener. It imports only the standard library, so it starts quickly.
+"""Implements the guardian and the listener. This program imports only the standard library, so it starts quickly.
 
 Each helper has a socket to the wrapper as its stdin, and starts with all signals blocked. It reads end of file when the
 wrapper dies, whatever the cause. After a normal run the wrapper kills it.

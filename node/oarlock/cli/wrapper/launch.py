@@ -61,14 +61,14 @@ def launch(
 
 
 def reserve_standard_descriptors() -> None:
-    """Keeps sockets away from a closed stdin, stdout or stderr. The command still finds that descriptor closed."""
+    """Prevents sockets from reusing a closed stdin, stdout or stderr. The command still sees that descriptor closed."""
     while (spare := os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)) <= 2:
         pass
     os.close(spare)
 
 
 def close_inherited_descriptors() -> None:
-    """Leaves the descriptors to the command, so that the other end of a pipe notices when the command closes it.
+    """Closes the wrapper's copies of inherited descriptors, so that a pipe closes as soon as the command closes it.
 
     The wrapper keeps stderr, which it needs to report a lost lock.
     """

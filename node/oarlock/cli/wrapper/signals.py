@@ -1,4 +1,4 @@
-"""The wrapper's own signals.
+"""Handles the signals that the wrapper receives.
 
 While the wrapper waits for the lock, a fatal signal raises `SignalReceived`, so that the client leaves the queue. Once
 the lock is held, every signal is queued for the command instead.
@@ -62,7 +62,7 @@ class Signals:
             raise SignalReceived(number)
 
     def start_queueing(self) -> None:
-        """Queues all signals for `receive`, also ignored and blocked ones: the command may choose to handle them."""
+        """Queues all signals for `receive`, including ignored and blocked ones, which the command may handle."""
         signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
         for number in CAUGHT:
             signal.signal(number, lambda *_: None)

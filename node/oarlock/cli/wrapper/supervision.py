@@ -25,7 +25,7 @@ from oarlock.cli.wrapper.terminal import Terminal, command_starts_in_foreground
 
 GRACE_SECONDS = 10.0  # between SIGTERM and SIGKILL
 POLL_SECONDS = 0.1
-NOTICE_SECONDS = 1.0  # until a user at a terminal is told why the wrapper has not exited
+NOTICE_SECONDS = 1.0  # the delay before a user at a terminal is told why the wrapper has not exited
 
 _NEEDS_TERMINAL = frozenset({SIGTTIN, SIGTTOU})
 _FROM_TERMINAL = frozenset({signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, SIGWINCH})
@@ -52,7 +52,7 @@ class Supervisor:
         self._exit_code: int | None = None
         # The group that the command started in, and the group that it creates if it calls setsid() or setpgid().
         self._groups: list[int] = []
-        self._foreground_group: int | None = None  # gets the terminal whenever the wrapper's job has it
+        self._foreground_group: int | None = None  # This group gets the terminal whenever the wrapper's job has it.
         self._forwarded: set[int] = set()
         self._stop_requested = False
         self._stop_callers = False
@@ -72,7 +72,7 @@ class Supervisor:
             group = self._listener.pid
             self._groups = [group]
             cleanup.callback(self._terminal.take_from, [group])
-            cleanup.callback(lambda: signal_groups(self._groups, SIGKILL))  # only an exception leaves any
+            cleanup.callback(lambda: signal_groups(self._groups, SIGKILL))  # Groups remain only after an exception.
             if command_starts_in_foreground(self._signals):
                 self._foreground_group = group
             self._guardian.heartbeat(self._groups)
@@ -183,7 +183,7 @@ class Supervisor:
         return stop
 
     def _handle_exit(self, exit_code: int, *, first: bool) -> None:
-        """The command has exited, but other processes may remain in its group."""
+        """Handles the exit of the command. Other processes may remain in its group."""
         if first:
             self._foreground_group = None
             self._terminal.take_from(self._groups)
@@ -231,7 +231,7 @@ class Supervisor:
         self._handle_signals(received)
 
     def _orphan_command(self) -> None:
-        """The command needs the terminal, but the wrapper's group is orphaned, so no shell will ever grant it."""
+        """Handles a command that needs the terminal when the wrapper's group is orphaned and no shell can grant it."""
         try:
             os.setsid()  # this orphans the command's group too, so its access fails with EIO instead of stopping it
         except PermissionError:

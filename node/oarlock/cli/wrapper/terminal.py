@@ -1,4 +1,4 @@
-"""The controlling terminal. It has one foreground process group, which the caller and the command have to share."""
+"""Moves the controlling terminal between the caller and the command, because it has only one foreground group."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from oarlock.cli.wrapper.signals import Signals, blocking
 
 
 class Terminal:
-    """All methods do nothing if the wrapper has no controlling terminal, or after a hangup."""
+    """The controlling terminal. All methods do nothing if the wrapper has none, or after a hangup."""
 
     def __init__(self) -> None:
         try:
