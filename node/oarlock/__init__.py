@@ -1,6 +1,6 @@
-"""Oarlock: a Raft consensus service, and what turns a Python class into a replicated one (docs/machines.md).
+"""Oarlock is a Raft consensus service, and a library that replicates a Python class (docs/machines.md).
 
-The public names are imported when they are first asked for: `import oarlock` alone loads nothing of the server.
+The public names are imported on first use, so `import oarlock` alone does not load the server.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Authorities, and the certificates that they sign: the operator's, `oarlock dev --tls`'s, and those of tests.
+"""Creates CAs and issues certificates for the operator, for `oarlock dev --tls` and for tests.
 
-Rule of this module: PEM in, PEM out; the time is an argument, and no file is touched.
+The functions take and return PEM. They receive the current time as an argument and do not access any file.
 """
 
 from __future__ import annotations
@@ -24,35 +24,35 @@ MAX_INTERMEDIATES = 10  # in one chain
 
 
 class KeyPair(NamedTuple):
-    """A certificate, and the key that belongs to it."""
+    """A certificate and its private key, both in PEM."""
 
     certificate: bytes
     key: bytes
 
     def __repr__(self) -> str:
-        return "Pair(...)"  # whoever writes it down, or an exception with it, means no key
+        return "Pair(...)"  # The key must not appear in a log or a traceback.
 
 
 @lru_cache(maxsize=4096)
 def key_matches(pair: KeyPair) -> bool:
-    """Is the key the certificate's? False too where one of them cannot be read."""
+    """Returns True if the key belongs to the certificate, and False if it does not or if either cannot be parsed."""
     try:
         certificate = loaded(pair.certificate)[0]
         return certificate.public_key() == serialization.load_pem_private_key(pair.key, None).public_key()
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # TypeError: it has a password
+    except (ValueError, TypeError, UnsupportedAlgorithm):  # An encrypted key raises TypeError.
         return False
 
 
 @lru_cache(maxsize=4096)
 def signs(pair: KeyPair) -> bool:
-    """Can `issue` sign with it?"""
+    """Returns True if `issue` can sign certificates with this pair."""
     return key_matches(pair) and isinstance(
         serialization.load_pem_private_key(pair.key, None), ec.EllipticCurvePrivateKey
     )
 
 
 def is_signed_by_any(certificate: bytes, authorities: bytes) -> bool:
-    """Does a chain lead from the first certificate of one file, over its others, to one of the other file?"""
+    """Returns True if the first certificate chains to one of `authorities`, using the others as intermediates."""
     return chain_expiry(certificate, authorities) is not None
 
 
@@ -60,7 +60,7 @@ def is_signed_by_any(certificate: bytes, authorities: bytes) -> bool:
 def chain_expiry(certificate: bytes, authorities: bytes) -> datetime.datetime | None:
     """Returns when the longest-lived chain from the first certificate to a CA expires, or None if there is no chain.
 
-    A chain expires with the first of its certificates, which may be a CA or an intermediate. Raises ValueError.
+    A chain expires as soon as any of its certificates does, including a CA or an intermediate. Raises ValueError.
     """
     first, *intermediates = loaded(certificate)
     trusted = loaded(authorities) if authorities else []
@@ -86,7 +86,7 @@ def _has_signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
 
 
 def new_ca(name: str, now: datetime.datetime, days: float) -> KeyPair:
-    """It signs its own certificate, and those of others, but no further authority."""
+    """Creates a self-signed CA that may issue leaf certificates, but not intermediate CAs."""
     key, subject = ec.generate_private_key(ec.SECP256R1()), _named(name)
     made = (
         _begin(subject, key.public_key(), subject, key.public_key(), now, days)
@@ -97,11 +97,11 @@ def new_ca(name: str, now: datetime.datetime, days: float) -> KeyPair:
 
 
 def issue(authority: KeyPair, name: str, hosts: Sequence[str], now: datetime.datetime, days: float) -> KeyPair:
-    """For members: as a server, and as a client of the others."""
+    """Issues a member certificate, which is valid for both server and client authentication."""
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     signer = serialization.load_pem_private_key(authority.key, None)
     if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        raise ValueError("the authority's key is not one for elliptic curves")
+        raise ValueError("the CA's private key is not an elliptic curve key")
     key = ec.generate_private_key(ec.SECP256R1())
     uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     made = (
@@ -127,7 +127,7 @@ def _begin(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - datetime.timedelta(days=1))  # clocks differ
+        .not_valid_before(now - datetime.timedelta(days=1))  # This allows for clock skew.
         .not_valid_after(now + datetime.timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer), critical=False)
@@ -143,13 +143,13 @@ def _signed(
 
 
 def _named(name: str) -> x509.Name:
-    """A name that is too long is cut. That is harmless, because key identifiers tell two CAs apart."""
+    """Truncates a name that is too long. That is harmless, because key identifiers distinguish two CAs."""
     fitting = name.encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore")
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, fitting)])
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
-    """Python 3.13 trusts no authority that does not say it is one."""
+    """Returns the key usage extension. By default, Python 3.13 rejects a CA that lacks it."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         key_cert_sign=signs_certificates,

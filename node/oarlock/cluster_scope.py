@@ -1,6 +1,7 @@
-"""Scopes, which tell a copy of a cluster from its original (rule 38). Pure; imports nothing else of this project.
+"""Uses scopes to distinguish a copy of a cluster from its original, for safety rule 38 (copy isolation).
 
-A scope names one installation of a cluster. The empty string means that there is none.
+A scope names one installation of a cluster. The empty string means that there is no scope. This module does no I/O and
+imports nothing else from Oarlock.
 """
 
 from __future__ import annotations
@@ -14,16 +15,16 @@ _UNKNOWN_DOMAIN = ".copied.invalid"  # RFC 6761 reserves .invalid, so these name
 
 
 def check_scope(scope: str) -> None:
-    """Raises ValueError unless the text can be a scope."""
+    """Raises ValueError if the text is not a valid scope."""
     if not scope.isprintable() or scope != scope.strip() or len(scope.encode()) > MAX_SCOPE_BYTES:
         raise ValueError(
-            f"{scope!r} is not a valid scope: use at most {MAX_SCOPE_BYTES} bytes of printable text, without spaces"
-            " at its ends"
+            f"{scope!r} is not a valid scope: use at most {MAX_SCOPE_BYTES} bytes of printable text, without leading"
+            " or trailing spaces"
         )
 
 
 def scope_of(url: str) -> str:
-    """Returns `NAMESPACE/NAME` for the URL of a pod that the operator manages, and "" for any other URL."""
+    """Returns `NAMESPACE/NAME` for the URL of a Pod that the operator manages, and "" for any other URL."""
     match = _POD_HOST.fullmatch(_host(url))
     return f"{match['namespace']}/{match['name']}" if match else ""
 
@@ -31,8 +32,8 @@ def scope_of(url: str) -> str:
 def scopes_differ(scope: str, url: str, other_scope: str, other_url: str) -> bool:
     """Returns True if two members, each given by its scope and peer URL, are known to be in different scopes.
 
-    A member that reports no scope runs an older release or has not been restarted with one yet, so its URL decides.
-    For the same reason, a default scope matches an explicit one if both URLs have that default.
+    A member that reports no scope runs an older release or has not been restarted with a scope yet, so its scope is
+    derived from its URL. For the same reason, a default scope matches an explicit scope if both URLs have that default.
     """
     default, other_default = scope_of(url), scope_of(other_url)
     ours, theirs = scope or default, other_scope or other_default
@@ -56,7 +57,7 @@ def sibling_url(own_url: str, name: str) -> str:
 
 
 def may_follow(own_url: str, url: str) -> bool:
-    """Returns whether a tool may contact `url`, which the member at `own_url` has named in its configuration."""
+    """Returns whether a tool may contact `url`, which it found in the configuration of the member at `own_url`."""
     return not _host(url).endswith(_UNKNOWN_DOMAIN) and not scopes_differ("", own_url, "", url)
 
 

@@ -1,4 +1,4 @@
-"""What a caller of Oarlock sees when something did not happen. For programs: nothing of the server is imported here."""
+"""Defines the exceptions that callers of Oarlock catch. This module imports no server code."""
 
 from __future__ import annotations
 
@@ -12,8 +12,12 @@ _CODE = re.compile(r"[a-z][a-z0-9_]{0,63}")
 
 
 class Error(Exception):
-    """`code` is stable, for programs. `outcome` is a promise: `not_applied` means that nothing was changed, and never
-    will be. `retryable`: the same call may succeed later. `status` is the HTTP status that fits."""
+    """The base class of the errors in Oarlock's public API.
+
+    `code` is a stable identifier that programs can compare. `outcome` is a guarantee: `not_applied` means that the call
+    has changed nothing and never will. `retryable` is True if the same call may succeed later. `status` is the
+    corresponding HTTP status.
+    """
 
     code = "error"
     status = 500
@@ -36,34 +40,37 @@ class Error(Exception):
 
 
 class Rejected(Error):
-    """A command says no: it changes nothing, and the caller gets the message and the code."""
+    """A command raises this to reject a call. The state is unchanged, and the caller receives the message and code."""
 
     code = "rejected"
     status = 409
 
     def __init__(self, message: str, *, code: str = "rejected") -> None:
         if not isinstance(message, str):
-            raise TypeError("Rejected takes a message")
+            raise TypeError("the message of Rejected must be a string")
         if not _CODE.fullmatch(code):
-            raise ValueError(f"a code has up to 64 lower-case letters, digits and underscores, not {code!r}")
+            raise ValueError(
+                f"{code!r} is not a valid error code: use up to 64 lowercase letters, digits and underscores, starting"
+                " with a letter"
+            )
         super().__init__(message, code=code)
 
 
 class MachineError(Error):
-    """A command raised an exception that is not `Rejected`. It has changed nothing; the members' logs say why."""
+    """A command raised an exception other than `Rejected`. The state is unchanged, and the members log the cause."""
 
     code = "machine_error"
 
 
 class Conflict(Error):
-    """The key is not as the write wants it: somebody else has changed it. Read it again."""
+    """The precondition of a write failed because another client changed the key. Read the key again."""
 
     code = "precondition_failed"
     status = 412
 
 
 class Held(Error):
-    """Another holds the lock, or leads the election. `owner`: who."""
+    """Another client holds the lock or leads the election. `owner` identifies that client."""
 
     code = "held"
     status = 409
@@ -71,23 +78,23 @@ class Held(Error):
 
 
 class Lost(Error):
-    """The lock, the lead or the lease has ended, or may have: stop what you do under it."""
+    """The lock, the leadership or the lease has been lost, or may have been. Stop the work that depends on it."""
 
     code = "stale_fence"
     status = 412
 
 
 class Compacted(Error):
-    """History does not reach back to the revision asked for: read what there is, and go on from there."""
+    """The requested revision has been compacted. Read the current state, and resume from its revision."""
 
     code = "compacted"
     status = 410
 
 
 class CallError(Exception):
-    """A failed call of the admin client or of the commands' client. It is not part of the public API.
+    """A call by the admin client or the CLI's client failed. This class is not part of the public API.
 
-    `reason` names the error in snake case. `problem` is the member's response, which has a code of its own. `unknown`
+    `reason` names the error in snake case. `problem` is the member's error response, which has its own code. `unknown`
     is True if the call may have changed something.
     """
 

@@ -1,7 +1,7 @@
-"""Log lines of members: an event's name and values, never a sentence (docs/runbook.md has them all).
+"""Writes a member's log events. Each event is a name with values, not a sentence. docs/runbook.md lists the events.
 
-They go where the program's structlog sends them. Where nobody has set that up, as in a program that embeds a member,
-they go to the standard library's logger `oarlock`: its owner decides what becomes of them.
+Events go to structlog if the program has configured it. Otherwise, as in a program that embeds a member, they go to the
+standard library's logger `oarlock`, so that the program's logging configuration applies.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class EventLogger:
         _write("critical", event, values)
 
     def exception(self, event: str, **values: Any) -> None:
-        """Within an `except`: with its traceback."""
+        """Logs an error with the traceback of the exception that is being handled."""
         _write("error", event, {"exc_info": True, **values})
 
 

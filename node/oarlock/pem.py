@@ -1,7 +1,8 @@
 """Reads certificates and private keys from PEM files, and explains why a file cannot be used.
 
-Rules of this module:
-* Layout does not matter: indentation, line ends, byte order marks and text between the blocks are ignored.
+Invariants:
+
+* Layout does not matter: indentation, line endings, byte order marks and text between the blocks are ignored.
 * An incomplete or damaged block is an error. It is never skipped, because the file may be half written.
 * An error names the file and the cause, and never quotes the content.
 """
@@ -19,7 +20,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 MAX_BYTES: Final = 8 << 20
-"""An operating system's whole CA bundle has about 250 kB."""
+"""The size limit for a file. For comparison, an operating system's complete CA bundle is about 250 kB."""
 
 _BEGIN: Final = re.compile(r"^[^\S\n]*-----BEGIN ([A-Z0-9 ]+)-----", re.MULTILINE)
 _CERTIFICATES: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
@@ -32,7 +33,7 @@ _OTHER_CONTENT: Final = {
     "CERTIFICATE": "a certificate",
     "PKCS7": "a PKCS #7 bundle; convert it with `openssl pkcs7 -print_certs`",
 }
-"""By the end of a block's label. The first match counts."""
+"""Descriptions of unexpected blocks, keyed by the suffix of the block's label. The first match is used."""
 
 
 class TlsError(Exception):
@@ -45,7 +46,7 @@ class _Block(NamedTuple):
 
 
 def read(path: Path, *, allow_pipe: bool = False) -> bytes:
-    """Returns a file's content. Only with `allow_pipe` may it wait for a writer. Raises TlsError."""
+    """Returns a file's content. With `allow_pipe`, it also reads a pipe and may block on it. Raises TlsError."""
     flags = 0 if allow_pipe else os.O_NONBLOCK
     try:
         with open(path, "rb", opener=lambda name, mode: os.open(name, mode | flags | os.O_NOCTTY)) as file:
@@ -62,11 +63,11 @@ def read(path: Path, *, allow_pipe: bool = False) -> bytes:
 
 
 def certificates(data: bytes, name: object) -> bytes:
-    """Returns the certificates in `data` as canonical PEM. `name` is the file's, for errors. Raises TlsError."""
+    """Returns the certificates in `data` as canonical PEM. `name` identifies the file in errors. Raises TlsError."""
     blocks = _blocks(data, name)
     found = [block for block in blocks if block.label in _CERTIFICATES]
     if not found:
-        raise TlsError(f"{name} holds no certificate in PEM: {_content(data, blocks, 'x509')}")
+        raise TlsError(f"{name} does not contain a PEM certificate: {_content(data, blocks, 'x509')}")
     return b"".join(_canonical(block, name) for block in found)
 
 
@@ -75,7 +76,7 @@ def private_key(data: bytes, name: object) -> bytes:
     blocks = _blocks(data, name)
     key = next((block for block in blocks if block.label in _KEYS), None)
     if key is None:
-        raise TlsError(f"{name} holds no key in PEM: {_content(data, blocks, 'pkey')}")
+        raise TlsError(f"{name} does not contain a PEM private key: {_content(data, blocks, 'pkey')}")
     if key.label.startswith("ENCRYPTED") or "Proc-Type:" in key.body:
         raise TlsError(
             f"{name} is encrypted with a password, which is not supported; decrypt it with `openssl pkey -in FILE`"
@@ -101,7 +102,7 @@ def as_file(data: bytes) -> Iterator[str]:
             return
     finally:
         os.close(reader)
-    import tempfile  # Rarely needed, and every command imports this module.
+    import tempfile  # It is imported here because it is rarely needed and every command imports this module.
 
     with tempfile.NamedTemporaryFile() as file:
         file.write(data)
@@ -112,7 +113,8 @@ def as_file(data: bytes) -> Iterator[str]:
 def _blocks(data: bytes, name: object) -> list[_Block]:
     wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     text = data.decode("utf-16" if wide else "utf-8", "replace").replace("\ufeff", "").replace("\r", "\n")
-    text = re.sub(r"-----[^\S\n]?-----BEGIN ", "-----\n-----BEGIN ", text)  # `cat` of files without a last line end
+    # Concatenating files that lack a final newline puts an END marker and a BEGIN marker on one line.
+    text = re.sub(r"-----[^\S\n]?-----BEGIN ", "-----\n-----BEGIN ", text)
     _, *parts = _BEGIN.split(text)
     blocks = []
     for label, rest in zip(parts[::2], parts[1::2], strict=True):
@@ -128,7 +130,7 @@ def _blocks(data: bytes, name: object) -> list[_Block]:
 
 def _canonical(block: _Block, name: object) -> bytes:
     if "\\n" in block.body:
-        raise TlsError(f"{name} has the two characters \\n in place of line ends; replace them with real line ends")
+        raise TlsError(f"{name} has the two characters \\n instead of line breaks; replace them with real line breaks")
     try:
         der = base64.b64decode("".join(block.body.split()), validate=True)
     except ValueError:
@@ -138,11 +140,11 @@ def _canonical(block: _Block, name: object) -> bytes:
 
 
 def _content(data: bytes, blocks: list[_Block], converter: str) -> str:
-    """Describes what a file contains in place of the expected block."""
+    """Describes what a file contains instead of the expected block."""
     if blocks:
         label = blocks[0].label
         known = (what for end, what in _OTHER_CONTENT.items() if label.endswith(end))
-        return f"it contains {next(known, f'a block labelled {label}')}"
+        return f"it contains {next(known, f'a block labeled {label}')}"
     if not data.strip():
         return "the file is empty"
     if re.match(rb"\x30([\x80-\x83]|.\x02\x01)", data, re.DOTALL):

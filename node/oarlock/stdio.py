@@ -1,11 +1,13 @@
-"""stdout and stderr of a process that must go on whoever reads them: a member, the operator, `oarlock dev`.
+"""Provides non-blocking stdout and stderr for long-running processes: a member, the operator and `oarlock dev`.
 
-* A write never waits and never raises: not when the reader is slow, stuck or gone, nor when a log file's disk is full.
-* Each stream has a thread that writes, one write(2) for each line, in their order. What waits for it is bounded; beyond
-  that the oldest lines go, as the newest say why a process ends. Every line that is lost is counted.
-* A thread that is stuck in its write keeps no process from ending. A forked child has no such thread: it writes nothing
-  before it runs another program.
-* What others have written, a key or an error's text, moves no reader's cursor and looks like no line of ours.
+Invariants:
+
+* A write never blocks and never raises, even if the reader is slow, stuck or gone, or if the log file's disk is full.
+* Each stream has a writer thread that writes the lines in order, with one write(2) per line. Its queue is bounded. On
+  overflow the oldest lines are dropped, because the newest explain why a process exits. Every lost line is counted.
+* A thread that is stuck in a write does not prevent the process from exiting. A forked child has no writer thread, so
+  it writes nothing until it executes another program.
+* Untrusted text, such as a key or an error message, is escaped so that it cannot move the cursor or forge a log line.
 """
 
 from __future__ import annotations
@@ -31,12 +33,12 @@ _writers: list[BackgroundWriter] = []
 
 
 def printable(text: str, keep: str = "") -> str:
-    """`text` with control characters escaped, but for those in `keep`."""
+    """Returns `text` with its unprintable characters escaped, except for those in `keep`."""
     return "".join(c if c.isprintable() or c in keep else c.encode("unicode_escape").decode() for c in text)
 
 
 def escape_values(logger: object, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """For structlog, before it renders a line for people. A traceback keeps its lines."""
+    """A structlog processor that escapes values for the console format. A traceback keeps its line breaks."""
     for key, value in event.items():
         if isinstance(value, str):
             event[key] = printable(value, keep="\n" if key == "exception" else "")
@@ -44,13 +46,13 @@ def escape_values(logger: object, method: str, event: MutableMapping[str, Any]) 
 
 
 def write_in_background() -> None:
-    """From now on, for all that goes to `sys.stdout` and `sys.stderr`: logs, warnings, tracebacks, prints."""
+    """Routes all later output to `sys.stdout` and `sys.stderr` through writer threads, including tracebacks."""
     while (spare := os.open(os.devnull, os.O_RDWR)) <= 2:
-        pass  # a descriptor that was closed at the start must not become a file of data, which a crash would write to
+        pass  # Otherwise a data file could reuse a closed standard descriptor, and a crash would write into that file.
     os.close(spare)
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
-        if stream is None:  # it was closed
+        if stream is None:  # The process was started with this stream closed.
             setattr(sys, name, open(os.devnull, "w"))  # noqa: SIM115
             continue
         writer = BackgroundWriter(stream.fileno())
@@ -60,8 +62,7 @@ def write_in_background() -> None:
 
 
 def flush() -> None:
-    """Wait until everything is written, at most for `FLUSH_SECONDS`. For the moment before `os._exit`; any other end of
-    the process does it by itself."""
+    """Waits up to `FLUSH_SECONDS` for queued output. Call it before `os._exit`; a normal exit flushes automatically."""
     deadline = time.monotonic() + FLUSH_SECONDS
     for writer in _writers:
         writer.drain(deadline - time.monotonic())
@@ -74,24 +75,24 @@ def _end() -> None:
 
 
 def dropped_lines() -> int:
-    """Lines that were lost since the process started."""
+    """Returns the number of lines that have been dropped since the process started."""
     return sum(writer.dropped_lines for writer in _writers)
 
 
 class BackgroundWriter(io.RawIOBase):
-    """Writes to `descriptor` from a thread of its own."""
+    """Writes to `descriptor` from a dedicated thread."""
 
     def __init__(self, descriptor: int, waiting_bytes: int = WAITING_BYTES) -> None:
         self.dropped_lines = 0
-        self.ended = False  # the interpreter ends: its threads stop where they are, perhaps with the lock
+        self.ended = False  # Set at interpreter shutdown, which may stop the writer thread while it holds the lock.
         self._descriptor = descriptor
         self._bound = waiting_bytes
         self._waiting: deque[bytes] = deque()
-        self._size = 0  # of all that waits
+        self._size = 0  # The total number of queued bytes.
         self._busy = False
-        self._cut = False  # a full disk took the beginning of the last line, and no more
-        # Its lock is re-entrant: the garbage collector may run in the middle of `write`, and what it ends may log. So
-        # no statement below reads a field, calls something, and then writes the field.
+        self._cut = False  # True if only the beginning of the last line was written, as on a full disk.
+        # The lock is reentrant because the garbage collector may run in the middle of `write`, and a finalizer may log.
+        # For the same reason, no statement below makes a call between reading a field and writing it.
         self._changed = threading.Condition()
         threading.Thread(target=self._run, name=f"writer of {descriptor}", daemon=True).start()
 
@@ -118,7 +119,7 @@ class BackgroundWriter(io.RawIOBase):
         return os.isatty(self._descriptor)
 
     def drain(self, seconds: float) -> None:
-        """Wait until everything is written or dropped, or so long."""
+        """Waits up to `seconds` until all queued output has been written or dropped."""
         with self._changed:
             self._changed.wait_for(lambda: not self._waiting and not self._busy, seconds)
 
@@ -142,7 +143,7 @@ class BackgroundWriter(io.RawIOBase):
                 self._busy = True
             try:
                 self._write_out(text)
-            except OSError:  # the reader is gone, or the disk full: the next line may find another or room
+            except OSError:  # The reader is gone or the disk is full. Either may change before the next line.
                 with self._changed:
                     self._drop(text)
 
@@ -152,7 +153,7 @@ class BackgroundWriter(io.RawIOBase):
             while rest:
                 try:
                     rest = rest[os.write(self._descriptor, rest) :]
-                except BlockingIOError:  # another process that has the descriptor too made it so
+                except BlockingIOError:  # Another process that shares the descriptor has made it non-blocking.
                     select.select((), (self._descriptor,), ())
         finally:
             self._cut = bool(rest) and (self._cut or len(rest) < len(whole))

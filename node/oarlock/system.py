@@ -1,10 +1,10 @@
-"""Operating system calls that differ between platforms, Python builds, kernels and file systems.
+"""Wraps the operating system calls that differ between platforms, Python builds, kernels and file systems.
 
-* No other module makes these calls (see `banned-api` in pyproject.toml). This module imports nothing else of Oarlock.
+* No other module makes these calls (see `banned-api` in pyproject.toml). This module imports nothing else from Oarlock.
 * Features are detected, never inferred from the platform's name: conda's Python on Linux lacks calls that the kernel
   has, and a sandbox or a file system can reject a call that Python has.
 * A fallback is used only if a call is missing or unsupported. An I/O error is always raised, because a second sync can
-  report success for data that the first one lost (rule 5, a failed write or sync ends the process).
+  report success for data that the first sync lost. See safety rule 5 (disk failures and full disks).
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def sync(handle: int) -> bool:
 
 
 def sync_data(handle: int) -> bool:
-    """Works like `sync`, but may leave out metadata that is not needed to read the contents, such as timestamps."""
+    """Works like `sync`, but may skip metadata that is not needed to read the contents, such as timestamps."""
     if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
         try:
             os.fdatasync(handle)
@@ -137,7 +137,7 @@ def start_writeback(handle: int, length: int, offset: int) -> None:
 
 
 def allocate(handle: int, length: int) -> None:
-    """Extends a file to `length` bytes of real disk space. Its contents stay, and the new part reads as zeros."""
+    """Extends a file to `length` bytes of allocated disk space. Its contents are kept, and the new part is zeros."""
     if hasattr(os, "posix_fallocate"):
         try:
             os.posix_fallocate(handle, 0, length)
@@ -208,8 +208,8 @@ def is_only_handle(handle: int) -> bool:
 
 
 def keepalive_options(idle_seconds: int, interval_seconds: int, probes: int) -> list[tuple[int, int, int]]:
-    """Returns the `setsockopt` arguments that enable TCP keepalive. Options that this system rejects are left out."""
-    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # The second name is that of macOS.
+    """Returns the `setsockopt` arguments that enable TCP keepalive. Options that this system rejects are omitted."""
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # macOS uses the second name.
     wanted = ((idle, idle_seconds), ("TCP_KEEPINTVL", interval_seconds), ("TCP_KEEPCNT", probes))
     options = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)]
     options += [(socket.IPPROTO_TCP, getattr(socket, name), value) for name, value in wanted if hasattr(socket, name)]
@@ -221,7 +221,7 @@ def keepalive_options(idle_seconds: int, interval_seconds: int, probes: int) -> 
 
 
 def try_socket_option(connection: socket.socket, level: int, option: int, value: int) -> bool:
-    """Sets an option that is only tuning. Returns False if it is rejected, as on macOS after the peer has reset."""
+    """Sets a nonessential option. Returns False if it is rejected, as on macOS after the peer reset the connection."""
     try:
         connection.setsockopt(level, option, value)
     except OSError:
@@ -233,7 +233,7 @@ def try_socket_option(connection: socket.socket, level: int, option: int, value:
 
 
 def raise_open_file_limit(goal: int) -> int:
-    """Raises the limit of open files towards `goal`, and returns how many files the process may then open."""
+    """Raises the open file limit toward `goal`, and returns how many files the process may then open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY:
         goal = min(goal, hard)

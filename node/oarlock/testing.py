@@ -1,4 +1,4 @@
-"""A machine without a cluster, for the tests of its commands.
+"""Runs a user's state machine without a cluster, so that its commands can be unit tested.
 
     from oarlock.testing import LocalMember
 
@@ -10,8 +10,8 @@
             with member.read() as bank:
                 assert bank.balance("bob") == 30
 
-Commands run as on a real member: they change all that they say or nothing, and an exception that is not `Rejected` is a
-`MachineError`, with the exception itself as its cause.
+Commands run as they do on a real member. Each command is atomic, and any exception other than `Rejected` is raised as a
+`MachineError` whose cause is the original exception.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ R = TypeVar("R")
 
 
 class _Watched(TypedMachine):
-    """Keeps what a command raised, instead of logging it."""
+    """Records the exception that a command raised instead of logging it."""
 
     error: BaseException | None = None
 
@@ -45,7 +45,7 @@ class _Watched(TypedMachine):
 
 
 class LocalMember(Generic[M]):
-    """`wall_time`: Unix seconds that commands see in `self.context.wall_time`."""
+    """Runs a state machine in this process. `wall_time` is the Unix time that commands see in `self.context`."""
 
     def __init__(self, machine: type[M], *, wall_time: float = 1_700_000_000.0) -> None:
         self.wall_time = wall_time
@@ -64,7 +64,7 @@ class LocalMember(Generic[M]):
         self.close()
 
     def close(self) -> None:
-        """Drops the state."""
+        """Deletes the state."""
         self._environment.close()
         self._directory.cleanup()
 
@@ -82,17 +82,17 @@ class LocalMember(Generic[M]):
 
     @contextmanager
     def read(self) -> Iterator[M]:
-        """The state, for reading."""
+        """Yields a read-only view of the state."""
         with self._environment.reader() as trees:
             yield self._machine.view(trees, self._time_ms)  # type: ignore[misc]  # it is an M
 
     def advance(self, seconds: float) -> None:
-        """Lets time pass: both that of the cluster, and wall time."""
+        """Advances both cluster time and wall time."""
         self._time_ms += int(seconds * 1000)
         self.wall_time += seconds
 
     def upgrade(self, machine: type[M]) -> None:
-        """Goes on with another version of the class, after its `migrate`."""
+        """Switches to a different version of the class, and runs its `migrate` if that version is newer."""
         self._environment.close()
         self._machine = _Watched(machine)
         self._environment = Environment.open(Path(self._directory.name, "state.mdb"), self._machine)

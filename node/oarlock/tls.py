@@ -1,9 +1,10 @@
-"""Certificates: what a member shows, whom it trusts, and until when (docs/tls.md).
+"""Builds TLS contexts from certificate files, and reads the names and expiry dates of certificates (docs/tls.md).
 
-Rules of this module:
-* Contexts are made anew when files change; connections that stand go on.
-* Every context is made here, and verifies in the same way on every version of Python.
-* An error names the file; what a certificate is for, and until when, is said where it matters.
+Invariants:
+
+* New contexts are built when the files change. Established connections are not affected.
+* Every context is built here, and verifies certificates in the same way on every version of Python.
+* An error names the file, and includes the certificate's names and expiry date where they are relevant.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 CA_VARIABLE: Final = "OARLOCK_CA_FILE"
 TLS_1_2: Final = ssl.TLSVersion.TLSv1_2
 CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM"
-"""Of TLS 1.2. Some systems' Python takes whatever their OpenSSL knows. Those of 1.3 are all good."""
+"""The TLS 1.2 ciphers. Some builds of Python would enable all that OpenSSL supports. All TLS 1.3 ciphers are secure."""
 
 NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG")
 """The reasons that versions of OpenSSL give when the server responds in plain text."""
@@ -39,21 +40,21 @@ REMEDIES = {
     **dict.fromkeys((62, 64), "Use one of the certificate's names in the URL, or add this host to its subjectAltName"),
     26: "The member needs a certificate that allows the usage serverAuth",
 }
-"""By OpenSSL's verification code (dates, names, usage), for the errors that a different CA file does not fix."""
+"""Advice for errors that a different CA file does not fix, by OpenSSL's verification code (dates, names, usage)."""
 
 _CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
 
 class Mode(StrEnum):
-    """Of a port."""
+    """The TLS mode of a port."""
 
     OFF = "off"
-    PERMISSIVE = "permissive"  # plain HTTP too: while clients or members change over
+    PERMISSIVE = "permissive"  # The port also accepts plain HTTP, for use while clients or members migrate.
     REQUIRED = "required"
 
 
 class TlsFiles(NamedTuple):
-    """PEM. `authority`: one or more, of those who sign the certificates of members."""
+    """The paths of a member's PEM files. `authority` contains one or more CAs that sign member certificates."""
 
     certificate: Path
     key: Path
@@ -72,29 +73,29 @@ class TlsPem(NamedTuple):
 
 
 class CertificateInfo(NamedTuple):
-    """What a certificate says of itself."""
+    """The subject alternative names, expiry date and fingerprint of a certificate."""
 
     names: tuple[str, ...]
     until: datetime.datetime
-    id: str  # tells certificates apart
+    id: str  # A prefix of the certificate's SHA-256.
 
     def __str__(self) -> str:
         return f"for {', '.join(self.names) or 'no name'}, valid until {self.until:%Y-%m-%d %H:%M} UTC"
 
 
 class Credentials(NamedTuple):
-    """Of one reading of the files."""
+    """The TLS contexts and certificate details that were built from one version of the files."""
 
-    to_clients: ssl.SSLContext  # as a server
-    to_openers: ssl.SSLContext  # as a server for other members, who show a certificate too
-    to_members: ssl.SSLContext  # as a client of theirs
+    to_clients: ssl.SSLContext  # The server context for clients.
+    to_openers: ssl.SSLContext  # The server context for other members, which present a client certificate.
+    to_members: ssl.SSLContext  # The client context for connections to other members.
     shown: CertificateInfo
-    authorities: tuple[str, ...]  # ids of those whose certificates are trusted
-    problems: tuple[str, ...] = ()  # why clients or members would reject the certificate (tls_checks.py)
+    authorities: tuple[str, ...]  # The IDs of the trusted CA certificates.
+    problems: tuple[str, ...] = ()  # The reasons why clients or members would reject the certificate (tls_checks.py).
 
 
 def read_credentials(files: TlsFiles) -> Credentials:
-    """Raises TlsError."""
+    """Reads the files and builds the contexts. Raises TlsError."""
     return credentials_of(files, read_pem(files))
 
 
@@ -114,7 +115,7 @@ def read_pem(files: TlsFiles) -> TlsPem:
 
 
 def credentials_of(files: TlsFiles, pem: TlsPem) -> Credentials:
-    """Makes the contexts from `pem`. `files` only provides the names for errors. Raises TlsError."""
+    """Builds the contexts from `pem`. `files` only provides the names for errors. Raises TlsError."""
     shown = _first_shown(pem.certificate, files.certificate)
     with _loading(files.authority):
         to_openers, to_members = server_context(pem.authority), client_context(pem.authority)
@@ -132,7 +133,10 @@ def credentials_of(files: TlsFiles, pem: TlsPem) -> Credentials:
 
 
 def server_context(authorities: bytes | None = None) -> ssl.SSLContext:
-    """With `authorities`, in canonical PEM, it verifies the certificate of a client that sends one. Raises OSError."""
+    """Returns a server context. Raises OSError.
+
+    With `authorities`, in canonical PEM, the context verifies the certificate of any client that sends one.
+    """
     context = _configured(ssl.create_default_context(ssl.Purpose.CLIENT_AUTH))
     context.set_ciphers(CIPHERS)
     if authorities is not None:
@@ -155,8 +159,11 @@ def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
 
 
 class ReloadingTrust(ssl.SSLContext):
-    """Trusts whom a file names, also whom it names later: it is looked at before each connection. So a program that
-    runs for years hears of a new authority. Whom it has trusted it goes on to trust."""
+    """A client context that checks its CA file for changes before each connection.
+
+    A long-running program therefore picks up a new CA without a restart. A CA that is removed from the file stays
+    trusted.
+    """
 
     file: Path
     seen: object = None
@@ -178,7 +185,7 @@ class ReloadingTrust(ssl.SSLContext):
 
 
 def trusting(authority: Path | None) -> ssl.SSLContext:
-    """For a client. Without a file it trusts whom the system trusts. Raises TlsError."""
+    """Returns a client context that trusts the CAs in the file, or the system's CAs for None. Raises TlsError."""
     if authority is None:
         return _configured(ssl.create_default_context())
     context = ReloadingTrust(ssl.PROTOCOL_TLS_CLIENT)
@@ -189,14 +196,16 @@ def trusting(authority: Path | None) -> ssl.SSLContext:
 
 
 def trusted(ca_file: str | None = None) -> ssl.SSLContext:
-    """For a program's own connections: without a file, that of the environment, or whom the system trusts. Raises
-    TlsError."""
+    """Returns a client context that trusts the CAs in `ca_file`, which defaults to the value of OARLOCK_CA_FILE.
+
+    If no file is named, the context trusts the system's CAs. Raises TlsError.
+    """
     file = os.environ.get(CA_VARIABLE, "") if ca_file is None else ca_file
     return trusting(Path(file) if file else None)
 
 
 def read_shown(path: Path) -> CertificateInfo:
-    """Of the first certificate in a file. Raises TlsError."""
+    """Returns the details of the first certificate in a file. Raises TlsError."""
     return _first_shown(pem_files.certificates(pem_files.read(path), path), path)
 
 
@@ -212,13 +221,13 @@ def id_of(der: bytes) -> str:
 
 
 def loaded(pem: bytes) -> list[x509.Certificate]:
-    """Each certificate in it, one at least. Raises ValueError."""
-    from cryptography import x509  # takes a tenth of a second, which nobody without TLS should wait for
+    """Parses all certificates in `pem`. Raises ValueError if there are none or if any is damaged."""
+    from cryptography import x509  # This import takes 0.1 s, so programs that do not use TLS skip it.
 
     try:
         found = x509.load_pem_x509_certificates(pem)
         for certificate in found:
-            certificate.extensions  # noqa: B018  # each is read now, so that nobody comes upon a damaged one later
+            certificate.extensions  # noqa: B018  # Extensions are parsed lazily, so this detects damage early.
     except (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as e:
         raise ValueError(str(e)) from None
     return found
@@ -226,7 +235,7 @@ def loaded(pem: bytes) -> list[x509.Certificate]:
 
 @lru_cache(maxsize=4096)
 def certificate_infos(pem: bytes) -> tuple[CertificateInfo, ...]:
-    """By each certificate in it, one at least. Raises ValueError."""
+    """Returns the details of each certificate in `pem`. Raises ValueError if there are none or if any is damaged."""
     return tuple(map(_shown, loaded(pem)))
 
 
@@ -244,7 +253,7 @@ def _shown(certificate: x509.Certificate) -> CertificateInfo:
 
 
 def names_of(peer_certificate: Mapping[str, Any]) -> tuple[str, ...]:
-    """Of what `getpeercert` gives."""
+    """Returns the DNS names and IP addresses in a result of `getpeercert`."""
     return tuple(
         str(ipaddress.ip_address(name)) if kind == "IP Address" else name.lower()
         for kind, name in peer_certificate.get("subjectAltName", ())
@@ -253,7 +262,7 @@ def names_of(peer_certificate: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def is_for(names: tuple[str, ...], host: str) -> bool:
-    """A wildcard stands for one label, the first (RFC 6125)."""
+    """Returns True if one of the names matches the host. A wildcard matches only the first label (RFC 6125)."""
     host, names = host.lower(), tuple(name.lower() for name in names)
     with contextlib.suppress(ValueError):
         return str(ipaddress.ip_address(host)) in names
@@ -262,7 +271,7 @@ def is_for(names: tuple[str, ...], host: str) -> bool:
 
 
 def _configured(context: ssl.SSLContext) -> ssl.SSLContext:
-    """Sets what differs between versions of Python.
+    """Sets the options whose defaults differ between versions of Python.
 
     Since 3.13 the default is strict verification, which rejects a CA made by a plain `openssl req -x509` because it has
     no key usage extension. Signatures, dates, names and usages are verified without that flag too.
@@ -297,7 +306,7 @@ def _stamp(path: Path) -> object:
 
 
 def _why_not_loaded(files: TlsFiles, pem: TlsPem, error: OSError) -> str:
-    """OpenSSL's error rarely tells which file is at fault, so this examines each of them."""
+    """Examines each file to explain the failure, because OpenSSL's error rarely identifies the file at fault."""
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 

@@ -1,7 +1,7 @@
 """Finds the reasons why clients or other members would reject a certificate that loads without an error.
 
-Rule of this module: OpenSSL decides whether a chain is trusted, in a handshake in memory, so the result is the same as
-on a real connection.
+OpenSSL itself decides whether a chain is trusted, in an in-memory handshake, so the result is the same as on a real
+connection.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
 
 @lru_cache(maxsize=1024)
 def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
-    """Returns why members could not load or verify this chain, whatever the date, or an empty string."""
+    """Returns why members could not load or verify this chain, ignoring dates, or an empty string if they could."""
     try:
         credentials_of(TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt")), pem)
     except TlsError as e:
@@ -98,7 +98,7 @@ def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
 
 
 def missing_usages(certificate: bytes) -> list[str]:
-    """Returns which of serverAuth and clientAuth the first certificate excludes. Without the extension, it has both."""
+    """Returns which of serverAuth and clientAuth the first certificate lacks. Without the extension, it allows both."""
     try:
         allowed = loaded(certificate)[0].extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:

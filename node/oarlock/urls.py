@@ -1,4 +1,4 @@
-"""Which URLs the commands and the Python client accept as an endpoint."""
+"""Checks whether the CLI and the Python client can use a URL as an endpoint."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import httpx
 
 
 def is_base_url(url: str) -> bool:
-    """A path prefix is allowed. A query or a fragment is not, because it would swallow the path that is appended."""
+    """Returns True if request paths can be appended to the URL. It may have a path prefix, but no query or fragment."""
     if not url.startswith(("http://", "https://")) or re.search(r"[?#\s]", url):
         return False
     try:

@@ -1,3 +1,3 @@
-"""The version of this program; pyproject.toml has the same."""
+"""Defines the version of Oarlock, which must match the version in pyproject.toml."""
 
 __version__ = "0.2.0"

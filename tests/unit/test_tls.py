@@ -104,12 +104,12 @@ def test_what_cannot_be_used_is_named(authority: DevCa, files: TlsFiles, tmp_pat
     nothing.write_text("")
     for wrong, said in [
         (files._replace(certificate=nowhere), f"{nowhere} cannot be read: No such file or directory"),
-        (files._replace(certificate=files.key), f"{files.key} holds no certificate in PEM"),
-        (files._replace(certificate=nothing), f"{nothing} holds no certificate in PEM"),
+        (files._replace(certificate=files.key), f"{files.key} does not contain a PEM certificate"),
+        (files._replace(certificate=nothing), f"{nothing} does not contain a PEM certificate"),
         (files._replace(key=other.key), f"the key in {other.key} does not belong to the certificate in"),
-        (files._replace(key=nothing), f"{nothing} holds no key in PEM"),
+        (files._replace(key=nothing), f"{nothing} does not contain a PEM private key"),
         (files._replace(key=nowhere), f"{nowhere} cannot be read"),
-        (files._replace(authority=nothing), f"{nothing} holds no certificate in PEM"),
+        (files._replace(authority=nothing), f"{nothing} does not contain a PEM certificate"),
         (files._replace(authority=nowhere), f"{nowhere} cannot be read"),
     ]:
         with pytest.raises(TlsError) as raised:

@@ -213,7 +213,7 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
     "ends within a BEGIN line": lambda path: path.write_bytes(path.read_bytes() + b"-----BEG"),
     "DER": lambda path: path.write_bytes(converted(path, "-outform DER")),
     "encoded in base64": lambda path: path.write_bytes(base64.b64encode(path.read_bytes())),
-    "in place of line ends": lambda path: path.write_bytes(path.read_bytes().replace(b"\n", b"\\n")),
+    "instead of line breaks": lambda path: path.write_bytes(path.read_bytes().replace(b"\n", b"\\n")),
     "not valid base64": lambda path: path.write_bytes(path.read_bytes().replace(b"\nM", b"\n?", 1)),
     "that is damaged": lambda path: path.write_bytes(without_a_line(path)),
 }

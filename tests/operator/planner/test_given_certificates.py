@@ -28,7 +28,7 @@ async def test_an_unusable_secret_is_reported_and_members_keep_their_certificate
     signed(plain_ca(tmp_path), "m1")
     for files, cause in [
         ({"tls_key": openssl(tmp_path, ENCRYPT)}, "tls.key is encrypted with a password"),
-        ({"tls_crt": openssl(tmp_path, "x509 -in m1.pem -outform DER")}, "tls.crt holds no certificate in PEM"),
+        ({"tls_crt": openssl(tmp_path, "x509 -in m1.pem -outform DER")}, "tls.crt does not contain a PEM certificate"),
         ({"ca_crt": mine.certificate + mine.certificate[:200]}, "ca.crt is incomplete"),
         ({"tls_crt": early.certificate, "tls_key": early.key}, "is not yet valid"),
     ]:
