@@ -1,14 +1,15 @@
-"""`kubectl raft`: looks at RaftClusters and changes them as their user, through `kubectl` itself.
+"""The kubectl plugin `kubectl raft`, which inspects and manages RaftClusters.
 
-So it needs no credentials of its own, works with every kubeconfig, and may do what its user may. It asks members by
-`kubectl exec` of their own command `oarlock`: that works without an operator, and without a leader.
+The plugin runs `kubectl` for every request. It therefore needs no credentials of its own, works with any kubeconfig,
+and has exactly the permissions of its user. It queries members by running the `oarlock` command in their Pods with
+`kubectl exec`, which works even if the operator is down or the cluster has no leader.
 """
 
 from __future__ import annotations
 
 
 def main() -> None:
-    """The entry point; `kubectl raft` runs the program `kubectl-raft`."""
+    """Runs the plugin. This is the entry point of `kubectl-raft`, the program that kubectl runs for `kubectl raft`."""
     from oarlock_kubectl.app import app
 
     app(prog_name="kubectl raft")

@@ -1,4 +1,8 @@
-"""The commands of `kubectl raft`. Each reads, shows or changes one cluster; what it decides is pure and elsewhere."""
+"""Defines the commands of `kubectl raft`.
+
+The commands here only read, display or change a cluster. The logic that they rely on is in pure functions in other
+modules.
+"""
 
 from __future__ import annotations
 
@@ -43,18 +47,18 @@ from oarlock_kubectl.restore.command import restore
 from oarlock_operator import names
 
 TRANSFER_SECONDS = 15
-PIPED_WIDTH = 1_000_000  # No line of a tree is wrapped in a pipe or a file.
-PAUSE_SECONDS = 5.0  # between two looks of --watch: each starts a process in a pod
+PIPED_WIDTH = 1_000_000  # wide enough that no line of the tree is wrapped in a pipe or a file
+PAUSE_SECONDS = 5.0  # the refresh interval of --watch; each refresh starts a process in a Pod
 
 app = typer.Typer(
     name="raft",
     cls=RootWithGlobalFlags,
     epilog=HELP,
-    help="Look after RaftClusters: what they do, what they wait for, and what is wrong.",
+    help="Inspect, diagnose, back up and recover RaftClusters.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
-    add_completion=False,  # kubectl has its own
+    add_completion=False,  # kubectl provides shell completion (see complete.py).
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 
@@ -67,23 +71,27 @@ def _version(wanted: bool) -> None:
 
 @app.callback()
 def root(
-    version: Annotated[bool, typer.Option("--version", callback=_version, is_eager=True, help="Print it.")] = False,
+    version: Annotated[
+        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the plugin's version and exit.")
+    ] = False,
 ) -> None:
-    """Look after RaftClusters: what they do, what they wait for, and what is wrong."""
+    """Inspect, diagnose, back up and recover RaftClusters."""
 
 
 @app.command("status", cls=OutputCommand)
 def status(
     name: NameArgument = None,
-    watch: Annotated[bool, typer.Option("--watch", "-w", help="Look again every few seconds, until Ctrl-C.")] = False,
+    watch: Annotated[
+        bool, typer.Option("--watch", "-w", help="Refresh the status every 5 seconds until you press Ctrl-C.")
+    ] = False,
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Show a cluster: its members, disks and conditions, what is under way, and what it waits for.
+    """Show a cluster's members, volumes, conditions and current operation.
 
-    It asks the members themselves, so it works without an operator and without a leader.
+    The command queries the members directly, so it works even if the operator is down or the cluster has no leader.
 
     Examples:
 
@@ -116,7 +124,7 @@ def _show_tree(seen: ObservedCluster) -> None:
 
 
 def _look(kubectl: Kubectl, name: str) -> RenderableType:
-    """An API server that is away for a while ends no watch."""
+    """Returns the status tree, or the error text, so that a brief outage of the API server does not end the watch."""
     try:
         return tree(read(kubectl, name))
     except CommandError as e:
@@ -124,7 +132,7 @@ def _look(kubectl: Kubectl, name: str) -> RenderableType:
 
 
 def _follow(kubectl: Kubectl, seen: ObservedCluster, output: Output) -> None:
-    """For a pipe: everything once, then again when it has changed."""
+    """Prints the status once, and again whenever it changes. This is --watch for JSON output and for pipes."""
     last = None
     while True:
         told = summary(seen)
@@ -144,7 +152,9 @@ def list_members(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """List who takes part, with the node ids that annotations want.
+    """List a cluster's members with their node IDs and peer URLs.
+
+    Annotations such as oarlock.dev/replace identify a member by its node ID.
 
     Example:
 
@@ -152,9 +162,12 @@ def list_members(
     """
     seen = read(connect(namespace, context, kubeconfig), name)
     if seen.configuration is None:
-        raise CommandError(f"no member of {seen.name} says who takes part: kubectl raft doctor {seen.name}")
+        raise CommandError(
+            f"no member of {seen.name} reported the member list. To find the cause, run: "
+            f"kubectl raft doctor {seen.name}"
+        )
     if seen.leader is None:
-        print_note("no member leads: this is what the one with the longest log has last heard")
+        print_note("there is no leader, so this list comes from the member with the most recent log and may be stale")
     print_result(json.dumps(members(seen), indent=2) if output is Output.JSON else table(members_rows(seen)))
 
 
@@ -162,14 +175,18 @@ def list_members(
 def transfer(
     pod: Annotated[
         str,
-        typer.Argument(help="Pod whose member shall lead, such as three-1.", show_default=False, callback=object_name),
+        typer.Argument(
+            help="Pod of the voter that should become the leader, such as three-1.",
+            show_default=False,
+            callback=object_name,
+        ),
     ],
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Hand the leadership to the member in another pod, without an outage.
+    """Transfer leadership to the member in the given Pod, without an outage.
 
     Example:
 
@@ -177,19 +194,24 @@ def transfer(
     """
     cluster = pod.rpartition("-")[0]
     if names.ordinal_of_pod(cluster, pod) is None:
-        raise CommandError(f"{pod} is no name of a member's pod, as three-1 is", USAGE)
+        raise CommandError(f"{pod} is not the name of a member's Pod: expected CLUSTER-ORDINAL, such as three-1", USAGE)
     kubectl = connect(namespace, context, kubeconfig)
     seen = read(kubectl, cluster)
     if seen.leader is None:
-        raise CommandError(f"{cluster} has no leader: kubectl raft doctor {cluster}", reason="no_leader")
+        raise CommandError(
+            f"{cluster} has no leader. To find the cause, run: kubectl raft doctor {cluster}", reason="no_leader"
+        )
     target = next((one for one in seen.voters() if names.member_name(one) == pod), None)
     if target is None:
-        raise CommandError(f"{pod} is no voter of {cluster}: kubectl raft members {cluster}", reason="unknown_member")
+        raise CommandError(
+            f"{pod} is not a voter of {cluster}. To list the voters, run: kubectl raft members {cluster}",
+            reason="unknown_member",
+        )
     leader = seen.pod(names.member_name(seen.leader.node_id)) or seen.pods[0]
     wait = f"--timeout={TRANSFER_SECONDS}"
     asked = ("member", "transfer", target, TOKEN_FILE, f"--peer={own_url(leader)}", wait)
     told = kubectl.member(leader["metadata"]["name"], *asked, changes=True, seconds=TRANSFER_SECONDS + 10)
-    print_note(f"{names.member_name(told['leader'])} leads in term {told['term']}")
+    print_note(f"{names.member_name(told['leader'])} is the leader in term {told['term']}")
     print_change("", told, output)
 
 
@@ -201,14 +223,18 @@ def pause(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Keep the operator from changing anything: members, pods, volumes. The members serve on.
+    """Stop the operator from changing a cluster's members, Pods and volumes.
+
+    The members keep serving clients, but the operator does not repair failures until you resume the cluster.
 
     Example:
 
       kubectl raft pause three
     """
     cluster = _annotate(connect(namespace, context, kubeconfig), name, "=true")
-    print_note(f"{cluster} is paused, and nothing is repaired: kubectl raft resume {cluster} ends that")
+    print_note(
+        f"{cluster} is paused, so the operator will not repair it. To resume, run: kubectl raft resume {cluster}"
+    )
     print_change("", {"name": cluster, "paused": True}, output)
 
 
@@ -220,19 +246,19 @@ def resume(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Let the operator go on with a paused cluster.
+    """Let the operator manage a paused cluster again.
 
     Example:
 
       kubectl raft resume three
     """
     cluster = _annotate(connect(namespace, context, kubeconfig), name, "-")
-    print_note(f"the operator manages {cluster} again")
+    print_note(f"{cluster} is resumed, so the operator manages it again")
     print_change("", {"name": cluster, "paused": False}, output)
 
 
 def _annotate(kubectl: Kubectl, name: str | None, value: str) -> str:
-    """Returns the cluster's name."""
+    """Sets (`=true`) or removes (`-`) the pause annotation, and returns the cluster's name."""
     cluster = str(find(kubectl, name)["metadata"]["name"])
     kubectl.change("annotate", f"{CLUSTERS}/{cluster}", f"{names.PAUSED_ANNOTATION}{value}", "--overwrite")
     return cluster
@@ -253,9 +279,9 @@ def doctor(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Find out what is wrong with a cluster, why, and which command mends it. It changes nothing.
+    """Diagnose a cluster, and suggest commands for each problem that is found.
 
-    The exit code is 1 when it has found something.
+    The command changes nothing. It exits with code 1 if it finds a problem.
 
     Example:
 
@@ -268,7 +294,7 @@ def doctor(
             json.dumps({"name": seen.name, "findings": [asdict(one) for one in found], "missing_rights": unseen})
         )
     else:
-        print_result("\n\n".join(map(_written, found)) or f"{seen.name}: nothing is wrong, as far as can be seen")
+        print_result("\n\n".join(map(_written, found)) or f"{seen.name}: no problems were found")
         for one in unseen:
             print_note(f"not examined: {one}")
     if found:

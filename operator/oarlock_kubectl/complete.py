@@ -1,4 +1,7 @@
-"""Completion in the shell: kubectl runs `kubectl_complete-raft` with the words so far, and takes a proposal a line."""
+"""Provides shell completion for `kubectl raft`.
+
+kubectl runs `kubectl_complete-raft` with the words typed so far, and reads one completion from each line of output.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from oarlock.cli.output import CommandError
 from oarlock_kubectl.global_flags import split
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl
 
-NO_FILES = ":4"  # the last line: what the shell shall do besides
+NO_FILES = ":4"  # The last line of output is a directive to the shell. This value turns off file name completion.
 
 
 def main() -> None:
@@ -22,7 +25,7 @@ def main() -> None:
 
 
 def propose(words: Sequence[str]) -> list[str]:
-    """Commands first, then clusters, or for `transfer` their pods. Raises CommandError."""
+    """Returns the commands, RaftClusters, Pods or RaftBackups that complete the last word. Raises CommandError."""
     begun = words[-1] if words else ""
     if len(words) < 2:
         from oarlock_kubectl.app import app
@@ -35,7 +38,7 @@ def propose(words: Sequence[str]) -> list[str]:
 
 
 def _place(words: Sequence[str]) -> tuple[str, ...]:
-    """Options that say where the clusters are."""
+    """Returns the --namespace, --context and --kubeconfig options among the words."""
     options = {
         "-n": "--namespace",
         "--namespace": "--namespace",

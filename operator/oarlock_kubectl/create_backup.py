@@ -1,4 +1,4 @@
-"""`kubectl raft backup`: a RaftBackup that is taken now, on a volume or where the schedule keeps its backups."""
+"""Implements `kubectl raft backup`, which creates a RaftBackup and waits for its result."""
 
 from __future__ import annotations
 
@@ -30,20 +30,29 @@ def backup(
     name: NameArgument = None,
     claim: Annotated[
         str,
-        typer.Option(help="Keep it on this PersistentVolumeClaim, of the cluster's namespace.", callback=optional_name),
+        typer.Option(
+            help="Store the backup on this PersistentVolumeClaim, which must be in the cluster's namespace.",
+            callback=optional_name,
+        ),
     ] = "",
     schedule: Annotated[
-        str, typer.Option(help="Keep it where this RaftBackupSchedule keeps its backups.", callback=optional_name)
+        str,
+        typer.Option(
+            help="Store the backup in the destination of this RaftBackupSchedule. Ignored if --claim is given.",
+            callback=optional_name,
+        ),
     ] = "",
-    timeout: Annotated[float, typer.Option(help="How long to wait for it, in seconds.", min=1.0)] = 3600.0,
+    timeout: Annotated[
+        float, typer.Option(help="Maximum time to wait, in seconds. The backup continues after a timeout.", min=1.0)
+    ] = 3600.0,
     namespace: NamespaceOption = None,
     context: ContextOption = None,
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Back a cluster up now, and wait until the backup has been read back.
+    """Back up a cluster now, and wait until the backup is verified.
 
-    Without an option it goes to where the cluster's schedule keeps its backups.
+    Without --claim or --schedule, the backup is stored in the destination of the cluster's RaftBackupSchedule.
 
     Examples:
 
@@ -77,7 +86,7 @@ def taking(spec: Manifest) -> dict[str, Any]:
 
 
 def destination(schedules: Sequence[Manifest], cluster: str) -> Manifest:
-    """Where the schedules of this cluster keep their backups. Raises CommandError unless all say the same."""
+    """Returns the destination of the cluster's schedules. Raises CommandError unless there is exactly one."""
     ours = {
         one["metadata"]["name"]: one["spec"]["destination"]
         for one in schedules
@@ -85,9 +94,13 @@ def destination(schedules: Sequence[Manifest], cluster: str) -> Manifest:
     }
     places = list(ours.values())
     if not places:
-        raise CommandError(f"{cluster} has no such schedule: say where with --claim, or apply a RaftBackup", USAGE)
+        raise CommandError(
+            f"{cluster} has no matching RaftBackupSchedule to take the destination from: choose a destination with "
+            "--claim, or create a RaftBackup",
+            USAGE,
+        )
     if any(place != places[0] for place in places):
-        text = f"the schedules of {cluster} keep backups in several places: --schedule names one of {', '.join(ours)}"
+        text = f"the schedules of {cluster} have different destinations: use --schedule with one of {', '.join(ours)}"
         raise CommandError(text, USAGE)
     return dict(places[0])
 
@@ -108,7 +121,10 @@ def wait(
     monotonic: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> dict[str, Any]:
-    """What its status says once it has succeeded. Raises CommandError where it fails, is deleted, or takes too long."""
+    """Waits until the RaftBackup succeeds, and returns the location, size and checksum of the backup.
+
+    Raises CommandError if the RaftBackup fails, is deleted, or does not finish in time.
+    """
     deadline, said = monotonic() + seconds, ""
     while True:
         status = _status(look, name)
@@ -118,24 +134,29 @@ def wait(
             if one["status"] == "True":
                 return {key: status.get(key) for key in ("location", "sizeBytes", "sha256")}
             if one["status"] == "False":
-                raise CommandError(f"the backup has failed. {one['reason']}: {one['message']}", reason="backup_failed")
+                raise CommandError(
+                    f"the RaftBackup {name} did not succeed. {one['reason']}: {one['message']}", reason="backup_failed"
+                )
             if one["message"] != said:
                 said = one["message"]
                 print_note(f"{name}: {said}")
         if monotonic() > deadline:
             sent = status.get("transferredBytes", 0) / 2**20
-            text = f"{name} goes on without this command, and has sent {sent:.0f} MiB: kubectl get raftbackup {name}"
+            text = (
+                f"timed out, but the backup continues and has transferred {sent:.0f} MiB so far. To check on it, run: "
+                f"kubectl get raftbackup {name}"
+            )
             raise CommandError(text, UNKNOWN, reason="no_answer")
         sleep(LOOK_SECONDS)
 
 
 def _status(look: Callable[[], Sequence[Manifest]], name: str) -> Manifest:
-    """An API server that is away for a moment ends no backup. Raises CommandError where it was deleted."""
+    """Returns the status, which is empty if the API server is unavailable. Raises CommandError if it was deleted."""
     try:
         found = look()
     except CommandError as e:
-        print_note(f"{e}; the backup goes on")
+        print_note(f"{e}; still waiting for the backup")
         return {}
     if not found:
-        raise CommandError(f"RaftBackup {name} was deleted before its end", UNKNOWN)
+        raise CommandError(f"the RaftBackup {name} was deleted before it finished", UNKNOWN)
     return found[0].get("status") or {}

@@ -1,4 +1,4 @@
-"""kubectl's global flags, such as `--as`. Every command accepts them, and passes them to each kubectl that it runs."""
+"""Handles kubectl's global flags, such as `--as`. Every command accepts them and passes them on to kubectl."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WITH_VALUE = (
     ),
 )
 SWITCHES = ("--insecure-skip-tls-verify", "--disable-compression", "--match-server-version")
-HELP = "Every command also accepts kubectl's flags for the connection, such as --as, --user, --server and --token."
+HELP = "Every command also accepts kubectl's connection flags, such as --as, --user, --server and --token."
 _UNIT_SECONDS = {"": 1.0, "s": 1.0, "ms": 0.001, "m": 60.0, "h": 3600.0}
 
 GIVEN: ContextVar[tuple[str, ...]] = ContextVar("global_flags", default=())
@@ -41,7 +41,10 @@ class RootWithGlobalFlags(RootGroup):
 
 
 def split(words: Sequence[str], own: Collection[str] = ()) -> tuple[tuple[str, ...], list[str]]:
-    """Returns the global flags as `--name=value`, and the other words. `own` are other options that take a value."""
+    """Returns the global flags as `--name=value`, and the remaining arguments.
+
+    `own` lists the plugin's own options that take a value. Their values are never treated as global flags.
+    """
     flags, rest, left = [], [], list(words)
     while left and left[0] != "--":
         word = left.pop(0)

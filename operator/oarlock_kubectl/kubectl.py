@@ -1,9 +1,9 @@
-"""Runs `kubectl` as its user would, and understands what it says when it fails.
+"""Runs `kubectl` on behalf of the user, and turns its failures into clear errors.
 
-Rules of this module:
-* It is the only one here that starts processes. Each ends by itself, or after `seconds`. Only a login has no limit.
+Invariants:
+* This is the only module of the plugin that starts processes. Every process has a timeout, except for a login.
 * It never adds `--request-timeout` to a request, because that flag turns off kubectl's in-cluster configuration.
-* A right that is missing for one kind of object hides that kind alone: `FoundObjects.denied` names it.
+* A missing permission for one kind of object hides only that kind, and `FoundObjects.denied` reports it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _FORBIDDEN = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class KubectlResult:
-    """What a command left behind."""
+    """The exit code, stdout and stderr of a kubectl process."""
 
     code: int
     output: str
@@ -43,7 +43,7 @@ class KubectlResult:
 
 @dataclass(frozen=True, slots=True)
 class FoundObjects:
-    """Objects, and by kind (plural, as in `pods`) the rights that were missing to read others."""
+    """The objects that were read. `denied` maps each unreadable kind (such as `pods`) to the missing permission."""
 
     items: tuple[Manifest, ...]
     denied: Mapping[str, str] = field(default_factory=dict)
@@ -51,29 +51,35 @@ class FoundObjects:
 
 @dataclass(frozen=True, slots=True)
 class Kubectl:
-    """`options` say which cluster and namespace, and who asks: `--context=prod`."""
+    """Runs kubectl with `options` such as `--context=prod`, which select the Kubernetes cluster, namespace and user."""
 
     options: tuple[str, ...] = ()
-    extra_seconds: float = 0.0  # added to every time limit
-    has_login: bool = False  # the kubeconfig's user has a credential plugin
+    extra_seconds: float = 0.0  # added to every timeout
+    has_login: bool = False  # whether the kubeconfig's user has a credential plugin
 
     def logged_in(self) -> Kubectl:
-        """Lets a credential plugin prompt the user, whose terminal the other calls hide. Raises CommandError."""
+        """Lets a credential plugin prompt the user, and returns the Kubectl to use afterward. Raises CommandError.
+
+        All other calls capture kubectl's input and output, so the user would not see a prompt there.
+        """
         plugin = self.run("config", "view", "--minify", "-o", "jsonpath={.users[*].user.exec.command}")
         if plugin.code or not plugin.output.strip():
             return self
-        # A plugin that caches nothing takes as long again in every call.
+        # A credential plugin without a cache takes the same time again in every call.
         return replace(self, extra_seconds=self.extra_seconds + self._log_in(), has_login=True)
 
     def _log_in(self) -> float:
-        """Returns the seconds it took. The request's limit does not stop the plugin, and the response is ignored."""
+        """Sends a request only to trigger the login, and returns its duration in seconds.
+
+        The request timeout does not interrupt the credential plugin.
+        """
         start = time.monotonic()
         command = ["kubectl", "get", f"--request-timeout={GET_SECONDS:.0f}s", *self.options, "--raw=/version"]
         subprocess.run(command, stdout=subprocess.DEVNULL)
         return time.monotonic() - start
 
     def run(self, *arguments: str, given: str = "", seconds: float = GET_SECONDS) -> KubectlResult:
-        """Raises CommandError where there is no kubectl, or where it does not end."""
+        """Runs kubectl with `given` on stdin. Raises CommandError if kubectl cannot be started or times out."""
         command = ["kubectl", *arguments[:1], *self.options, *arguments[1:]]
         seconds += self.extra_seconds
         try:
@@ -81,23 +87,23 @@ class Kubectl:
                 command, input=given, capture_output=True, encoding="utf-8", errors="replace", timeout=seconds
             )
         except FileNotFoundError:
-            raise CommandError("there is no kubectl in PATH", reason="no_kubectl") from None
+            raise CommandError("kubectl was not found in PATH", reason="no_kubectl") from None
         except OSError as e:
             raise CommandError(f"kubectl cannot be run: {e.strerror}", reason="no_kubectl") from None
         except subprocess.TimeoutExpired:
-            text = f"kubectl {arguments[0]} has not answered in {seconds:.0f} s"
+            text = f"kubectl {arguments[0]} timed out after {seconds:.0f} s"
             raise CommandError(text, UNKNOWN, reason="no_answer") from None
         return KubectlResult(done.returncode, done.stdout, done.stderr)
 
     def get(self, *arguments: str) -> FoundObjects:
-        """Raises CommandError, but not for a missing right."""
+        """Runs `kubectl get`. Raises CommandError for any failure except a missing permission."""
         asked = ("get", "-o", "json", "--ignore-not-found", *arguments)
         try:
             done = self.run(*asked, seconds=GET_SECONDS)
         except CommandError as e:
             if e.reason != "no_answer" or not self.has_login:
                 raise
-            with _LOGIN:  # the login may have expired while a long command ran
+            with _LOGIN:  # The login may have expired during a long-running command.
                 self._log_in()
             done = self.run(*asked, seconds=GET_SECONDS)
         denied = denials(done.errors)
@@ -107,19 +113,19 @@ class Kubectl:
         return FoundObjects(tuple(body.get("items", [body])), denied)
 
     def now(self) -> datetime:
-        """By the API server's clock, which dates what is read; by this machine's where the server does not say."""
+        """Returns the API server's time, which the timestamps of objects use, or else the local time."""
         done = self.run("auth", "whoami", "-o", "json")
         stamp = _printed(done)["metadata"].get("creationTimestamp") if done.code == 0 else None
         return datetime.fromisoformat(stamp) if stamp else datetime.now(UTC)
 
     def change(self, *arguments: str) -> None:
-        """Raises CommandError."""
+        """Runs a kubectl command that modifies an object. Raises CommandError if it fails."""
         done = self.run(*arguments)
         if done.code:
             raise kubectl_error(done)
 
     def create(self, manifest: Manifest, *options: str) -> Manifest:
-        """The object as it was made. Raises CommandError."""
+        """Creates an object, and returns it as the API server stored it. Raises CommandError."""
         done = self.run("create", "-f", "-", "-o", "json", *options, given=json.dumps(manifest))
         if done.code:
             raise kubectl_error(done, FAILED if "--dry-run=server" in options else UNKNOWN)
@@ -127,17 +133,17 @@ class Kubectl:
         return made
 
     def member(self, pod: str, *arguments: str, changes: bool = False, seconds: float = EXEC_SECONDS) -> Any:
-        """The JSON that the command `oarlock` gives in this pod. Raises CommandError, with the command's exit code."""
+        """Runs `oarlock` in the Pod and returns its JSON output. Raises CommandError with the command's exit code."""
         done = self.run("exec", pod, "-c", "oarlock", "--", "oarlock", *arguments, "--json", seconds=seconds)
         if done.code:
             raise told(done) or kubectl_error(done, UNKNOWN if changes else FAILED)
         try:
             return json.loads(done.output)
         except ValueError:
-            raise CommandError(f"{pod} answered what is no JSON: {done.output[:200]!r}", UNKNOWN) from None
+            raise CommandError(f"the output of oarlock in {pod} is not JSON: {done.output[:200]!r}", UNKNOWN) from None
 
 
-# -- what kubectl says: pure -------------------------------------------------------------------------------------------
+# -- parsing kubectl's output (pure) -----------------------------------------------------------------------------------
 
 
 def _printed(done: KubectlResult, code: int = FAILED) -> Any:
@@ -150,7 +156,7 @@ def _printed(done: KubectlResult, code: int = FAILED) -> Any:
 
 
 def denials(errors: str) -> dict[str, str]:
-    """Rights that are missing, as sentences, by the kind of object."""
+    """Returns a description of each missing permission in kubectl's stderr, keyed by the kind of object."""
     found = {}
     for line in errors.splitlines():
         if "Forbidden" in line and (match := _FORBIDDEN.search(line)):
@@ -160,12 +166,12 @@ def denials(errors: str) -> dict[str, str]:
 
 
 def missing_permission(rights: Mapping[str, str]) -> CommandError:
-    text = f"{'; '.join(rights.values())}: docs/kubectl.md has the Role that permits it"
+    text = f"{'; '.join(rights.values())}: see docs/kubectl.md for the required permissions"
     return CommandError(text, reason="forbidden")
 
 
 def told(done: KubectlResult) -> CommandError | None:
-    """The error of an `oarlock` command in a pod: its last line is JSON, before kubectl's own."""
+    """Returns the error that `oarlock` printed in a Pod as a line of JSON, or None. kubectl's own error follows it."""
     for line in done.errors.splitlines():
         if line.startswith("{"):
             try:
@@ -179,14 +185,17 @@ def told(done: KubectlResult) -> CommandError | None:
 
 
 def kubectl_error(done: KubectlResult, code: int = FAILED) -> CommandError:
-    """Why kubectl failed, in one sentence, and what helps. `code`: unless it certainly did nothing."""
+    """Returns an error that explains why kubectl failed. Its exit code is `code`, unless nothing can have changed."""
     if rights := denials(done.errors):
         return missing_permission(rights)
     lines = [line for line in done.errors.splitlines() if line.strip() and not re.match(r"[EWI]\d{4} ", line)]
-    said = re.sub(r"^(error|Error from server)(: | \((\w+)\): )", "", lines[-1]) if lines else "it says no more"
+    said = (
+        re.sub(r"^(error|Error from server)(: | \((\w+)\): )", "", lines[-1]) if lines else "failed without a message"
+    )
     if unknown := re.search(r'have a resource type "([^"]+)"', said):
         text = (
-            f"this Kubernetes knows no {unknown[1]}: install the operator, or upgrade it, or choose another --context"
+            f"this Kubernetes cluster has no resource type {unknown[1]}: install or upgrade the operator, or choose a "
+            "different --context"
         )
         return CommandError(text, reason="not_installed")
     nothing = "(NotFound)" in done.errors or "unable to upgrade connection" in done.errors

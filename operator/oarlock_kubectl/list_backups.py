@@ -1,4 +1,4 @@
-"""`kubectl raft backups`: lists the backups in a store. It needs no RaftBackup and no RaftCluster."""
+"""Implements `kubectl raft backups`, which lists the backups in a store without any RaftBackup or RaftCluster."""
 
 from __future__ import annotations
 
@@ -22,9 +22,13 @@ HEADINGS = ("TAKEN", "CLUSTER", "CLUSTER ID", "REVISION", "SIZE", "STATE", "LOCA
 
 
 def backups(
-    source: Annotated[str, typer.Option("--from", help="The store: s3://BUCKET/PREFIX or pvc://CLAIM/PATH.")],
-    of: Annotated[str, typer.Option(help="List only the backups of this CLUSTER, or NAMESPACE/CLUSTER.")] = "",
-    timeout: Annotated[float, typer.Option(help="How long to wait for the list, in seconds.", min=1.0)] = 600.0,
+    source: Annotated[
+        str, typer.Option("--from", help="Location of the backup store: s3://BUCKET/PREFIX or pvc://CLAIM/PATH.")
+    ],
+    of: Annotated[
+        str, typer.Option(help="List only the backups of this cluster, given as CLUSTER or NAMESPACE/CLUSTER.")
+    ] = "",
+    timeout: Annotated[float, typer.Option(help="Maximum time to wait for the list, in seconds.", min=1.0)] = 600.0,
     endpoint: store_options.EndpointOption = "",
     region: store_options.RegionOption = "",
     credentials: store_options.CredentialsOption = "",
@@ -37,9 +41,9 @@ def backups(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """List the backups in a bucket or on a volume claim, the newest last.
+    """List the backups in an S3 bucket or on a PersistentVolumeClaim, oldest first.
 
-    A short-lived pod in the namespace reads the store. No RaftBackup or RaftCluster is needed.
+    The command reads the backup store from a temporary Pod in the namespace. No RaftBackup or RaftCluster is needed.
 
     Examples:
 
@@ -59,7 +63,10 @@ def backups(
     else:
         print_note(f"{source} has no backups{f' of {of}' if of else ''}")
     if unreadable := [one for one in entries if one.state == "Unreadable"]:
-        print_note(f"{len(unreadable)} could not be read, such as {unreadable[-1].directory}: {unreadable[-1].problem}")
+        print_note(
+            f"{len(unreadable)} of the listed directories could not be read, for example {unreadable[-1].directory}: "
+            f"{unreadable[-1].problem}"
+        )
 
 
 def _described(source: str, entry: CatalogEntry) -> dict[str, Any]:

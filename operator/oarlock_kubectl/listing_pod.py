@@ -1,6 +1,7 @@
-"""Lists a store from a short-lived pod, because a claim, and often a bucket, is reachable only inside Kubernetes.
+"""Lists a backup store from a temporary Pod, because a PVC, and often a bucket, is reachable only inside Kubernetes.
 
-The pod runs the program of the backup Jobs, with their label. It only reads, and the credentials stay in Kubernetes.
+The Pod runs the same program as the backup Jobs and has the same name label. It only reads from the store, and the
+credentials never leave Kubernetes.
 """
 
 from __future__ import annotations
@@ -28,19 +29,19 @@ NEVER_STARTS = ("CreateContainerConfigError", "InvalidImageName", "ErrImageNever
 
 @dataclass(frozen=True, slots=True)
 class StoreListing:
-    namespace: str  # in which the command works
+    namespace: str  # the namespace in which the command operates
     entries: list[CatalogEntry]
 
 
 @dataclass(frozen=True, slots=True)
 class ListingPod:
     kubectl: Kubectl
-    end: float  # by the monotonic clock
+    end: float  # the deadline, on the monotonic clock
     image: str = ""
     overrides: str = ""
 
     def list(self, place: Mapping[str, Any]) -> StoreListing:
-        """`place` is a destination, and may have a `serviceAccountName`. Raises CommandError."""
+        """Lists the backups in `place`, a destination with an optional `serviceAccountName`. Raises CommandError."""
         wanted = pod(place, self.image or self._operator_image(), self.end - time.monotonic())
         meta = self.kubectl.create(self._overridden(wanted))["metadata"]
         try:
@@ -53,16 +54,22 @@ class ListingPod:
         try:
             return StoreListing(meta["namespace"], listing_format.decode(log.output))
         except ValueError:
-            text = "the pod's log holds only part of the list: name a longer prefix, such as one cluster's directory"
+            text = (
+                "the Pod's log contains only part of the backup list: use a longer prefix, such as the directory of "
+                "one cluster"
+            )
             raise CommandError(text, reason="listing_failed") from None
 
     def _operator_image(self) -> str:
-        for scope in (("-A",), ()):  # the user may be permitted to see only this namespace
+        for scope in (("-A",), ()):  # The user may have access to only this namespace.
             for one in self.kubectl.get("deployments.apps", *scope, "-l", OPERATOR).items:
                 for container in one.get("spec", {}).get("template", {}).get("spec", {}).get("containers", ()):
                     if container["name"] == "operator":
                         return str(container["image"])
-        text = "the operator's Deployment was not found, or you may not list it: name its image with --operator-image"
+        text = (
+            "the operator's Deployment was not found, or you do not have permission to list it: specify the "
+            "operator's image with --operator-image"
+        )
         raise CommandError(text, reason="not_installed")
 
     def _overridden(self, wanted: Manifest) -> Manifest:
@@ -71,12 +78,12 @@ class ListingPod:
         patch = ("patch", "--local", "-f", "-", "-o", "json", f"--patch={self.overrides}")
         done = self.kubectl.run(*patch, given=json.dumps(wanted))
         if done.code:
-            raise CommandError(f"--overrides is not a valid patch for a pod: {kubectl_error(done)}", USAGE)
+            raise CommandError(f"--overrides is not a valid patch for a Pod: {kubectl_error(done)}", USAGE)
         patched: Manifest = json.loads(done.output)
         return patched
 
     def _wait(self, name: str) -> Manifest:
-        """Returns how the container terminated. A sidecar may keep the pod itself running."""
+        """Waits for the container and returns its terminated state. A sidecar may keep the Pod itself running."""
         said = ""
         while True:
             found = self.kubectl.get("pods", name)
@@ -84,7 +91,7 @@ class ListingPod:
                 raise missing_permission(found.denied)
             if not found.items:
                 raise CommandError(
-                    f"the pod {name} was deleted before it had listed the store", reason="listing_failed"
+                    f"the Pod {name} was deleted before it finished listing the backups", reason="listing_failed"
                 )
             ended, why = progress(found.items[0])
             if ended is not None:
@@ -93,23 +100,26 @@ class ListingPod:
                 print_note(f"{name}: {why}")
             said = why
             if time.monotonic() > self.end:
-                raise CommandError(f"the store was not listed in time ({why}): raise --timeout", reason="timeout")
+                raise CommandError(f"timed out while listing the backups ({why}): increase --timeout", reason="timeout")
             time.sleep(PAUSE_SECONDS)
 
     def _delete(self, name: str) -> None:
         try:
             self.kubectl.change("delete", "pods", name, "--ignore-not-found", "--wait=false")
         except CommandError as e:
-            print_note(f"the pod {name} was not deleted: {e}")
+            print_note(f"the Pod {name} could not be deleted: {e}")
 
 
 def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
-    """The pod has no user id, which OpenShift assigns, and has all the limits that a quota may require."""
+    """Returns the Pod's manifest.
+
+    It sets no user ID, because OpenShift assigns one. It sets every request and limit that a quota may require.
+    """
     try:
         destination = Destination.model_validate(place)
     except ValidationError as e:
         first = e.errors()[0]
-        raise CommandError(f"the store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
+        raise CommandError(f"the backup store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
     order = JobOrder(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
     volumes, mounted, environment = store_mounts.of_store(destination, read_only=True)
     container = {
@@ -141,7 +151,7 @@ def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
 
 
 def progress(found: Manifest) -> tuple[Manifest | None, str]:
-    """Returns the container's terminated state, or what the pod is doing. Raises CommandError if it will never run."""
+    """Returns the container's terminated state, or what the Pod is doing. Raises CommandError if it will never run."""
     status = found.get("status", {})
     state: Manifest = next(
         (one["state"] for one in status.get("containerStatuses", ()) if one["name"] == CONTAINER), {}
@@ -149,18 +159,18 @@ def progress(found: Manifest) -> tuple[Manifest | None, str]:
     if "terminated" in state:
         return state["terminated"], ""
     if "running" in state:
-        return None, "reading the store"
+        return None, "reading the backup store"
     unscheduled = (one for one in status.get("conditions", ()) if one.get("reason") == "Unschedulable")
     cause = status if status.get("phase") == "Failed" else state.get("waiting") or next(unscheduled, {})
     why = ": ".join(filter(None, (cause.get("reason"), cause.get("message")))) or "starting"
     no_claim = "persistentvolumeclaim" in why and "not found" in why
     if status.get("phase") == "Failed" or cause.get("reason") in NEVER_STARTS or no_claim:
-        raise CommandError(f"the pod that lists the store cannot run: {why}", reason="listing_failed")
+        raise CommandError(f"the Pod that lists the backups cannot run: {why}", reason="listing_failed")
     return None, why
 
 
 def _check(ended: Manifest) -> None:
-    """Raises CommandError with the program's own reason, if it failed."""
+    """Raises CommandError if the container failed, with the program's own error message if there is one."""
     if ended.get("exitCode") == 0:
         return
     message = ended.get("message") or ""
@@ -168,13 +178,17 @@ def _check(ended: Manifest) -> None:
         outcome = JobOutcome.model_validate_json(message)
     except ValidationError:
         if "validation error for Order" in message:
-            text = "the operator's image is too old to list a store: upgrade the operator, or use --operator-image"
+            text = "the operator's image is too old to list backups: upgrade the operator, or use --operator-image"
         elif ended.get("reason") == "OOMKilled":
             text = (
-                "the pod that lists the store ran out of memory: name a longer prefix, or raise its limit (--overrides)"
+                "the Pod that lists the backups ran out of memory: use a longer prefix, or increase its memory limit "
+                "with --overrides"
             )
         else:
             last = message.strip().rpartition("\n")[2]
-            text = f"the pod that lists the store exited with {ended.get('exitCode')}: {last or ended.get('reason')}"
+            text = (
+                f"the Pod that lists the backups exited with code {ended.get('exitCode')}: "
+                f"{last or ended.get('reason')}"
+            )
         raise CommandError(text, reason="listing_failed") from None
-    raise CommandError(f"the store cannot be listed: {outcome.message}", reason="storage_failed")
+    raise CommandError(f"the backup store cannot be listed: {outcome.message}", reason="storage_failed")

@@ -1,6 +1,7 @@
-"""Reads what there is of a RaftCluster: few calls of kubectl, side by side.
+"""Reads the state of a RaftCluster with a small number of concurrent kubectl calls.
 
-First the objects; then one member, which asks all the others; then, alone, each that it has not reached.
+It reads the Kubernetes objects first. It then queries one member, which collects the status of all the others. Finally,
+it directly queries each member that the first member could not reach.
 """
 
 from __future__ import annotations
@@ -23,13 +24,16 @@ from oarlock_operator.state.tls_stage import of_template
 Told = TypeVar("Told")
 
 TOKEN_FILE = "--token-file=/etc/oarlock/token/token"
-PATIENCE = "--timeout=2"  # for each member that does not answer
+PATIENCE = "--timeout=2"  # how long to wait for each member that does not respond
 DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
 
 
 def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> ObservedCluster:
-    """The cluster of this name, or the only one of the namespace. Raises CommandError."""
+    """Reads the named cluster, or the only cluster in the namespace. Raises CommandError.
+
+    With `around`, it also reads the objects that only `doctor` needs.
+    """
     label = f"{names.CLUSTER_LABEL}={name}" if name else names.CLUSTER_LABEL
     questions: list[Callable[[], Any]] = [
         lambda: kubectl.get(CLUSTERS, *([name] if name else []), "--show-managed-fields"),
@@ -56,7 +60,7 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Observe
     pods = _of(found, "Pod", name)
     answers, silent = ask(kubectl, pods)
     if not answers and any(why.reason == "forbidden" for why in silent.values()):
-        denied[EXEC] = "you may not run commands in pods, so no member was asked"
+        denied[EXEC] = "you may not run commands in pods, so no member was queried"
     leases = [one for one in found if one["kind"] == "Lease" and one["metadata"]["name"] == names.lease(name)]
     return ObservedCluster(
         cluster=cluster,
@@ -74,7 +78,7 @@ def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> Observe
 
 
 def _dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> FoundObjects:
-    """Reads several kinds in one call if it can. A kind whose definition is not installed has no objects."""
+    """Reads several kinds in one call if possible. A kind whose CRD is not installed has no objects."""
     try:
         return kubectl.get(",".join(f"{plural}.{names.GROUP}" for plural in plurals), *options)
     except CommandError as error:
@@ -89,28 +93,36 @@ def _joined(found: Sequence[FoundObjects]) -> FoundObjects:
 
 
 def find(kubectl: Kubectl, name: str | None) -> Manifest:
-    """The RaftCluster alone, of this name, or the only one of the namespace. Raises CommandError."""
+    """Returns the named RaftCluster, or the only one in the namespace, without related objects. Raises CommandError."""
     return chosen(kubectl.get(CLUSTERS, *([name] if name else [])), name)
 
 
 def chosen(found: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -> Manifest:
-    """Raises CommandError unless there is exactly one. `orphans` are objects that name a missing cluster."""
+    """Returns the only RaftCluster that was found, or raises CommandError.
+
+    `orphans` are objects that refer to a missing RaftCluster. The error lists them if no RaftCluster was found.
+    """
     if found.denied:
         raise missing_permission(found.denied)
     if not found.items:
         which = f"no RaftCluster {name}" if name else "no RaftCluster"
-        text = f"there is {which} in this namespace: choose another with -n; kubectl get raft -A lists them all"
+        text = (
+            f"there is {which} in this namespace: choose a different namespace with -n, or list all RaftClusters with "
+            "kubectl get raft -A"
+        )
         if orphans:
-            text += f". These objects name a RaftCluster that does not exist: {', '.join(orphans)}"
+            text += f". These objects refer to a RaftCluster that does not exist: {', '.join(orphans)}"
         raise CommandError(text, reason="not_found")
     if len(found.items) > 1:
         several = ", ".join(sorted(one["metadata"]["name"] for one in found.items))
-        raise CommandError(f"there are several clusters in this namespace, name one of them: {several}", USAGE)
+        raise CommandError(
+            f"there are several RaftClusters in this namespace, so specify one of them: {several}", USAGE
+        )
     return found.items[0]
 
 
 def read_around(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
-    """Also what was denied, by what it would have told."""
+    """Returns the objects outside the namespace, and the missing permissions for each field that could not be read."""
     operators, definitions, nodes, heartbeats = together(
         [
             lambda: kubectl.get("deployments.apps,pods", "-A", "-l", OPERATOR),
@@ -134,7 +146,7 @@ def read_around(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
 
 
 def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:
-    """What each member says, by pod; and why those say nothing whose pods run."""
+    """Returns the status of each member, and the error for each running Pod that gave none. Both are keyed by Pod."""
     running = {one["metadata"]["name"]: one for one in sorted(pods, key=is_ready, reverse=True) if not why_absent(one)}
     answers: dict[str, StatusResponse] = {}
     silent: dict[str, CommandError] = {}
@@ -143,7 +155,7 @@ def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusRes
     for pods_of_round in rounds:
         missing = [one for one in pods_of_round if one not in answers]
         if any(why.reason == "forbidden" for why in silent.values()):
-            break  # for all of them
+            break  # The permission is missing for the other Pods too.
         for name, told in zip(missing, together([_question(kubectl, running[one]) for one in missing]), strict=True):
             if isinstance(told, CommandError):
                 silent[name] = told
@@ -164,18 +176,18 @@ def _question(kubectl: Kubectl, pod: Manifest) -> Callable[[], dict[str, StatusR
 
 
 def understood(told: Any) -> dict[str, StatusResponse]:
-    """By pod: a member is called after it. Raises CommandError."""
+    """Parses the output of `oarlock member status` into statuses keyed by Pod name. Raises CommandError."""
     try:
         answers = [
             StatusResponse.model_validate_json(json.dumps(one)) for one in dict(told).values() if one is not None
         ]
     except (ValidationError, ValueError, TypeError) as e:
-        raise CommandError(f"a member's status is not understood: {e}") from None
+        raise CommandError(f"the status that a member returned cannot be parsed: {e}") from None
     return {names.member_name(one.node_id): one for one in answers}
 
 
 def own_url(pod: Manifest) -> str:
-    """Its peer port, as seen in the pod. Its certificate may not be for 127.0.0.1."""
+    """Returns the URL of the member's peer port for use inside its Pod. Its certificate may not cover 127.0.0.1."""
     name, meta = pod["metadata"]["name"], pod["metadata"]
     cluster = meta["labels"][names.CLUSTER_LABEL]
     scheme = of_template(dict(pod)).scheme
@@ -183,7 +195,7 @@ def own_url(pod: Manifest) -> str:
 
 
 def together(questions: Sequence[Callable[[], Told]]) -> list[Told]:
-    """The answers, in order. Raises what the first of them raised."""
+    """Runs the calls concurrently and returns their results in order. Raises the first exception in that order."""
     with ThreadPoolExecutor(max(1, len(questions))) as threads:
         return [one.result() for one in [threads.submit(question) for question in questions]]
 

@@ -1,6 +1,7 @@
-"""What was read of one RaftCluster, and what that says at first sight. Pure.
+"""Holds the state that was read for one RaftCluster, and derives simple facts from it. This module is pure.
 
-What could not be read is absent, and `denied` says so: nobody may conclude from it that there is nothing.
+Objects that the user may not read are absent, and `denied` lists their kinds. Callers must check `denied` before they
+conclude that an object does not exist.
 """
 
 from __future__ import annotations
@@ -16,36 +17,37 @@ from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
 
 Manifest = Mapping[str, Any]
-EXEC = "pods/exec"  # in `denied`: no member was asked
-LEASE_SECONDS, RELEASED_SECONDS = (
-    60.0,
-    15.0,
-)  # an operator renews its Lease every few seconds, and releases it at its end
+EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
+# The operator renews its Lease every few seconds, and releases the Lease when it exits.
+LEASE_SECONDS, RELEASED_SECONDS = 60.0, 15.0
 
 
 @dataclass(frozen=True)
 class OutsideNamespace:
-    """What lies outside of the cluster's namespace; only `doctor` reads it."""
+    """The relevant objects outside the cluster's namespace. Only `doctor` reads them."""
 
-    operators: tuple[Manifest, ...] = ()  # Deployments and pods
-    definition: Manifest | None = None  # of RaftCluster
+    operators: tuple[Manifest, ...] = ()  # Deployments and Pods
+    definition: Manifest | None = None  # the RaftCluster CRD
     nodes: tuple[Manifest, ...] = ()
-    heartbeats: tuple[Manifest, ...] = ()  # Leases of the Nodes
+    heartbeats: tuple[Manifest, ...] = ()  # the Nodes' Leases
 
 
 @dataclass(frozen=True)
 class ObservedCluster:
-    """`statuses` are the members', by pod; `silent` says why a pod that runs gave none."""
+    """A RaftCluster and its related objects.
+
+    `statuses` holds each member's status, keyed by Pod name. `silent` holds the reason why a running Pod returned none.
+    """
 
     cluster: Manifest
     now: datetime
     pods: tuple[Manifest, ...] = ()
     claims: tuple[Manifest, ...] = ()
-    budgets: tuple[Manifest, ...] = ()  # of the whole namespace
+    budgets: tuple[Manifest, ...] = ()  # all PodDisruptionBudgets in the namespace
     lease: Manifest | None = None
     statuses: Mapping[str, StatusResponse] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
-    denied: Mapping[str, str] = field(default_factory=dict)  # by kind, as in `pods`
+    denied: Mapping[str, str] = field(default_factory=dict)  # missing permissions by kind, such as `pods`
     around: OutsideNamespace = field(default_factory=OutsideNamespace)
     dependents: tuple[Manifest, ...] = ()  # RaftBackups, schedules and RaftUsers of any cluster; only for `doctor`
 
@@ -71,7 +73,7 @@ class ObservedCluster:
 
     @cached_property
     def status(self) -> Status:
-        """As the operator wrote it last."""
+        """The status that the operator last wrote."""
         return Status.model_validate(self.cluster.get("status") or {})
 
     def condition(self, kind: str) -> Condition | None:
@@ -79,13 +81,13 @@ class ObservedCluster:
 
     @property
     def renewed(self) -> datetime | None:
-        """When an operator last renewed its Lease on this cluster, by the operator's clock."""
+        """The time at which an operator last renewed its Lease on this cluster, according to the operator's clock."""
         told = (self.lease or {}).get("spec", {}).get("renewTime")
         return datetime.fromisoformat(told) if told else None
 
     @property
     def managed(self) -> bool:
-        """Does an operator look after this cluster? True as well where that cannot be seen."""
+        """Whether an operator manages this cluster. It is also True if the user may not read the Lease."""
         if "leases" in self.denied:
             return True
         held = bool((self.lease or {}).get("spec", {}).get("holderIdentity"))
@@ -96,13 +98,13 @@ class ObservedCluster:
 
     @cached_property
     def leader(self) -> StatusResponse | None:
-        """Who leads in the highest term: another may not have heard of it yet."""
+        """The leader with the highest term. A deposed leader may not have learned of that term yet."""
         leading = [one for one in self.statuses.values() if one.role is Role.LEADER]
         return max(leading, key=lambda one: one.term, default=None)
 
     @cached_property
     def configuration(self) -> ConfigurationModel | None:
-        """The leader's; without one, that of the member with the longest log."""
+        """The leader's configuration or, without a leader, the configuration of the member with the most recent log."""
         told = [one for one in self.statuses.values() if one.configuration is not None]
         best = self.leader or max(told, key=lambda one: (one.last_term, one.last_index), default=None)
         return best.configuration if best is not None else None
@@ -114,18 +116,18 @@ class ObservedCluster:
         return next((one for one in self.claims if one["metadata"]["name"] == f"data-{pod}"), None)
 
     def voters(self) -> tuple[str, ...]:
-        """Node ids; from the operator's status where no member tells."""
+        """Returns the voters' node IDs. It falls back to the operator's status if no member reports a configuration."""
         if self.configuration is not None:
             return tuple(one.id for one in self.configuration.voters)
         return tuple(one.node_id for one in self.status.members if one.suffrage == "Voter")
 
     def takes_part(self, node_id: str) -> bool:
-        """Its process answers as this member, with a sound disk, and hears a leader."""
+        """Returns True if the member responds with this node ID, has a healthy disk, and can reach a leader."""
         said = self.statuses.get(names.member_name(node_id))
         return said is not None and said.node_id == node_id and said.state in (State.PARTICIPATING, State.LAGGING)
 
     def places(self) -> Iterator[str]:
-        """Pods that are there, or should be, or of which a member is known; by number."""
+        """Yields the names of the Pods that exist, should exist, or belong to a known member, sorted by ordinal."""
         known = {names.member_name(one) for one in self.voters()} | set(self.statuses)
         known |= {one["metadata"]["name"] for one in self.pods}
         if "pods" not in self.denied:
@@ -135,24 +137,24 @@ class ObservedCluster:
 
 
 def is_ready(thing: Manifest | None) -> bool:
-    """A pod or a Node."""
+    """Returns True if the Pod or Node is Ready."""
     conditions = (thing or {}).get("status", {}).get("conditions", ())
     return any(one["type"] == "Ready" and one["status"] == "True" for one in conditions)
 
 
 def lag(seen: ObservedCluster, said: StatusResponse) -> int:
-    """Log entries that the member has not applied, of those that are committed."""
+    """Returns the number of committed log entries that the member has not applied."""
     committed = max((one.commit_index for one in seen.statuses.values()), default=0)
     return max(0, committed - said.applied_index)
 
 
 def why_absent(pod: Manifest | None) -> str:
-    """Why no member answers from this pod, in Kubernetes' words; empty where nothing is wrong with the pod."""
+    """Returns the reason that Kubernetes gives for a Pod that is not running, or an empty string if it is running."""
     if pod is None:
-        return "there is no pod"
+        return "the Pod does not exist"
     status = pod.get("status", {})
     if pod["metadata"].get("deletionTimestamp"):
-        return "the pod is being deleted"
+        return "the Pod is being deleted"
     if status.get("phase") == "Failed":
         return ": ".join(filter(None, (status.get("reason", "Failed"), status.get("message", ""))))
     for one in status.get("conditions", ()):
@@ -161,6 +163,6 @@ def why_absent(pod: Manifest | None) -> str:
     for one in status.get("containerStatuses", ()):
         if waiting := one.get("state", {}).get("waiting"):
             ended = one.get("lastState", {}).get("terminated") or {}
-            before = f"; it ended with {ended['exitCode']} {ended.get('reason', '')}".rstrip() if ended else ""
+            before = f"; last exit code: {ended['exitCode']} {ended.get('reason', '')}".rstrip() if ended else ""
             return f"{waiting.get('reason', 'Waiting')}: {waiting.get('message', 'no message')}{before}"
     return "" if status.get("phase") == "Running" else str(status.get("phase", "Unknown"))

@@ -1,4 +1,4 @@
-"""The options that every command has, named as kubectl's own."""
+"""Defines the arguments and options that the commands share. The options have the same names as in kubectl."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from oarlock_kubectl.kubectl import Kubectl
 
 
 def object_name(name: str | None) -> str | None:
-    """Checks an argument that names an object. kubectl would read other text as an option, a kind or a selector."""
+    """Validates an object name, because kubectl could interpret other text as an option, a kind or a selector."""
     if name is not None and not re.fullmatch(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?", name):
         rule = "use lower-case letters, digits, '-' and '.'"
         raise typer.BadParameter(f"{name!r} is not a valid name of a Kubernetes object: {rule}")
@@ -26,14 +26,22 @@ def optional_name(name: str) -> str | None:
 NameArgument = Annotated[
     str | None,
     typer.Argument(
-        help="Name of the RaftCluster; not needed where there is only one.", show_default=False, callback=object_name
+        help="Name of the RaftCluster. It can be omitted if the namespace contains only one.",
+        show_default=False,
+        callback=object_name,
     ),
 ]
 NamespaceOption = Annotated[
-    str | None, typer.Option("--namespace", "-n", help="Namespace; that of the context when absent.")
+    str | None,
+    typer.Option("--namespace", "-n", help="Namespace to use. The default is the namespace of the kubeconfig context."),
 ]
-ContextOption = Annotated[str | None, typer.Option("--context", help="Context of the kubeconfig.")]
-KubeconfigOption = Annotated[str | None, typer.Option("--kubeconfig", help="Path of the kubeconfig.")]
+ContextOption = Annotated[
+    str | None, typer.Option("--context", help="Name of the kubeconfig context. The default is the current context.")
+]
+KubeconfigOption = Annotated[
+    str | None,
+    typer.Option("--kubeconfig", help="Path of the kubeconfig file. The default is the same as for kubectl."),
+]
 
 
 def connect(namespace: str | None, context: str | None, kubeconfig: str | None) -> Kubectl:

@@ -1,9 +1,11 @@
-"""`kubectl raft recover`: asks the operator to go on with what the last members of a cluster hold, and follows it.
+"""Implements `kubectl raft recover` and `kubectl raft detach`.
 
-`kubectl raft detach` makes the same request for a copy of another cluster.
+`recover` asks the operator to create a new cluster from the data of the surviving members, and waits for the result.
+`detach` makes the same request for a copy of another cluster.
 
-Rules of this module: it decides nothing, and touches no member: the operator does both (docs/rules.md, 37). It can be
-interrupted and repeated; the request stands in an annotation, which it takes away once it is carried out.
+These commands make no recovery decisions and never contact a member. The operator does both, as safety rule 37 (quorum
+recovery) in docs/rules.md describes. The request is stored in an annotation, which the command removes when the
+recovery is complete, so the command can be interrupted and run again.
 """
 
 from __future__ import annotations
@@ -25,17 +27,22 @@ from oarlock_operator import names
 from oarlock_operator.api.status import RecoveryStatus, Status
 
 PAUSE_SECONDS = 2.0
-COPIED, RESTORED = "Copied", "VolumesRestored"  # reasons of the condition Degraded
+COPIED, RESTORED = "Copied", "VolumesRestored"  # reasons of the Degraded condition
 
-YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask before it begins.")]
-TimeoutOption = Annotated[float, typer.Option(help="Seconds to follow it, at most.", min=1.0)]
+YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
+TimeoutOption = Annotated[
+    float, typer.Option(help="Maximum time to wait, in seconds. The operator continues after a timeout.", min=1.0)
+]
 
 
 def recover(
     name: NameArgument = None,
     yes: YesOption = False,
     cancelling: Annotated[
-        bool, typer.Option("--cancel", help="Take the request back, as long as there is no new cluster.")
+        bool,
+        typer.Option(
+            "--cancel", help="Cancel a requested recovery. This is possible until the new cluster is created."
+        ),
     ] = False,
     timeout: TimeoutOption = 600.0,
     namespace: NamespaceOption = None,
@@ -43,10 +50,11 @@ def recover(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Recover a cluster that has lost its quorum for good, or whose volumes were restored.
+    """Recover a cluster that has permanently lost its quorum, or whose volumes were restored.
 
-    It shows which disks are lost, and asks. Then the operator lets the member with the newest data go on, and adds the
-    others again. Writes that only lost members had are lost. The command can be interrupted and repeated.
+    The command shows which disks are lost and asks for confirmation. The operator then creates a new cluster from the
+    member with the most recent data, and adds the other members to it. Writes that only the lost members had stored are
+    lost. You can interrupt the command and run it again.
 
     Examples:
 
@@ -76,10 +84,10 @@ def detach(
 ) -> None:
     """Turn a copy of a cluster into an independent cluster with the copied data.
 
-    A copy serves no clients until it is detached. It gets a new cluster id and higher revisions, and it has its own
-    admin token and CA. The original is not contacted. The command can be interrupted and repeated.
+    A copy does not serve clients until it is detached. The detached cluster has a new cluster ID, higher revisions, and
+    its own admin token and CA. The original cluster is not contacted. You can interrupt the command and run it again.
 
-    Examples:
+    Example:
 
       kubectl raft detach three -n staging
     """
@@ -94,41 +102,41 @@ def detach(
 def _request(
     follow: RecoveryTracker, cluster: Manifest, refusal: Callable[[Manifest], str], output: Output, *, ask: bool
 ) -> None:
-    """Asks the operator for a recovery unless one is running, and waits for its end. Raises CommandError."""
+    """Requests a recovery unless one is in progress, and waits until it finishes. Raises CommandError."""
     latch = _status(cluster).recovery
     if latch is None or latch.outcome:
         if why := _paused(cluster) or refusal(cluster):
             raise CommandError(why, reason="not_needed")
         _confirm(cluster, ask=ask)
-        follow.annotate(None)  # an earlier request may stand there still, and is carried out only once
+        follow.annotate(None)  # An earlier request may still be set, and the operator runs each request only once.
         follow.until(lambda status: status.recovery is None)
         follow.annotate(follow.uid)
     done = follow.until(lambda status: status.recovery is not None and bool(status.recovery.outcome))
     follow.annotate(None)
-    assert done.recovery is not None, "it was waited for"
+    assert done.recovery is not None, "the wait ends only when the recovery has an outcome"
     if done.recovery.outcome != "Recovered":
-        print_note("enough members are back: nothing was recovered, and nothing is lost")
+        print_note("enough members came back to form a quorum, so no recovery was needed and no data was lost")
     print_change(done.cluster_id, _told(done.recovery, done.cluster_id), output)
 
 
 class RecoveryTracker:
-    """One RaftCluster, and what its operator says of it."""
+    """Sets the recovery annotation of one RaftCluster, and follows the status that the operator reports."""
 
     def __init__(self, kubectl: Kubectl, name: str, uid: str, end: float):
         self.name, self.uid = name, uid
         self._kubectl, self._end, self._said = kubectl, end, ""
 
     def annotate(self, value: str | None) -> None:
-        """Raises CommandError."""
+        """Sets the recovery annotation, or removes it if `value` is None. Raises CommandError."""
         asked = f"{names.RECOVER_ANNOTATION}-" if value is None else f"{names.RECOVER_ANNOTATION}={value}"
         self._kubectl.change("annotate", f"{CLUSTERS}/{self.name}", asked, "--overwrite")
 
     def until(self, reached: Callable[[Status], bool]) -> Status:
-        """Says what the operator does meanwhile. Raises CommandError."""
+        """Waits until the status satisfies `reached`, and prints the operator's progress. Raises CommandError."""
         while True:
             cluster = find(self._kubectl, self.name)
             if cluster["metadata"]["uid"] != self.uid:
-                raise CommandError(f"{self.name} was deleted, and created again", reason="not_found")
+                raise CommandError(f"{self.name} was deleted and re-created during this command", reason="not_found")
             status = _status(cluster)
             if reached(status):
                 return status
@@ -137,7 +145,7 @@ class RecoveryTracker:
                 print_note(printable(now))
             self._said = now
             if time.monotonic() > self._end:
-                why = f"not done yet, and the operator goes on: {now} The same command follows it"
+                why = f"timed out, but the operator continues. Run the same command again to keep waiting. {now}"
                 raise CommandError(why, UNKNOWN, reason="timeout")
             time.sleep(PAUSE_SECONDS)
 
@@ -147,39 +155,45 @@ def _cancel(follow: RecoveryTracker, cluster: Manifest, output: Output) -> None:
     follow.annotate(None)
     after = follow.until(lambda status: status.recovery is None)
     if before.recovery is not None and after.cluster_id not in ("", before.recovery.cluster_id):
-        raise CommandError(f"it is too late: the cluster was recovered as {after.cluster_id}", reason="recovered")
-    print_note("nothing is recovered, and no member is frozen any more")
+        raise CommandError(
+            f"it is too late to cancel: the cluster was already recovered, with the cluster ID {after.cluster_id}",
+            reason="recovered",
+        )
+    print_note("the recovery is canceled: the cluster was not recovered, and no member remains frozen")
     print_change("", {"name": follow.name, "cluster_id": after.cluster_id}, output)
 
 
 def _confirm(cluster: Manifest, *, ask: bool) -> None:
-    """Shows the evidence, and what may be lost. Raises CommandError unless a person agrees."""
+    """Prints the cluster's state and what may be lost. With `ask`, raises CommandError unless the user confirms."""
     name, status = cluster["metadata"]["name"], _status(cluster)
     if _reason(status, "Degraded") in (COPIED, RESTORED):
         print_note(printable(_condition(status, "Degraded")))
-        print_note("the newest readable volume is kept, the others are moved to a quarantine, and revisions jump ahead")
-        question = f"Continue {name} as a new cluster with this data? This cannot be undone"
+        print_note(
+            "the data on the newest readable volume will be kept, the data on the other volumes will be quarantined, "
+            "and revisions will jump ahead"
+        )
+        question = f"Turn {name} into a new cluster with this data? This cannot be undone"
     else:
         print_note(printable(_condition(status, "Available")))
-        print_note("writes that only lost members had will be lost")
-        question = f"Recover {name} from the members that are left? This cannot be undone"
+        print_note("writes that were stored only on the lost members will be lost")
+        question = f"Recover {name} from the remaining members? This cannot be undone"
     if not ask:
         return
     if not stdin_is_terminal():
         raise CommandError("stdin is not a terminal, so this cannot be confirmed: add --yes", USAGE)
     if not typer.confirm(question, err=True):
-        raise CommandError("nothing was recovered", reason="declined")
+        raise CommandError("the recovery was not confirmed, so nothing was changed", reason="declined")
 
 
 def _unneeded(cluster: Manifest) -> str:
-    """Why there is nothing to recover now; empty where there may be."""
+    """Returns why the cluster cannot be recovered or does not need it, or an empty string if a recovery may help."""
     name, available = cluster["metadata"]["name"], _condition(_status(cluster), "Available")
     if _reason(_status(cluster), "Degraded") in (COPIED, RESTORED):
         return ""
     if available.startswith("DataLost"):
-        return f"{name} has no data left to go on with. {available}"
+        return f"{name} has no data left to recover from. {available}"
     if not available.startswith(("QuorumLost", "QuorumUncertain", "SplitIdentity", "ForeignVolumes")):
-        return f"{name} has not lost its quorum. {available}"
+        return f"{name} has not lost its quorum, so it does not need a recovery. {available}"
     return ""
 
 
@@ -195,11 +209,13 @@ def _paused(cluster: Manifest) -> str:
     meta = cluster["metadata"]
     if names.PAUSED_ANNOTATION not in (meta.get("annotations") or {}):
         return ""
-    return f"{meta['name']} is paused, and the operator does nothing: kubectl raft resume {meta['name']}"
+    return (
+        f"{meta['name']} is paused, so the operator will not act on it. First run: kubectl raft resume {meta['name']}"
+    )
 
 
 def _is_identified(status: Status) -> bool:
-    """Right after a restore, the members have not started yet, and the operator does not know what they hold."""
+    """Returns False right after a restore, while the members have not started and their data is still unknown."""
     return _reason(status, "Available") not in ("", "QuorumUncertain", "AwaitingBootstrap", "ForeignVolumes")
 
 
@@ -209,7 +225,7 @@ def _reason(status: Status, kind: str) -> str:
 
 def _condition(status: Status, kind: str) -> str:
     found = next((one for one in status.conditions if one.type == kind), None)
-    return f"{found.reason}: {found.message}" if found is not None else "the operator has said nothing yet"
+    return f"{found.reason}: {found.message}" if found is not None else "The operator has not reported a status yet."
 
 
 def _status(cluster: Manifest) -> Status:

@@ -1,4 +1,4 @@
-"""How a cluster is shown: as JSON, and as a tree. Pure; both say the same."""
+"""Formats the state of a cluster as JSON and as a tree, both with the same information. This module is pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ COLOURS = {"Available": {"True": "green", "False": "bold red"}, "Degraded": {"Tr
 
 
 def summary(seen: ObservedCluster) -> dict[str, Any]:
-    """What `status -o json` prints."""
+    """Returns the data that `status -o json` prints."""
     leader, operation, asked = seen.leader, seen.status.operation, EXEC not in seen.denied
     return {
         "name": seen.name,
@@ -42,7 +42,7 @@ def summary(seen: ObservedCluster) -> dict[str, Any]:
 
 
 def member(seen: ObservedCluster, pod: str) -> dict[str, Any]:
-    """One place of the cluster: the pod, who answers there, and on which disk."""
+    """Returns the summary for one Pod name: the Pod, the member that responds in it, and its volume."""
     said, there, claim = seen.statuses.get(pod), seen.pod(pod), seen.claim(pod)
     hidden = "pods" in seen.denied
     why = "" if hidden else why_absent(there)
@@ -74,7 +74,7 @@ def member(seen: ObservedCluster, pod: str) -> dict[str, Any]:
 
 
 def kind(seen: ObservedCluster, pod: str) -> str | None:
-    """Voter, learner or leaving; None for who is no member."""
+    """Returns "voter", "learner" or "leaving", or None if the Pod has no member in the configuration."""
     now = seen.configuration
     if now is None:
         return "voter" if any(names.member_name(one) == pod for one in seen.voters()) else None
@@ -85,7 +85,7 @@ def kind(seen: ObservedCluster, pod: str) -> str | None:
 
 
 def volume(claim: Manifest | None) -> str | None:
-    """Its size; what Kubernetes says of it where it is not in use."""
+    """Returns the size of the volume, or the state of the PVC if it is unbound or being deleted."""
     if claim is None:
         return None
     if claim["metadata"].get("deletionTimestamp"):
@@ -96,14 +96,14 @@ def volume(claim: Manifest | None) -> str | None:
 
 
 def _size(count: int) -> str:
-    """Bytes as Kubernetes writes them."""
+    """Formats a number of bytes as a Kubernetes quantity."""
     if count < 2**30:
         return f"{count / 2**20:.0f}Mi"
     return f"{count / 2**30:.3g}Gi" if count < 100 * 2**30 else f"{count / 2**30:.0f}Gi"
 
 
 def tolerated(seen: ObservedCluster) -> int | None:
-    """How many more voters may fail; None without a leader."""
+    """Returns how many more voters can fail without losing the quorum, or None if there is no leader."""
     if seen.leader is None:
         return None
     voters = seen.voters()
@@ -111,12 +111,14 @@ def tolerated(seen: ObservedCluster) -> int | None:
 
 
 def blocked_by(seen: ObservedCluster) -> str:
-    """Why nothing goes on, or what it waits for; empty where nothing is to be done."""
+    """Returns what blocks the operator or what it is waiting for, or an empty string if it is not waiting."""
     if seen.paused:
-        return f"the annotation {names.PAUSED_ANNOTATION}: kubectl raft resume {seen.name}"
+        return f"the annotation {names.PAUSED_ANNOTATION} is set. To resume, run: kubectl raft resume {seen.name}"
     if not seen.managed:
         last = f"since {_stamp(seen.renewed)}" if seen.renewed else "yet"
-        return f"no operator has looked after this cluster {last}: kubectl raft doctor {seen.name}"
+        return (
+            f"no operator has reconciled this cluster {last}. To find the cause, run: kubectl raft doctor {seen.name}"
+        )
     told = seen.condition("Progressing")
     if told is None or told.reason == "Idle":
         return ""
@@ -125,23 +127,25 @@ def blocked_by(seen: ObservedCluster) -> str:
     return "" if acting else f"{told.reason}: {told.message}"
 
 
-# -- as a tree ---------------------------------------------------------------------------------------------------------
+# -- tree output -------------------------------------------------------------------------------------------------------
 
 
 def tree(seen: ObservedCluster) -> Tree:
     told = summary(seen)
     root = Tree(_plain(_headline(seen, told)), guide_style="dim")
     root.add(_members(told["members"]))
-    conditions = root.add("conditions" if seen.managed else "conditions, as an operator last saw them")
+    conditions = root.add("conditions" if seen.managed else "conditions (may be stale, because no operator is active)")
     for one in told["conditions"]:
         colour = COLOURS.get(one["type"], {}).get(one["status"], "")
         line = Text(printable(f"{one['type']} {one['status']} "), style=colour)
         conditions.add(line.append(printable(f"{one['reason']}: {one['message']}"), style="default not bold"))
     if operation := seen.status.operation:
         began = _age(seen, datetime.fromisoformat(operation.started_time))
-        root.add(_plain(f"under way: {operation.type} ({operation.target}), begun {began} ago with {operation.step}"))
+        root.add(
+            _plain(f"in progress: {operation.type} ({operation.target}), started {began} ago with {operation.step}")
+        )
     if told["blocked_by"]:
-        root.add(_plain(f"waits for: {told['blocked_by']}"))
+        root.add(_plain(f"waiting: {told['blocked_by']}"))
     if backup := seen.status.last_backup:
         root.add(_plain(f"last backup: {backup.name}, {_age(seen, datetime.fromisoformat(backup.time))} ago"))
     for remark in told["missing_rights"]:
@@ -152,11 +156,11 @@ def tree(seen: ObservedCluster) -> Tree:
 def _headline(seen: ObservedCluster, told: dict[str, Any]) -> str:
     parts = [f"{seen.name} in namespace {seen.namespace}"]
     if told["leader"] is None:
-        parts.append("no leader" if seen.statuses else "no member answers")
+        parts.append("no leader" if seen.statuses else "no member responds")
     else:
-        parts.append(f"{told['leader']} leads in term {told['term']}")
+        parts.append(f"{told['leader']} is the leader in term {told['term']}")
         if (more := told["failures_tolerated"]) is not None:
-            parts.append(f"{more} more may fail" if more > 0 else "no more may fail")
+            parts.append(f"can lose {more} more of its voters" if more > 0 else "cannot lose another voter")
     if seen.paused:
         parts.append("paused")
     return ", ".join(parts)
@@ -176,7 +180,7 @@ def _members(members: list[dict[str, Any]]) -> Table:
 
 
 def members_rows(seen: ObservedCluster) -> list[tuple[str, ...]]:
-    """What `members` prints: who takes part, by the ids that other commands and annotations want."""
+    """Returns the table that `members` prints, including the node IDs that other commands and annotations require."""
     rows: list[tuple[str, ...]] = [("POD", "KIND", "LEADER", "NODE ID", "PEER URL")]
     for one in members(seen):
         rows.append((one["pod"], one["kind"], "yes" if one["leader"] else "", one["node_id"], one["peer_url"]))

@@ -1,4 +1,4 @@
-"""Locations of stored backups on the command line, and the options with which a store is reached."""
+"""Parses backup locations from the command line, and defines the options that give access to a backup store."""
 
 from __future__ import annotations
 
@@ -12,20 +12,34 @@ from oarlock_kubectl.options import optional_name
 
 
 def _option(text: str, *names: str, **settings: Any) -> Any:
-    return typer.Option(*names, help=text, rich_help_panel="Access to the store", **settings)
+    return typer.Option(*names, help=text, rich_help_panel="Access to the backup store", **settings)
 
 
-EndpointOption = Annotated[str, _option("For s3://, the URL of the service. The default is Amazon's.")]
-RegionOption = Annotated[str, _option("For s3://, the region.")]
-CredentialsOption = Annotated[str, _option("For s3://, the Secret with the credentials.", callback=optional_name)]
-HostedOption = Annotated[bool, _option("For s3://, put the bucket into the host name.", "--virtual-hosted-style")]
+EndpointOption = Annotated[str, _option("URL of the S3 service, for an s3:// location. The default is Amazon S3.")]
+RegionOption = Annotated[str, _option("Region of the bucket, for an s3:// location. The default is us-east-1.")]
+CredentialsOption = Annotated[
+    str,
+    _option(
+        "Name of the Secret that contains AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for an s3:// location.",
+        callback=optional_name,
+    ),
+]
+HostedOption = Annotated[
+    bool,
+    _option(
+        "Put the bucket name in the host name instead of the path, for an s3:// location.", "--virtual-hosted-style"
+    ),
+]
 AccountOption = Annotated[
-    str, _option("ServiceAccount of the pods that read the store.", "--service-account", callback=optional_name)
+    str, _option("ServiceAccount of the Pods that read the backup store.", "--service-account", callback=optional_name)
 ]
 ImageOption = Annotated[
-    str, _option("Image of the pod that lists the store. The default is the operator's.", "--operator-image")
+    str,
+    _option("Image of the Pod that lists the backup store. The default is the operator's image.", "--operator-image"),
 ]
-OverridesOption = Annotated[str, _option("A strategic merge patch, in JSON, for the pod that lists the store.")]
+OverridesOption = Annotated[
+    str, _option("Strategic merge patch, in JSON, to apply to the Pod that lists the backup store.")
+]
 
 
 def s3_settings(endpoint: str, region: str, credentials: str, hosted: bool) -> dict[str, Any]:
@@ -33,12 +47,12 @@ def s3_settings(endpoint: str, region: str, credentials: str, hosted: bool) -> d
 
 
 def located(location: str, s3: Mapping[str, Any], *, root: bool = False) -> dict[str, Any]:
-    """Returns a location as a `destination`. `root` permits a whole bucket or claim. Raises CommandError."""
+    """Converts a location to a `destination`. `root` allows a location without a directory. Raises CommandError."""
     kind, _, rest = location.partition("://")
     name, directory = rest.partition("/")[0], directory_of(location)
     if kind not in ("pvc", "s3") or not name or not (directory or root):
         hint = "" if root else ", or add --latest"
-        text = f"{location} is not the location of a backup: write pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY{hint}"
+        text = f"{location} is not the location of a backup: use pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY{hint}"
         raise CommandError(text, USAGE)
     if kind == "pvc":
         return {"persistentVolumeClaim": {"claimName": name, "path": directory}}

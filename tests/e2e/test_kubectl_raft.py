@@ -34,7 +34,7 @@ def lives(cluster: RaftCluster, shell: Shell) -> None:
     print(f"kubectl raft status took {time.monotonic() - began:.1f} s")
     assert [one["state"] for one in told["members"]] == 3 * ["Participating"]
     assert told["failures_tolerated"] == 1
-    assert f"{told['leader']} leads" in shell.check("kubectl raft status plug")
+    assert f"{told['leader']} is the leader in term" in shell.check("kubectl raft status plug")
     assert shell.check("kubectl raft members plug").count(" voter ") == 3
 
     follower = next(one["pod"] for one in told["members"] if one["role"] == "follower")

@@ -1,1 +1,1 @@
-"""`kubectl raft doctor`: the checks, their findings, and the remedies. Pure."""
+"""Contains the checks, findings and remedies of `kubectl raft doctor`. This package is pure."""

@@ -1,4 +1,4 @@
-"""What the conditions of a cluster's backups, schedules and users report. Pure; each check yields its findings."""
+"""Checks the conditions of a cluster's backups, schedules and users. Each check is pure and yields its findings."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from oarlock_kubectl.doctor.finding import Finding, on, raft
 from oarlock_kubectl.observed_state import Manifest, ObservedCluster
 from oarlock_operator import names
 
-GRACE = timedelta(minutes=1)  # a new or changed object is normally pending for a few seconds
+GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for a few seconds.
 RUNNING = ("Starting", "Running", "LookingUp")
 INTENDED = ("Suspended", "ClusterPaused", "ClusterHibernated")
 _BACKUPS = "docs/runbook.md#raftbackup"
-_UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "No operator has reported on it."}
+_UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "The operator has not reported a status yet."}
 
 
 def backups(seen: ObservedCluster) -> Iterator[Finding]:
-    """Backups that have failed or cannot continue. A schedule's failure is over once it has succeeded again."""
+    """Reports failed and stalled backups. It skips a failed scheduled backup once a later one has succeeded."""
     ours = _of(seen, names.BACKUP_KIND)
     for one in ours:
         name, result = one["metadata"]["name"], _condition(one, "Succeeded")
@@ -38,7 +38,7 @@ def backups(seen: ObservedCluster) -> Iterator[Finding]:
 
 
 def schedules(seen: ObservedCluster) -> Iterator[Finding]:
-    """Schedules that do not produce backups although they should."""
+    """Reports schedules that should be producing backups but are not."""
     for one in _of(seen, names.SCHEDULE_KIND):
         name, ready = one["metadata"]["name"], _condition(one, "Ready")
         if ready["status"] == "True" or ready["reason"] in INTENDED:
@@ -46,12 +46,12 @@ def schedules(seen: ObservedCluster) -> Iterator[Finding]:
         if ready["status"] == "False" or _lasts(seen, one, ready):
             made = on(seen, f"get raftbackups -l {names.SCHEDULE_LABEL}={name}")
             commands = (made, on(seen, f"edit raftbackupschedule/{name}"))
-            what = f"RaftBackupSchedule {name} does not produce backups."
+            what = f"RaftBackupSchedule {name} is not producing backups."
             yield Finding("ScheduleNotReady", what, _why(ready), commands, _BACKUPS)
 
 
 def users(seen: ObservedCluster) -> Iterator[Finding]:
-    """RaftUsers without a valid token."""
+    """Reports RaftUsers that have no valid token."""
     for one in _of(seen, names.USER_KIND):
         name, namespace, ready = one["metadata"]["name"], one["metadata"]["namespace"], _condition(one, "Ready")
         pending = ready["reason"] in ("TokenPending", _UNSEEN["reason"])
@@ -68,12 +68,12 @@ def users(seen: ObservedCluster) -> Iterator[Finding]:
 
 
 def without_cluster(found: Iterable[Manifest]) -> list[str]:
-    """Returns those objects, as "Kind name", whose conditions report that their RaftCluster does not exist."""
+    """Returns "Kind name" for each object whose conditions report that its RaftCluster does not exist."""
     return [f"{one['kind']} {one['metadata']['name']}" for one in found if _is_orphan(one)]
 
 
 def _of(seen: ObservedCluster, kind: str) -> list[Manifest]:
-    """Returns the objects of this cluster, and those of its namespace whose cluster is missing or misspelt."""
+    """Returns the objects of this cluster, and any object in its namespace that refers to a missing cluster."""
 
     def belongs(one: Manifest) -> bool:
         named, namespace = one["spec"]["cluster"], one["metadata"]["namespace"]

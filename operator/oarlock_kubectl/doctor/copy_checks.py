@@ -1,4 +1,4 @@
-"""What `doctor` finds about copies, restored volumes and duplicate members. Pure."""
+"""Checks for copied clusters, restored volumes and duplicate members. Each check is pure and yields its findings."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ from oarlock_kubectl.observed_state import ObservedCluster
 
 
 def copied(seen: ObservedCluster) -> Iterator[Finding]:
-    """This finding explains why there is no leader, so the doctor reports nothing else about the members."""
+    """Reports a copy. That explains why there is no leader, so `doctor` then skips the other member checks."""
     told = seen.condition("Degraded")
     if told is not None and told.reason == "Copied":
-        what = f"{seen.name} is a copy of another cluster"
+        what = f"{seen.name} is a copy of another cluster."
         yield Finding("Copied", what, told.message, (raft(seen, "detach"),), "docs/velero.md#copy-a-namespace")
 
 
 def restored(seen: ObservedCluster) -> Iterator[Finding]:
     told = seen.condition("Degraded")
     if told is not None and told.reason == "VolumesRestored":
-        what = f"{seen.name} runs on restored volumes"
+        what = f"{seen.name} is running on restored volumes."
         section = "docs/velero.md#restore-a-namespace"
         yield Finding("VolumesRestored", what, told.message, (raft(seen, "recover"),), section)
 
 
 def duplicates(seen: ObservedCluster) -> Iterator[Finding]:
-    """Reads the members' own reports, so it also works while the operator is down."""
+    """Reports duplicate processes. It uses the members' own status, so it also works while the operator is down."""
     reporting = {pod: status.duplicates for pod, status in sorted(seen.statuses.items()) if status.duplicates}
     if reporting:
         ids = ", ".join(sorted({node_id for found in reporting.values() for node_id in found}))
-        why = "It probably runs on a copy of a volume. The members reject it, and their logs have its address."
+        why = "It probably runs on a copy of a member's volume. The members reject it, and their logs show its address."
         logs = on(seen, f"logs {next(iter(reporting))}")
         yield Finding(
-            "DuplicateMember", f"a second process uses the id of {ids}", why, (logs,), "docs/velero.md#duplicates"
+            "DuplicateMember", f"A second process uses the node ID {ids}.", why, (logs,), "docs/velero.md#duplicates"
         )

@@ -1,4 +1,4 @@
-"""What `doctor` finds: a cause, the evidence, and the commands that mend it."""
+"""Defines a finding of `doctor`: a problem, the evidence for it, and the commands that help to fix it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from oarlock_kubectl.observed_state import ObservedCluster
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """`code` names it for programs; `section` is the page of the manual that says more."""
+    """A problem. `code` identifies it for scripts, and `section` points to the documentation about it."""
 
     code: str
     what: str
@@ -19,10 +19,10 @@ class Finding:
 
 
 def on(seen: ObservedCluster, command: str) -> str:
-    """As the person would type it, in the cluster's namespace."""
+    """Returns a kubectl command line for the cluster's namespace."""
     return f"kubectl -n {seen.namespace} {command}"
 
 
 def raft(seen: ObservedCluster, verb: str) -> str:
-    """One of our own commands about this cluster."""
+    """Returns a `kubectl raft` command line for this cluster."""
     return f"kubectl raft {verb} {seen.name} -n {seen.namespace}"

@@ -1,4 +1,4 @@
-"""What Kubernetes says of pods, volumes and Nodes. Pure; each check yields its findings."""
+"""Checks the state that Kubernetes reports for Pods, volumes and Nodes. Each check is pure and yields its findings."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from oarlock_kubectl.observed_state import Manifest, ObservedCluster, is_ready, 
 from oarlock_operator import names
 from oarlock_operator.label_selectors import selects
 
-SKEW_SECONDS = 30.0  # a Node renews its Lease every 10 s
+SKEW_SECONDS = 30.0  # A Node renews its Lease every 10 s.
 _IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 
 
 def pods(seen: ObservedCluster) -> Iterator[Finding]:
-    """Pods that do not run, each with Kubernetes' reason."""
+    """Reports each Pod that is not running, with the reason that Kubernetes gives."""
     if "pods" in seen.denied:
         return
     for name in seen.places():
@@ -37,7 +37,7 @@ def pods(seen: ObservedCluster) -> Iterator[Finding]:
         if pod is None:
             claim = seen.claim(name)
             if claim is not None and claim["metadata"].get("deletionTimestamp"):
-                continue  # `claims` says why
+                continue  # The `claims` check reports the cause.
             look = on(seen, f"describe statefulset {seen.name}")
             yield Finding("PodNotRunning", f"{name} is missing.", why, (look,), "docs/runbook.md#progressing")
             continue
@@ -46,42 +46,52 @@ def pods(seen: ObservedCluster) -> Iterator[Finding]:
             yield Finding("PodEvicted", f"{name} was evicted.", why, (mend,), "docs/runbook.md#progressing")
             continue
         look = on(seen, f"logs {name} --previous" if why.startswith("CrashLoopBackOff") else f"describe pod {name}")
-        yield Finding("PodNotRunning", f"{name} does not run.", why, (look,), "docs/runbook.md#progressing")
+        yield Finding("PodNotRunning", f"{name} is not running.", why, (look,), "docs/runbook.md#progressing")
 
 
 def claims(seen: ObservedCluster) -> Iterator[Finding]:
-    """Volumes that are being deleted, or that nobody provides."""
+    """Reports PVCs that are being deleted or that have no volume."""
     for claim in seen.claims:
         meta, phase = claim["metadata"], claim.get("status", {}).get("phase")
         name = meta["name"]
         if meta.get("deletionTimestamp"):
-            holders = ", ".join(meta.get("finalizers") or ("no finalizer",))
+            holders = ", ".join(meta.get("finalizers") or ("none",))
             pod = name.removeprefix("data-")
-            user = f"{pod} uses it. " if seen.pod(pod) is not None else ""
+            user = f"The Pod {pod} still uses it. " if seen.pod(pod) is not None else ""
             yield Finding(
                 "VolumeTerminating",
-                f"The volume claim {name} is being deleted, and its member's disk with it.",
-                f"{user}Held by: {holders}. The member is replaced once the others can go on without it.",
+                f"The PVC {name} is being deleted, so its member will lose its data.",
+                f"{user}Remaining finalizers: {holders}. The operator replaces the member once the other members can "
+                "continue without it.",
                 (on(seen, f"describe pvc {name}"),),
                 "docs/runbook.md#lost-disks-and-volumes",
             )
         elif phase in ("Pending", "Lost"):
-            why = f"It is {phase}: its storage class provides no volume" if phase == "Pending" else "Its volume is gone"
+            why = (
+                f"The PVC is {phase}, because its storage class has not provisioned a volume"
+                if phase == "Pending"
+                else "Its PersistentVolume is gone"
+            )
             look = on(seen, f"describe pvc {name}")
             yield Finding(
-                "VolumeMissing", f"{name} has no volume.", f"{why}.", (look,), "docs/runbook.md#lost-disks-and-volumes"
+                "VolumeMissing",
+                f"The PVC {name} has no volume.",
+                f"{why}.",
+                (look,),
+                "docs/runbook.md#lost-disks-and-volumes",
             )
 
 
 def drains(seen: ObservedCluster) -> Iterator[Finding]:
-    """`kubectl drain` evicts pods, and disruption budgets forbid that."""
+    """Reports PodDisruptionBudgets that block evictions, and therefore `kubectl drain`."""
     covering = [one for one in seen.budgets if any(_covers(one, pod) for pod in seen.pods)]
     if len(covering) > 1:
         others = " ".join(one["metadata"]["name"] for one in covering if one["metadata"]["name"] != seen.name)
         yield Finding(
             "EvictionBlocked",
-            "Its pods can never be evicted: neither drains nor updates go on.",
-            f"Kubernetes evicts no pod with several PodDisruptionBudgets, and beside {seen.name} there is {others}.",
+            "The cluster's Pods cannot be evicted, which blocks Node drains and rolling updates.",
+            "Kubernetes does not evict a Pod that matches more than one PodDisruptionBudget. In addition to "
+            f"{seen.name}, the Pods match: {others}.",
             (on(seen, f"delete pdb {others}"),),
             "docs/runbook.md#progressing",
         )
@@ -96,7 +106,8 @@ def drains(seen: ObservedCluster) -> Iterator[Finding]:
             yield Finding(
                 "EvictionBlocked",
                 f"{name} cannot be evicted from Node {node}, which is being drained.",
-                f"The others must be Ready first: {', '.join(away) or 'Kubernetes counts them in a moment'}.",
+                "The other Pods must be Ready first. Waiting for: "
+                f"{', '.join(away) or 'Kubernetes to update the PodDisruptionBudget'}.",
                 tuple(on(seen, f"describe pod {one}") for one in away) or (f"kubectl uncordon {node}",),
                 "docs/runbook.md#progressing",
             )
@@ -107,7 +118,7 @@ def _covers(budget: Manifest, pod: Manifest) -> bool:
 
 
 def clocks(seen: ObservedCluster) -> Iterator[Finding]:
-    """Nodes write their own time into their Leases every 10 seconds, as long as they are Ready."""
+    """Reports clock skew between Nodes. A Ready Node writes its own time to its Lease every 10 seconds."""
     used = {one["spec"].get("nodeName") for one in seen.pods}
     ready = {one["metadata"]["name"] for one in seen.around.nodes if is_ready(one)} & used
     told = {
@@ -123,7 +134,8 @@ def clocks(seen: ObservedCluster) -> Iterator[Finding]:
         yield Finding(
             "ClocksDiffer",
             f"The clocks of Nodes {first} and {last} differ by {apart:.0f} s.",
-            "Elections and leases do not need them; certificates, tokens that expire and the times in logs do.",
+            "Elections and leases do not depend on synchronized clocks, but certificates, expiring tokens and log "
+            "timestamps do.",
             (f"kubectl debug node/{first} -it --image=busybox -- date -u",),
             "docs/runbook.md#clocks",
         )

@@ -1,4 +1,4 @@
-"""Whether an operator looks after the cluster, and what keeps it from that. Pure."""
+"""Checks whether an operator manages the cluster, and if not, why. Each check is pure and yields its findings."""
 
 from __future__ import annotations
 
@@ -16,25 +16,27 @@ _RUNBOOK = "docs/runbook.md#oarlockoperatorblind"
 
 
 def absent(seen: ObservedCluster) -> Iterator[Finding]:
-    """Nobody holds the cluster's Lease: there is no operator, it does not run, or it looks elsewhere."""
+    """Reports a stale or missing Lease: the operator is not installed, not running, or watches another namespace."""
     if seen.managed:
         return
     since = f"since {seen.renewed:%Y-%m-%d %H:%M:%S} UTC" if seen.renewed else "yet"
-    what = f"No operator has looked after this cluster {since}. Nothing is repaired, scaled or updated."
+    what = f"No operator has reconciled this cluster {since}, so it is not being repaired, scaled or updated."
     deployments = [one for one in seen.around.operators if one["kind"] == "Deployment"]
     if "operators" in seen.denied:
         look = "kubectl -n oarlock-system get deployments,pods"
-        yield Finding("NoOperator", what, f"Why cannot be seen: {seen.denied['operators']}.", (look,), _RUNBOOK)
+        yield Finding(
+            "NoOperator", what, f"The cause is unknown, because {seen.denied['operators']}.", (look,), _RUNBOOK
+        )
         return
     if not deployments:
         install = "helm install oarlock charts/oarlock-operator -n oarlock-system --create-namespace"
-        yield Finding("NoOperator", what, "None is installed.", (install,), _RUNBOOK)
+        yield Finding("NoOperator", what, "The operator is not installed.", (install,), _RUNBOOK)
         return
     here = [one for one in deployments if _watches(one) in ("", seen.namespace)]
     if not here:
         others = ", ".join(sorted({_watches(one) for one in deployments}))
         mend = f"{_upgrade(deployments[0])} --set watchNamespace="
-        why = f"The operator manages the clusters of another namespace alone: {others}."
+        why = f"The operator is configured to watch only a different namespace: {others}."
         yield Finding("OperatorElsewhere", what, why, (mend,), _RUNBOOK)
         return
     for one in here:
@@ -43,18 +45,18 @@ def absent(seen: ObservedCluster) -> Iterator[Finding]:
             mend, why = f"kubectl -n {where} scale deployment/{name} --replicas=1", f"{name} is scaled to 0."
         elif one.get("status", {}).get("readyReplicas"):
             mend = f"kubectl -n {where} logs deployment/{name} --since=10m"
-            why = f"{name} runs, but does not get at this cluster: its log says why."
+            why = f"{name} is running, but does not reconcile this cluster. Check its log for the cause."
         else:
             pods = [
                 pod for pod in seen.around.operators if pod["kind"] == "Pod" and pod["metadata"]["namespace"] == where
             ]
             mend = f"kubectl -n {where} describe pods -l app.kubernetes.io/name=oarlock-operator"
-            why = f"{name} is not Ready: {'; '.join(filter(None, map(why_absent, pods))) or 'its log says why'}."
+            why = f"{name} is not Ready: {'; '.join(filter(None, map(why_absent, pods))) or 'check its log'}."
         yield Finding("NoOperator", what, why, (mend,), _RUNBOOK)
 
 
 def _watches(deployment: Manifest) -> str:
-    """The only namespace that this operator carries; empty for all."""
+    """Returns the only namespace that this operator watches, or an empty string if it watches all namespaces."""
     for container in deployment["spec"]["template"]["spec"]["containers"]:
         for one in container.get("env") or ():
             if one["name"] == ONLY:
@@ -63,7 +65,7 @@ def _watches(deployment: Manifest) -> str:
 
 
 def definition(seen: ObservedCluster) -> Iterator[Finding]:
-    """Kubernetes drops the fields that the installed definition does not know."""
+    """Reports a CRD that is older than the operator, because Kubernetes drops the fields that the CRD lacks."""
     installed = _version(seen.around.definition)
     newest = max((one for one in seen.around.operators if one["kind"] == "Deployment"), key=_version, default=None)
     running = _version(newest)
@@ -71,8 +73,9 @@ def definition(seen: ObservedCluster) -> Iterator[Finding]:
         old, new = (".".join(map(str, one)) for one in (installed, running))
         yield Finding(
             "DefinitionOutdated",
-            f"The definition of RaftCluster is of version {old}, and the operator of {new}.",
-            "Kubernetes drops newer fields from what you apply, and from what the operator reports.",
+            f"The RaftCluster CRD has version {old}, but the operator has version {new}.",
+            "Kubernetes drops the newer fields from the objects that you apply and from the status that the operator "
+            "writes.",
             (_upgrade(newest),),
             "docs/helm.md#upgrade",
         )
@@ -85,27 +88,27 @@ def _upgrade(deployment: Manifest) -> str:
 
 
 def _version(one: Manifest | None) -> tuple[int, ...]:
-    """Empty where no label tells, or one that is none."""
+    """Returns the version in the object's label, or an empty tuple if the label is missing or invalid."""
     told = ((one or {}).get("metadata", {}).get("labels") or {}).get(VERSION_LABEL, "")
     parts = told.split("-")[0].split(".")
     return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
 
 
 def paused(seen: ObservedCluster) -> Iterator[Finding]:
-    """For more than an hour: nothing is repaired meanwhile, and pauses are forgotten."""
+    """Reports a pause of more than an hour, because a pause is easy to forget and prevents all repairs."""
     since = _since(seen.cluster)
     if seen.paused and since is not None and seen.now - since > LONG:
         yield Finding(
             "PausedLong",
-            f"The cluster is paused, since {since:%Y-%m-%d %H:%M} UTC.",
-            "The operator changes and repairs nothing until it goes on.",
+            f"The cluster has been paused since {since:%Y-%m-%d %H:%M} UTC.",
+            "The operator does not change or repair the cluster until it is resumed.",
             (raft(seen, "resume"),),
             "docs/operations.md#pause",
         )
 
 
 def _since(cluster: Manifest) -> datetime | None:
-    """When whoever has paused it last wrote."""
+    """Returns the time of the last write by the field manager that set the pause annotation."""
     for one in cluster["metadata"].get("managedFields") or ():
         written = one.get("fieldsV1", {}).get("f:metadata", {}).get("f:annotations", {})
         if f"f:{names.PAUSED_ANNOTATION}" in written and one.get("time"):

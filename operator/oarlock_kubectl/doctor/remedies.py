@@ -1,4 +1,4 @@
-"""The commands that help with a condition of a RaftCluster. Pure."""
+"""Suggests commands for a RaftCluster condition that reports a problem. This module is pure."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from oarlock_operator.api.status import Condition
 
 
 def remedies(seen: ObservedCluster, condition: Condition) -> tuple[str, ...]:
-    """Returns commands that show the cause, then commands that get out of it. There is always at least one."""
+    """Returns commands that show the cause, followed by commands that fix it. There is always at least one."""
     return (*_looks(seen, condition), on(seen, f"describe raft/{seen.name}"), *_ways_out(seen, condition))
 
 
 def _about(condition: Condition, *reasons: str) -> bool:
-    """The message of `Stuck` contains the reason of the wait."""
+    """Returns True if the condition has one of the reasons. `Stuck` has the underlying reason in its message."""
     return any(condition.reason == one or f" {one}: " in condition.message for one in reasons)
 
 

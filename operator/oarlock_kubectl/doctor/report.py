@@ -1,4 +1,4 @@
-"""`kubectl raft doctor`: what is wrong with a cluster, the gravest first. Pure."""
+"""Runs the checks of `kubectl raft doctor`, and lists the most serious findings first. This module is pure."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ CHECKS: tuple[Check, ...] = (
 )
 
 WITHOUT_MEMBERS: tuple[Check, ...] = (operator_checks.absent, operator_checks.definition, operator_checks.paused)
-"""What can be wrong with a cluster that hibernates."""
+"""The checks that apply to a hibernated cluster, or to a copy that has not been detached."""
 
 OF_DEPENDENTS: tuple[Check, ...] = (
     backup_and_user_checks.schedules,
@@ -59,11 +59,11 @@ TOLD_BY = {
     "WaitingForPods": "PodNotRunning",
     "AwaitingBootstrap": "PodNotRunning",
 }
-"""Reasons of conditions that a finding explains better."""
+"""Maps the reason of a condition to the code of a finding that explains the same problem in more detail."""
 
 
 def examine(seen: ObservedCluster) -> list[Finding]:
-    """Everything that is wrong, as far as it could be read."""
+    """Returns every problem that can be detected in the state that was read."""
     if copy := list(copy_checks.copied(seen)):
         return [*copy, *(finding for check in WITHOUT_MEMBERS for finding in check(seen))]
     found = [finding for check in (WITHOUT_MEMBERS if _hibernates(seen) else CHECKS) for finding in check(seen)]
@@ -77,12 +77,12 @@ def _hibernates(seen: ObservedCluster) -> bool:
 
 
 def _conditions(seen: ObservedCluster, known: set[str]) -> Iterator[Finding]:
-    """What the operator says is wrong, where no finding above has said it."""
+    """Yields a finding for each condition that reports a problem, unless a finding in `known` already covers it."""
     failed = any(one.type == "Progressing" and one.reason == "ReconcileError" for one in seen.status.conditions)
     for one in seen.status.conditions:
         if failed and one.type == "Available" and one.reason == "ReconcileError":
-            continue  # it only refers to Progressing
-        current = seen.managed or one.reason == "ReconcileError"  # an operator that gets no Lease still reports why
+            continue  # Its message only refers to the Progressing condition.
+        current = seen.managed or one.reason == "ReconcileError"  # An operator that cannot get the Lease reports why.
         if current and _is_wrong(one) and TOLD_BY.get(one.reason, "") not in known:
             what = f"{one.type} is {one.status}: {one.reason}"
             yield Finding(one.reason, what, one.message, remedies(seen, one), f"docs/runbook.md#{one.type.lower()}")

@@ -1,1 +1,1 @@
-"""`kubectl raft restore`: chooses a backup, and creates a RaftCluster from it."""
+"""Implements `kubectl raft restore`, which chooses a backup and creates a RaftCluster from it."""

@@ -1,4 +1,4 @@
-"""Removes the traces of `kubectl raft restore` from a cluster that serves.
+"""Removes what `kubectl raft restore` leaves in a RaftCluster, once the restored cluster is available.
 
 * `spec.bootstrap` would restore the old backup again if the cluster were exported and re-created.
 * The fields that `kubectl create` owns would conflict with a later server-side apply.
@@ -17,8 +17,8 @@ ATTEMPTS = 5
 
 
 def clean_up(kubectl: Kubectl, name: str, uid: str) -> None:
-    """Warns if it fails, because the restore itself has succeeded."""
-    for left in reversed(range(ATTEMPTS)):  # the operator's status updates can reorder the field managers
+    """Patches the RaftCluster. A failure only prints a warning, because the restore itself has succeeded."""
+    for left in reversed(range(ATTEMPTS)):  # The operator's status updates can reorder the field managers.
         try:
             for cluster in kubectl.get(CLUSTERS, name, "--show-managed-fields").items:
                 kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=json", "-p", json.dumps(patch(cluster, uid)))

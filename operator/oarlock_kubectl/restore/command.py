@@ -1,8 +1,9 @@
-"""`kubectl raft restore`: a RaftCluster that begins with a stored backup.
+"""Defines the command `kubectl raft restore`, which creates a RaftCluster that bootstraps from a stored backup.
 
-Rules of this module: the operator restores, and this only follows it. What is in the way goes if a person says so, for
-a backup that was read back, and not before the manifest of what comes in its place is in a file. It can be
-repeated.
+The operator performs the restore, and the command only waits for it, so the command can be interrupted and run again.
+
+An existing cluster or its volumes are deleted only after the user has confirmed the deletion, the backup is known to be
+complete, and the manifest of the new RaftCluster has been saved to a file.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from oarlock_operator import names
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
 
 PAUSE_SECONDS = 2.0
-OPERATOR_SECONDS = 30.0  # for the operator to reconcile a change
+OPERATOR_SECONDS = 30.0  # how long to wait for the operator to reconcile a change
 
 
 def _source(source: str) -> str | None:
@@ -50,21 +51,31 @@ def restore(
         str,
         typer.Option(
             "--from",
-            help="A RaftBackup, or a location: pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
+            help="Backup to restore: the name of a RaftBackup, pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
             callback=_source,
         ),
     ],
-    latest: Annotated[bool, typer.Option("--latest", help="Restore the latest backup below the location.")] = False,
+    latest: Annotated[
+        bool, typer.Option("--latest", help="Restore the latest complete backup under the location in --from.")
+    ] = False,
     of: Annotated[
         str,
-        typer.Option(help="For --latest, the CLUSTER or NAMESPACE/CLUSTER that was backed up. The default is NAME."),
+        typer.Option(
+            help="With --latest, the cluster that was backed up, as CLUSTER or NAMESPACE/CLUSTER. The default is NAME."
+        ),
     ] = "",
-    cluster_id: Annotated[str, typer.Option(help="For --latest, consider only backups with this cluster ID.")] = "",
-    prefix: Annotated[str, typer.Option(help="Restore only keys that begin with this.")] = "",
-    keep_tokens: Annotated[bool, typer.Option("--keep-tokens", help="Tokens of clients stay valid.")] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the RaftCluster, and do not create it.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before something is deleted.")] = False,
-    timeout: Annotated[float, typer.Option(help="Seconds to follow it, at most.", min=1.0)] = 1800.0,
+    cluster_id: Annotated[str, typer.Option(help="With --latest, consider only backups with this cluster ID.")] = "",
+    prefix: Annotated[str, typer.Option(help="Restore only the keys that start with this prefix.")] = "",
+    keep_tokens: Annotated[
+        bool, typer.Option("--keep-tokens", help="Keep the client tokens in the backup valid in the new cluster.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Print the RaftCluster manifest instead of creating the cluster.")
+    ] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Do not ask for confirmation before deleting an existing cluster or volumes.")
+    ] = False,
+    timeout: Annotated[float, typer.Option(help="Maximum time to wait for the restore, in seconds.", min=1.0)] = 1800.0,
     endpoint: store_options.EndpointOption = "",
     region: store_options.RegionOption = "",
     credentials: store_options.CredentialsOption = "",
@@ -77,10 +88,11 @@ def restore(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Create a RaftCluster from a backup, and wait until it serves.
+    """Create a RaftCluster from a backup, and wait until it is available.
 
-    A new name gets a copy. If a cluster or volumes with this name exist, the command lists them and asks before it
-    deletes them. The new cluster has the old one's spec, or else the spec that the backup records.
+    Use a new name to create a copy. If a cluster or volumes with this name already exist, the command lists them and
+    asks before deleting them. The new cluster gets the spec of the old cluster if that still exists, and otherwise the
+    spec that is recorded in the backup.
 
     Examples:
 
@@ -92,7 +104,7 @@ def restore(
     """
     source, prefix = argument_text(source, "--from"), argument_text(prefix, "--prefix")
     if (latest and "://" not in source) or ((of or cluster_id) and not latest):
-        raise CommandError("--latest needs a location in --from, and --of and --cluster-id need --latest", USAGE)
+        raise CommandError("--latest requires a location in --from, and --of and --cluster-id require --latest", USAGE)
     kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
     lister, backup = ListingPod(kubectl, end, image, overrides), None
     identity = {"serviceAccountName": account} if account else {}
@@ -115,8 +127,8 @@ def restore(
         like = _read(kubectl, CLUSTERS, backup.cluster)
         taken = None if like else try_manifest(lister, wanted)
     made, notes = manifest(name, wanted, like[0] if like else None, taken)
-    part = f"the keys below {prefix} of " if prefix else ""
-    for line in (f"{name} is restored from {part}{source if backup is None else backup.about}", *notes):
+    part = f"the keys with the prefix {prefix} in " if prefix else ""
+    for line in (f"{name} will be restored from {part}{source if backup is None else backup.about}", *notes):
         print_note(line)
     if dry_run:
         print_result(json.dumps(made, indent=2))
@@ -125,14 +137,14 @@ def restore(
 
 
 def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> None:
-    """Waits until the cluster serves. Raises CommandError."""
+    """Waits until the cluster is available, cleans up its spec, and prints the result. Raises CommandError."""
     name, uid = cluster["metadata"]["name"], cluster["metadata"]["uid"]
     before = Status.model_validate(cluster.get("status") or {}).restore
     try:
         done = RecoveryTracker(kubectl, name, uid, end).until(lambda status: _ended(status, before))
     except (CommandError, KeyboardInterrupt):
         print_note(
-            f"if the restore finishes without this command, remove spec.bootstrap afterwards: {cleanup.by_hand(name)}"
+            f"if the restore finishes after this command exits, remove spec.bootstrap with: {cleanup.by_hand(name)}"
         )
         raise
     told = done.restore
@@ -141,34 +153,38 @@ def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> 
     cleanup.clean_up(kubectl, name, uid)
     result = told.model_dump(include={"location", "keys", "revision"}) if told is not None else {}
     if told is not None and told.reason == "Restored":
-        print_note(f"{name} serves, with {told.keys} keys of the backup")
-    else:  # the number of keys is not known
+        print_note(f"{name} is available, with {told.keys} keys restored from the backup")
+    else:  # The number of keys is unknown.
         result |= {"keys": None, "revision": None}
-        print_note(f"{name} serves. {told.message if told is not None else ''}")
+        print_note(f"{name} is available. {told.message if told is not None else ''}")
     print_change("", {"name": name, "cluster_id": done.cluster_id, **result}, output)
 
 
-# -- what is asked for: pure -------------------------------------------------------------------------------------------
+# -- inspecting the RaftCluster (pure) ---------------------------------------------------------------------------------
 
 
 def begins(cluster: Manifest, wanted: Mapping[str, Any]) -> bool:
-    """Is it about to begin with this very backup, as an earlier run of this command has asked?"""
+    """Returns True if the cluster is still waiting to bootstrap from this backup, as after an interrupted command."""
     there = (cluster["spec"].get("bootstrap") or {}).get("restore") or {}
     founded = ((cluster.get("status") or {}).get("bootstrap") or {}).get("clusterID")
     return not founded and "deletionTimestamp" not in cluster["metadata"] and _covers(there, wanted)
 
 
 def _covers(there: Any, wanted: Any) -> bool:
-    """The API server adds what is left out."""
+    """Returns True if `there` contains everything in `wanted`. The API server may have added defaults."""
     if isinstance(wanted, Mapping):
         return isinstance(there, Mapping) and all(_covers(there.get(key), value) for key, value in wanted.items())
     return bool(there == wanted)
 
 
 def _ended(status: Status, before: RestoreStatus | None) -> bool:
-    """`before`: what stood there when this command began to follow; a failure that is known may be mended by now."""
+    """Returns True if the restore has succeeded or failed.
+
+    `before` is the restore status from when this command started to wait. A failure that was already reported then is
+    ignored, because its cause may have been fixed.
+    """
     told = status.restore
-    if told is None or told.reason == "Restoring":  # members may serve before the operator has read the result
+    if told is None or told.reason == "Restoring":  # Members may be available before the operator has read the result.
         return False
     failed = told.reason == "RestoreFailed" and told != before
     return failed or any(one.type == "Available" and one.status == "True" for one in status.conditions)
@@ -184,11 +200,11 @@ def _serves(cluster: Manifest) -> bool:
     return told is not None and told.status == "True"
 
 
-# -- what is done ------------------------------------------------------------------------------------------------------
+# -- changing objects --------------------------------------------------------------------------------------------------
 
 
 def _read(kubectl: Kubectl, *what: str) -> tuple[Manifest, ...]:
-    """Raises CommandError, also where a right is missing."""
+    """Returns the objects. Raises CommandError for any failure, including a missing permission."""
     found = kubectl.get(*what)
     if found.denied:
         raise missing_permission(found.denied)
@@ -198,8 +214,11 @@ def _read(kubectl: Kubectl, *what: str) -> tuple[Manifest, ...]:
 def _make(
     kubectl: Kubectl, made: Manifest, old: tuple[Manifest, ...], *, backup: VerifiedBackup | None, yes: bool, end: float
 ) -> Manifest:
-    """`backup`: None where there is no record that it is whole. Raises CommandError, and has then deleted nothing, or
-    has said how to go on."""
+    """Creates the RaftCluster, after deleting any cluster and volumes with the same name.
+
+    `backup` is None if nothing shows that the backup is complete. If this raises CommandError, it has either deleted
+    nothing or printed how to continue.
+    """
     name = made["metadata"]["name"]
     everything = ("pods,persistentvolumeclaims", "-l", f"{names.CLUSTER_LABEL}={name}")
     there = _read(kubectl, *everything)
@@ -208,23 +227,23 @@ def _make(
         _check_spec(name)
     if not old and not claims:
         return kubectl.create(made)
-    if backup is None:  # a typing error would cost what is left of the old data
+    if backup is None:  # A typo in the location would otherwise destroy the remaining data.
         text = (
             f"{name} or its volumes still exist, and no RaftBackup or manifest shows that this backup is complete: "
             "restore it under a different name first"
         )
         raise CommandError(text, reason="in_the_way")
     trial = {**made, "metadata": {"generateName": "restore-"}}
-    kubectl.create(trial, "--dry-run=server")  # else it would be refused when the old one is gone
+    kubectl.create(trial, "--dry-run=server")  # Find out whether it is rejected before the old cluster is deleted.
     _confirm(name, old, claims, ask=not yes)
     where = {"namespace": (*old, *there)[0]["metadata"]["namespace"]}
-    old = _read(kubectl, CLUSTERS, name) if old else old  # a person may have taken long to answer
+    old = _read(kubectl, CLUSTERS, name) if old else old  # The user may have taken a long time to confirm.
     if old:
         _save(kubectl, old[0], backup, end)
-    backup.check()  # retention may have deleted it meanwhile
+    backup.check()  # A retention policy may have deleted the backup in the meantime.
     with tempfile.NamedTemporaryFile("w", prefix=f"{name}-", suffix=".json", delete=False) as file:
         json.dump({**made, "metadata": made["metadata"] | where}, file, indent=1)
-    print_note(f"if this command breaks off before {name} is there again: kubectl create -f {file.name}")
+    print_note(f"if this command is interrupted before {name} is re-created, run: kubectl create -f {file.name}")
     if old:
         _keep_ca(kubectl, old[0])
         kubectl.change("delete", f"{CLUSTERS}/{name}", "--wait=false")
@@ -236,22 +255,26 @@ def _make(
 
 
 def _check_spec(name: str) -> None:
-    """Raises CommandError where an earlier run has left the old cluster's spec, which only that file has."""
+    """Raises CommandError if an interrupted run left a file that holds the only copy of the old cluster's spec."""
     files = sorted(Path(tempfile.gettempdir()).glob(f"{name}-{'?' * 8}.json"))
     if files:
         text = (
-            f"an earlier restore of {name} broke off: kubectl create -f {files[-1]} goes on, with the old spec. "
-            "To start again without that spec, delete the file"
+            f"an earlier restore of {name} was interrupted after it saved the old spec to a file. To start over "
+            f"without that spec, delete the file. To continue with it, run: kubectl create -f {files[-1]}"
         )
         raise CommandError(text, reason="broken_off")
 
 
 def _save(kubectl: Kubectl, old: Manifest, backup: VerifiedBackup, end: float) -> None:
-    """A cluster that serves has a backup before it goes, in the same place; one that does not cannot be waited for."""
+    """Backs up an available cluster before it is deleted, to the destination of the backup that is being restored.
+
+    An unavailable cluster cannot be backed up, so its final backup is turned off. Its deletion would otherwise hang.
+    """
     name, required = old["metadata"]["name"], old["spec"].get("finalBackup") == "Required"
-    held = required and names.FINAL_FINALIZER in (old["metadata"].get("finalizers") or ())  # else nothing waits for it
+    # Without the finalizer, the deletion does not wait for a final backup.
+    held = required and names.FINAL_FINALIZER in (old["metadata"].get("finalizers") or ())
     if _serves(old) and not held:
-        print_note(f"{name} serves, and is backed up before it goes")
+        print_note(f"{name} is available, so it is backed up before it is deleted")
         asked = order(name, backup.taking["destination"])
         asked["spec"] |= backup.taking
         made = kubectl.create(asked)["metadata"]["name"]
@@ -263,7 +286,7 @@ def _save(kubectl: Kubectl, old: Manifest, backup: VerifiedBackup, end: float) -
 
 
 def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
-    """The CA would be deleted with the RaftCluster if its volumes are, and clients would reject the new members."""
+    """Keeps the cluster's CA from being deleted with its volumes, because clients would then reject the new members."""
     name, spec = old["metadata"]["name"], old["spec"]
     if spec.get("tls") is None or spec.get("storage", {}).get("retention", {}).get("whenDeleted") != "Delete":
         return
@@ -275,36 +298,44 @@ def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
         if all((one.get("status") or {}).get("observedGeneration") == one["metadata"]["generation"] for one in found):
             return
         time.sleep(PAUSE_SECONDS)
-    print_note(f"the operator does not reconcile {name}, so its CA is replaced: clients must load the new ca.crt")
+    print_note(f"the operator is not reconciling {name}, so its CA is replaced: clients must load the new ca.crt")
 
 
 def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bool) -> None:
-    """Says what is in the way. Raises CommandError unless a person agrees that it goes."""
+    """Lists what will be deleted. With `ask`, raises CommandError unless the user confirms."""
     for one in old:
         told = _available(one)
         print_note(
-            printable(f"in the way: the RaftCluster {name}. {f'{told.reason}: {told.message}' if told else ''}".strip())
+            printable(
+                f"the existing RaftCluster {name} will be deleted. "
+                f"{f'{told.reason}: {told.message}' if told else ''}".strip()
+            )
         )
         if not _serves(one):
-            print_note("it does not serve, so that no last backup can be taken. If it hibernates, let it resume first")
+            print_note(
+                "the cluster is not available, so it cannot be backed up before it is deleted. If it is hibernated, "
+                "set spec.hibernated to false first"
+            )
         else:
             print_note(
-                f"stop your applications first: {name} is backed up, but writes after that backup starts are lost"
+                f"stop your applications first: {name} will be backed up, but writes after that backup starts are lost"
             )
     if claims:
-        print_note(f"in the way: the volumes {', '.join(claims)}, with the data on them")
-    print_note(f"the backup was whole when it was taken; to be sure that it still is, restore it as {name}-copy first")
+        print_note(f"these PersistentVolumeClaims will be deleted with their data: {', '.join(claims)}")
+    print_note(f"the backup was intact when it was taken; to verify that it still is, restore it as {name}-copy first")
     if not ask:
         return
     if not stdin_is_terminal():
         raise CommandError("stdin is not a terminal, so the deletion cannot be confirmed: add --yes", USAGE)
-    if not typer.confirm("Delete that, and restore the backup in its place? This cannot be undone", err=True):
+    if not typer.confirm("Delete these objects and restore the backup? This cannot be undone", err=True):
         raise CommandError("nothing was deleted or restored", reason="declined")
 
 
 def _until_gone(kubectl: Kubectl, end: float, *what: str) -> None:
-    """Claims are deleted, also those that a StatefulSet has made anew meanwhile; the rest goes by itself. Says what the
-    operator does: a last backup may be asked for. Raises CommandError."""
+    """Waits until the objects are gone, and prints the progress, including a final backup. Raises CommandError.
+
+    It deletes the PVCs, including any that a StatefulSet re-creates in the meantime. Kubernetes deletes the rest.
+    """
     said = ""
     while left := _read(kubectl, *what):
         claims = [
@@ -316,10 +347,10 @@ def _until_gone(kubectl: Kubectl, end: float, *what: str) -> None:
             kubectl.change("delete", "persistentvolumeclaims", *claims, "--ignore-not-found", "--wait=false")
         conditions = (left[0].get("status") or {}).get("conditions") or ()
         now = next((one["message"] for one in conditions if one.get("reason") == "FinalBackup"), "")
-        now = now or f"waiting until {', '.join(one['metadata']['name'] for one in left)} are gone"
+        now = now or f"waiting for the deletion of {', '.join(one['metadata']['name'] for one in left)}"
         if now != said:
             print_note(printable(now))
         said = now
         if time.monotonic() > end:
-            raise CommandError(f"not done yet: {now}", UNKNOWN, reason="timeout")
+            raise CommandError(f"timed out before the old cluster was deleted: {now}", UNKNOWN, reason="timeout")
         time.sleep(PAUSE_SECONDS)

@@ -1,6 +1,7 @@
-"""Chooses the latest backup of a cluster from the list of a store. Pure.
+"""Chooses the latest backup of a cluster from the listing of a backup store. This module is pure.
 
-It never guesses. If the newest backup may be of a different cluster than the user means, the error lists the choices.
+It never guesses. If the newest backup may belong to a different cluster than the user intends, it raises an error that
+lists the choices.
 """
 
 from __future__ import annotations
@@ -28,14 +29,17 @@ def origin(taken: BackupManifest) -> str:
 
 
 def is_of(entry: CatalogEntry, wanted: str) -> bool:
-    """`wanted` is `CLUSTER` or `NAMESPACE/CLUSTER`. Without a manifest, only the directory names the cluster."""
+    """Returns True if the entry belongs to `wanted`, which is `CLUSTER` or `NAMESPACE/CLUSTER`.
+
+    For an entry without a manifest, only the parent directory identifies the cluster.
+    """
     if entry.taken is None:
         return f"/{entry.directory}".split("/")[-2] == wanted.rpartition("/")[2]
     return wanted in (entry.taken.cluster, origin(entry.taken))
 
 
 def latest(entries: Sequence[CatalogEntry], wanted: str, namespace: str, cluster_id: str = "") -> LatestBackup:
-    """`namespace` is the one into which the backup is restored. Raises CommandError."""
+    """Returns the latest complete backup of `wanted`, for a restore into `namespace`. Raises CommandError."""
     complete = [LatestBackup(one.directory, one.taken) for one in entries if one.state == "Complete" and one.taken]
     complete.sort(key=lambda one: (one.taken.taken_at, one.taken.index))
     ours = [one for one in complete if wanted in (one.taken.cluster, origin(one.taken))]
@@ -55,14 +59,17 @@ def latest(entries: Sequence[CatalogEntry], wanted: str, namespace: str, cluster
 
 
 def _doubt(backups: Sequence[LatestBackup]) -> str:
-    """A restore or a recovery also changes the cluster ID, but it continues at a higher revision."""
+    """Returns why the newest backup may belong to an unrelated cluster of the same name, or an empty string.
+
+    A restore or a recovery also changes the cluster ID, but the new cluster then continues at a higher revision.
+    """
     newest = backups[-1].taken
     first = next(one.taken for one in backups if one.taken.cluster_id == newest.cluster_id)
     others = [one.taken for one in backups if one.taken.cluster_id != newest.cluster_id]
     if any(one.revision >= newest.revision for one in others):
         return (
-            f"the newest backup of {origin(newest)} does not continue an earlier cluster of that name, so it may be "
-            "of a cluster that was re-created empty"
+            f"the newest backup of {origin(newest)} does not continue the revisions of an earlier cluster with that "
+            "name, so the cluster may have been re-created empty"
         )
     if any(one.taken_at > first.taken_at for one in others):
         return f"two clusters named {origin(newest)} wrote backups to this store during the same period"
@@ -74,7 +81,9 @@ def _warnings(newest: LatestBackup, backups: Sequence[LatestBackup], entries: Se
     if not taken.revision:
         found.append("this backup has revision 0, so the cluster may have been empty")
     if earlier := [one for one in backups if one.taken.cluster_id != taken.cluster_id]:
-        found.append(f"the cluster was re-created, restored or recovered. For its earlier data: {_ids(earlier)}")
+        found.append(
+            f"the cluster was re-created, restored or recovered. To restore its earlier data, use: {_ids(earlier)}"
+        )
     elif (highest := max(backups, key=lambda one: one.taken.revision)).taken.revision > taken.revision:
         found.append(f"the older backup {highest.directory} has a higher revision, {highest.taken.revision}")
     skipped = [one for one in entries if _may_be_newer(one, newest)]

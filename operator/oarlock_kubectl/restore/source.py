@@ -1,4 +1,4 @@
-"""The backup that `kubectl raft restore` was asked for: a RaftBackup, a location, or the latest one in a store."""
+"""Resolves the source of `kubectl raft restore`: a RaftBackup, a location, or the latest backup in a store."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from oarlock_kubectl.restore.latest_backup import latest, origin
 from oarlock_operator.backups.job_protocol import BackupManifest
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
-"""Errors of the lister that say nothing about the store. The operator may still be able to restore from it."""
+"""Errors of the listing Pod that reveal nothing about the store. The operator may still be able to restore from it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,8 +24,8 @@ class VerifiedBackup:
 
     about: str
     cluster: str  # the name of the cluster that was backed up
-    taking: Manifest  # the fields of a RaftBackup's spec that store another backup beside it
-    check: Callable[[], None]  # raises CommandError if the backup is gone by now
+    taking: Manifest  # the RaftBackup spec fields that store a new backup in the same destination
+    check: Callable[[], None]  # raises CommandError if the backup has since been deleted or replaced
     taken: BackupManifest | None = None  # the manifest, if it was read
 
 
@@ -38,8 +38,10 @@ def from_record(lister: ListingPod, name: str) -> tuple[dict[str, Any], Verified
     def check() -> None:
         now = _record(kubectl, name)
         if now["metadata"].get("uid") != backup["metadata"].get("uid"):
-            raise CommandError("the RaftBackup has been replaced meanwhile; nothing was deleted", reason="no_backup")
-        try_manifest(lister, stored(now))  # A lifecycle rule may have removed what the record describes.
+            raise CommandError(
+                "the RaftBackup was replaced during this command; nothing was deleted", reason="no_backup"
+            )
+        try_manifest(lister, stored(now))  # A lifecycle rule of the bucket may have deleted the stored backup.
 
     size = status.get("sizeBytes", 0) / 2**20
     about = f"{name}, taken at {status.get('startTime', 'an unknown time')}, {size:.1f} MiB"
@@ -47,7 +49,10 @@ def from_record(lister: ListingPod, name: str) -> tuple[dict[str, Any], Verified
 
 
 def from_location(lister: ListingPod, location: str, place: Manifest) -> VerifiedBackup | None:
-    """Returns None if no pod can be run to read the manifest. Raises CommandError if there is no complete backup."""
+    """Returns the backup at the location, or None if no Pod can be run to read its manifest.
+
+    Raises CommandError if the location has no complete backup.
+    """
     taken = try_manifest(lister, place)
     return None if taken is None else _verified(lister, location, place, taken)
 
@@ -55,7 +60,7 @@ def from_location(lister: ListingPod, location: str, place: Manifest) -> Verifie
 def from_store(
     lister: ListingPod, location: str, store: Manifest, wanted: str, cluster_id: str
 ) -> tuple[dict[str, Any], VerifiedBackup]:
-    """Like `from_record`, for the latest backup of the cluster `wanted`."""
+    """Like `from_record`, but returns the latest backup of the cluster `wanted` in the store."""
     listing = lister.list(store)
     choice = latest(listing.entries, wanted, listing.namespace, cluster_id)
     for warning in choice.warnings:
@@ -71,19 +76,22 @@ def try_manifest(lister: ListingPod, place: Manifest) -> BackupManifest | None:
     except CommandError as e:
         if e.reason not in NO_POD:
             raise
-        print_note(f"warning: the backup's manifest was not read: {e}")
+        print_note(f"warning: the backup's manifest could not be read: {e}")
         return None
 
 
 def stored(backup: Manifest) -> dict[str, Any]:
-    """Where a RaftBackup is, as `spec.bootstrap.restore` has it. Raises CommandError for one that is none."""
+    """Returns a RaftBackup's location as fields of `spec.bootstrap.restore`.
+
+    Raises CommandError if the RaftBackup has not succeeded or is being deleted.
+    """
     status, name = backup.get("status") or {}, backup["metadata"]["name"]
     if "deletionTimestamp" in backup["metadata"]:
-        raise CommandError(f"the RaftBackup {name} is being deleted: choose another one", reason="no_backup")
+        raise CommandError(f"the RaftBackup {name} is being deleted: choose a different backup", reason="no_backup")
     told = next((one for one in status.get("conditions", ()) if one["type"] == "Succeeded"), None)
     if told is None or told["status"] != "True":
-        why = f"{told['reason']}: {told['message']}" if told is not None else "it has not begun"
-        raise CommandError(f"the RaftBackup {name} is no whole backup. {why}", reason="no_backup")
+        why = f"{told['reason']}: {told['message']}" if told is not None else "It has not started yet."
+        raise CommandError(f"the RaftBackup {name} is not a complete backup. {why}", reason="no_backup")
     place = store_options.at(backup["spec"]["destination"], store_options.directory_of(status["location"]))
     account = backup["spec"].get("serviceAccountName")
     return {**place, **({"serviceAccountName": account} if account else {})}
@@ -95,8 +103,8 @@ def _record(kubectl: Kubectl, name: str) -> Manifest:
         raise missing_permission(found.denied)
     if not found.items:
         text = (
-            f"there is no RaftBackup {name} in this namespace: see kubectl get raftbackups, or list a store with "
-            "kubectl raft backups"
+            f"there is no RaftBackup {name} in this namespace: list the RaftBackups with kubectl get raftbackups, or "
+            "the stored backups with kubectl raft backups"
         )
         raise CommandError(text, reason="not_found")
     return found.items[0]
@@ -106,7 +114,11 @@ def _manifest(lister: ListingPod, place: Manifest) -> BackupManifest:
     entries = lister.list(place).entries
     entry = next((one for one in entries if not one.directory), None)
     if entry is None:
-        hint = "add --latest, or name one backup's directory" if entries else "kubectl raft backups lists a store"
+        hint = (
+            "add --latest, or specify the directory of a single backup"
+            if entries
+            else "list the stored backups with kubectl raft backups"
+        )
         raise CommandError(f"there is no backup at that location: {hint}", reason="no_backup")
     if entry.state != "Complete" or entry.taken is None:
         raise CommandError(f"the backup at that location cannot be restored: {entry.problem}", reason="no_backup")
@@ -116,12 +128,12 @@ def _manifest(lister: ListingPod, place: Manifest) -> BackupManifest:
 def _verified(lister: ListingPod, location: str, place: Mapping[str, Any], taken: BackupManifest) -> VerifiedBackup:
     def check() -> None:
         if _manifest(lister, place).sha256 != taken.sha256:
-            raise CommandError("the backup has been replaced meanwhile; nothing was deleted", reason="no_backup")
+            raise CommandError("the backup was replaced during this command; nothing was deleted", reason="no_backup")
 
     parent = store_options.directory_of(location).split("/")[:-1]
-    root = "/".join(parent[:-1] if parent[-1:] == [taken.cluster] else parent)  # the operator adds CLUSTER/TIME
+    root = "/".join(parent[:-1] if parent[-1:] == [taken.cluster] else parent)  # The operator appends CLUSTER/TIME.
     about = (
-        f"{location}, taken of {origin(taken)} at {taken.taken_at}, revision {taken.revision}, "
+        f"{location}, a backup of {origin(taken)} taken at {taken.taken_at}, revision {taken.revision}, "
         f"{taken.size_bytes / 2**20:.1f} MiB"
     )
     return VerifiedBackup(

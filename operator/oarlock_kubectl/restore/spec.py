@@ -1,4 +1,4 @@
-"""The RaftCluster that `kubectl raft restore` creates, and what its user should know about that spec. Pure."""
+"""Builds the RaftCluster that `kubectl raft restore` creates, with notes for the user. This module is pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from oarlock_operator.backups.job_protocol import BackupManifest
 from oarlock_operator.backups.recorded_spec import FIELDS, recall
 
 NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNamespaces",)}
-"""These fields belong to the original: its certificate, its host names, and the namespaces that it admits."""
+"""These fields apply only to the original cluster: its certificate, its host names, and its user namespaces."""
 
 
 def manifest(
@@ -19,7 +19,8 @@ def manifest(
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the RaftCluster and notes about it.
 
-    The spec comes from `like`, the cluster that is replaced or that was backed up, and otherwise from the manifest.
+    The spec comes from `like`, the cluster that is being replaced or that was backed up. If there is no such cluster,
+    the spec comes from the backup's manifest.
     """
     meta: dict[str, Any] = {"name": name}
     if like is not None and like["metadata"]["name"] == name:
@@ -34,11 +35,13 @@ def manifest(
     else:
         spec = {"auth": {}} if taken is not None and taken.access_rights else {}
         notes = [
-            "the spec of the original cluster is not known, so this one has the defaults: the default image and "
-            "volume size, and no TLS. To choose a spec, edit and create the output of --dry-run"
+            "the spec of the original cluster is unknown, so the new cluster has the default image, the default volume "
+            "size, and no TLS. To use a different spec, edit the output of --dry-run and pass it to kubectl create"
         ]
     if "auth" not in spec and (taken is None or taken.access_rights is not False):
-        notes.append("if the backup has access rights enabled, they stay enabled: set spec.auth to get a client token")
+        notes.append(
+            "if authentication is enabled in the backup, it stays enabled: set spec.auth to get a client token"
+        )
     spec["bootstrap"] = {"restore": dict(wanted)}
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}, notes
 
@@ -62,13 +65,14 @@ def _recalled(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str, Any
     spec, omitted = recall(recorded)
     spec, notes = _copied(spec) if copy else (spec, [])
     storage = spec.get("storage", {})
-    size = " of the class ".join(filter(None, (storage.get("size"), storage.get("storageClassName"))))
+    size = " with the storage class ".join(filter(None, (storage.get("size"), storage.get("storageClassName"))))
     image = f"the image {spec['image']}" if "image" in spec else "the default image"
     notes.insert(0, f"the spec comes from the backup: {spec.get('replicas')} members, {image}, volumes of {size}")
     if secret := spec.get("tls", {}).get("secretName"):
         notes.append(f"the members need the TLS Secret {secret}, which is not in the backup")
     if omitted:
         notes.append(
-            f"the backup does not record the values of these variables, so set them again: {', '.join(omitted)}"
+            "the backup does not record the values of these environment variables, so set them again: "
+            f"{', '.join(omitted)}"
         )
     return spec, notes

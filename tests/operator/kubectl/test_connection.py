@@ -61,7 +61,7 @@ def test_an_expired_login_is_renewed_on_the_terminal(monkeypatch: pytest.MonkeyP
         return subprocess.CompletedProcess(command, 0, '{"items": [{}]}', "")
 
     monkeypatch.setattr(subprocess, "run", run)
-    with pytest.raises(CommandError, match="has not answered"):
+    with pytest.raises(CommandError, match="timed out after"):
         Kubectl().get("pods")
     assert Kubectl(has_login=True).get("pods").items == ({},)
     assert logins == [{"stdout": subprocess.DEVNULL}]

@@ -292,7 +292,7 @@ def test_doctor_concludes_nothing_from_what_it_may_not_read() -> None:
     quiet = changed(status={"members": members, "leader": f"{NAME}-0", "term": 7})
     unasked = replace(quiet, statuses={}, denied={EXEC: "you may not run commands in pods"})
     assert examine(unasked) == []
-    assert f"{NAME}-0 leads in term 7" in drawn(unasked), "the operator knows"
+    assert f"{NAME}-0 is the leader in term 7" in drawn(unasked), "the operator knows"
 
 
 def test_every_finding_has_a_case_and_a_place_in_the_manual() -> None:
@@ -328,17 +328,17 @@ def test_status_shows_who_leads_who_lags_and_what_it_waits_for() -> None:
     assert (told["leader"], told["failures_tolerated"], told["members"][2]["lag"]) == (f"{NAME}-0", 1, 60)
     assert told["blocked_by"] == "CatchingUp: CatchingUp it is."
     text = drawn(seen)
-    assert f"{NAME}-0 leads in term 1, 1 more may fail" in text
+    assert f"{NAME}-0 is the leader in term 1, can lose 1 more of its voters" in text
     assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.2\.0 +node-2 +10Gi", text), text
 
 
 def test_status_works_without_operator_leader_and_rights() -> None:
     alone = replace(HEALTHY, **NO_LEADER, **STALE)
     assert "no leader" in drawn(alone)
-    assert "no operator has looked after this cluster since" in drawn(alone)
+    assert "no operator has reconciled this cluster since" in drawn(alone)
     assert summary(alone)["failures_tolerated"] is None
     blind = replace(HEALTHY, pods=(), statuses={}, denied={"pods": "you may not list pods"})
-    assert "no member answers" in drawn(blind)
+    assert "no member responds" in drawn(blind)
     assert "not shown: you may not list pods" in drawn(blind)
 
 
@@ -373,7 +373,10 @@ def test_an_error_of_a_member_keeps_its_code_and_its_words() -> None:
 
 def test_a_kubernetes_without_the_operators_definitions_is_named_as_such() -> None:
     error = kubectl_error(KubectlResult(1, "", 'error: the server doesn\'t have a resource type "raftbackups"'))
-    assert (error.reason, str(error).partition(":")[0]) == ("not_installed", "this Kubernetes knows no raftbackups")
+    assert (error.reason, str(error).partition(":")[0]) == (
+        "not_installed",
+        "this Kubernetes cluster has no resource type raftbackups",
+    )
 
 
 def test_a_change_that_breaks_off_has_an_unknown_outcome() -> None:
@@ -387,7 +390,7 @@ def test_a_change_that_breaks_off_has_an_unknown_outcome() -> None:
 def test_the_only_cluster_needs_no_name() -> None:
     other = thing("RaftCluster", "other", {}, {})
     assert chosen(FoundObjects((other,)), None) is other
-    with pytest.raises(CommandError, match=f"name one of them: {NAME}, other") as error:
+    with pytest.raises(CommandError, match=f"specify one of them: {NAME}, other") as error:
         chosen(FoundObjects((other, HEALTHY.cluster)), None)
     assert error.value.code == USAGE
     with pytest.raises(CommandError, match="no RaftCluster x"):
@@ -397,7 +400,7 @@ def test_the_only_cluster_needs_no_name() -> None:
 def test_members_are_told_apart_by_pod_and_silent_ones_left_out() -> None:
     body = {"http://127.0.0.1:2380": json.loads(answer(0, THREE, 0).model_dump_json()), "http://gone:2380": None}
     assert list(understood(body)) == [f"{NAME}-0"]
-    with pytest.raises(CommandError, match="not understood"):
+    with pytest.raises(CommandError, match="cannot be parsed"):
         understood({"u": {"state": "Dancing"}})
 
 
@@ -427,9 +430,9 @@ def scheduled(name: str, place: str) -> dict[str, Any]:
 def test_a_backup_goes_where_the_schedule_keeps_them() -> None:
     nightly, hourly = scheduled("nightly", "a"), scheduled("hourly", "a")
     assert destination([nightly, hourly], NAME) == {"s3": {"bucket": "a"}}
-    with pytest.raises(CommandError, match="several places: --schedule names one of nightly, weekly"):
+    with pytest.raises(CommandError, match="different destinations: use --schedule with one of nightly, weekly"):
         destination([nightly, scheduled("weekly", "b")], NAME)
-    with pytest.raises(CommandError, match="say where with --claim"):
+    with pytest.raises(CommandError, match="choose a destination with --claim"):
         destination([nightly], "another")
 
 
@@ -446,7 +449,7 @@ def test_the_end_of_a_backup_is_waited_for() -> None:
     for statuses, words, code in (
         ([("Unknown", "Running"), ("False", "NoSpace")], "NoSpace it is", FAILED),
         ([("Unknown", "Running"), None], "was deleted", UNKNOWN),
-        ([("Unknown", "Running"), ("Unknown", "Running")], "goes on without this command", UNKNOWN),
+        ([("Unknown", "Running"), ("Unknown", "Running")], "the backup continues", UNKNOWN),
     ):
         with pytest.raises(CommandError, match=words) as error:
             ends(*statuses)

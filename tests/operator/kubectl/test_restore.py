@@ -217,7 +217,7 @@ def test_a_restore_that_has_begun_is_only_followed(monkeypatch: pytest.MonkeyPat
 
 
 def test_what_is_no_backup_is_refused() -> None:
-    with pytest.raises(CommandError, match=r"no whole backup. StorageFailed: It is full"):
+    with pytest.raises(CommandError, match=r"not a complete backup. StorageFailed: It is full"):
         stored(backup("False"))
     for wrong in ("pvc://backups", "file:///a/b", "s3:///a"):
         with pytest.raises(CommandError, match="not the location of a backup"):
