@@ -1,1 +1,5 @@
-"""Backups: `planning` and `passes` are the operator's part, `__main__` is the program of a backup's Job."""
+"""Implements backups, backup schedules and restores.
+
+The operator runs `reconcile`, which carries out the steps that `plan`, `restore_plan` and `final_backup` choose. The
+Jobs that it creates run `__main__`, which uses the `worker` package.
+"""

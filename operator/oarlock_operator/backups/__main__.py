@@ -1,7 +1,8 @@
-"""`python -m oarlock_operator.backups`: the program of a backup's Job. What it is told stands in `OARLOCK_BACKUP`.
+"""The program that backup and restore Jobs run, as `python -m oarlock_operator.backups`.
 
-It needs nothing of Kubernetes. Its last words are the pod's termination message; how far it is, it says to whoever asks
-on `PROGRESS_PORT`. SIGTERM ends it, and what was written halfway is deleted.
+It reads its instructions from the environment variable `OARLOCK_BACKUP` and does not use the Kubernetes API. It writes
+its result to the Pod's termination message, and reports its progress over HTTP on `PROGRESS_PORT`. On SIGTERM, it
+deletes any partially written file and exits.
 """
 
 from __future__ import annotations
@@ -31,11 +32,11 @@ from .worker.stores import StoreError, store
 log = structlog.get_logger(__name__)
 
 LAST_WORDS = "/dev/termination-log"
-MAX_WORDS = 1500  # characters; Kubernetes keeps 4096 bytes of all
+MAX_WORDS = 1500  # in characters; Kubernetes truncates the entire termination message to 4096 bytes
 
 
 class ProgressServer:
-    """Answers whoever connects with how far the backup is."""
+    """Responds to every HTTP request with the progress of the backup."""
 
     def __init__(self) -> None:
         self._progress = JobProgress()
@@ -60,11 +61,11 @@ class ProgressServer:
 async def carry_out(
     order: JobOrder, environment: Mapping[str, str], members: MemberClient, speaker: ProgressServer
 ) -> JobOutcome:
-    """Never raises for what can go wrong with members and stores."""
+    """Performs the order. Failures of members and stores are returned in the outcome instead of being raised."""
     location = ""
     if order.namespace and environment.get(NAMESPACE_VARIABLE, order.namespace) != order.namespace:
         return JobOutcome(
-            reason="Copied", message=f"this Job is a copy of one in {order.namespace}, so it does nothing"
+            reason="Copied", message=f"this Job was copied from the namespace {order.namespace}, so it did nothing"
         )
     try:
         kept = store(order.destination, order.directory, environment)
@@ -112,14 +113,14 @@ async def main() -> int:
         log.info("backup_job_started", action=order.action, backup=order.backup)
         outcome = await carry_out(order, os.environ, members, speaker)
     except asyncio.CancelledError:
-        outcome = JobOutcome(reason="Ended", message="the Job was ended")
+        outcome = JobOutcome(reason="Ended", message="the Job's Pod was terminated")
     finally:
         server.close()
         await members.close()
-    if outcome.taken is not None:  # the spec may not fit into a termination message
+    if outcome.taken is not None:  # The spec may not fit into a termination message.
         outcome = outcome.model_copy(update={"taken": outcome.taken.model_copy(update={"spec": None})})
     log.info("backup_job_ended", **outcome.model_dump(exclude_defaults=True))
-    with open(LAST_WORDS, "w") as file:  # noqa: ASYNC230  # nothing else runs by now
+    with open(LAST_WORDS, "w") as file:  # noqa: ASYNC230  # No other task is running at this point.
         file.write(outcome.model_dump_json(exclude_defaults=True))
     return 1 if outcome.reason else 0
 

@@ -1,9 +1,10 @@
-"""The last backup of a RaftCluster, for which its deletion waits (`spec.finalBackup`). Pure.
+"""Plans the final backup that the deletion of a RaftCluster waits for (`spec.finalBackup`). This module is pure.
 
-* A finalizer holds the RaftCluster, and only while the spec asks for it. Meanwhile the cluster is managed as before: it
-  is mended, or resumes, and can then be backed up.
-* A claim that goes with the RaftCluster gets its owner after the backup exists, and before the finalizer is taken away.
-* Where nothing can be backed up any more, the claims stay, whatever the spec says.
+* The RaftCluster has a finalizer only while its spec requires a final backup. While the deletion waits, the operator
+  keeps managing the cluster, so the cluster can be repaired or woken from hibernation and then backed up.
+* A PVC that should be deleted with the RaftCluster gets its owner reference after the backup exists, and before the
+  finalizer is removed.
+* If a backup has become impossible, the PVCs are kept regardless of the spec.
 """
 
 from __future__ import annotations
@@ -23,19 +24,19 @@ from ..state.observed import Cluster, Manifest
 from .observed_state import Backup, DeletingCluster, ObservedBackups, beginning, moment
 from .plan import BackupStep, Create
 
-FIRST_WAIT, LONGEST_WAIT = timedelta(minutes=10), timedelta(hours=6)  # after a failure; it doubles with each
+FIRST_WAIT, LONGEST_WAIT = timedelta(minutes=10), timedelta(hours=6)  # The retry delay doubles after each failure.
 
 
 @dataclass(frozen=True, slots=True)
 class HoldCluster:
-    """It stays until it has had its last backup."""
+    """Add the finalizer that keeps the RaftCluster until its final backup exists."""
 
     cluster: Cluster
 
 
 @dataclass(frozen=True, slots=True)
 class OwnClaim:
-    """Kubernetes deletes this claim with the RaftCluster; or, without an owner in the manifest, does not."""
+    """Add or remove the owner reference that makes Kubernetes delete a PVC with the RaftCluster."""
 
     manifest: Manifest
     manager: str
@@ -43,7 +44,7 @@ class OwnClaim:
 
 @dataclass(frozen=True, slots=True)
 class LetGo:
-    """`warning`: what people are told, where there is no backup and they may think that there is one."""
+    """Remove the finalizer. `warning` is posted as an Event if there is no backup although the user may expect one."""
 
     cluster: Cluster
     warning: str = ""
@@ -51,7 +52,7 @@ class LetGo:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """Delete the RaftBackup. What it has stored stays, and is no backup: that needs no storage that answers."""
+    """Delete an unfinished RaftBackup. Its partial files are kept, so this works even if the store is unreachable."""
 
     backup: Backup
 
@@ -78,45 +79,47 @@ def step(view: ObservedBackups, cluster: Cluster, now: datetime) -> FinalStep | 
         as_asked = cluster.with_spec(final_backup="None")
         return _give_up(made) or next(_owners(view, as_asked, names.FINAL_MANAGER), None) or LetGo(cluster)
     if not ending.pods:
-        stay = "Its pods were gone before its last backup was taken. The volume claims are kept, with their data."
+        stay = "The cluster's Pods were deleted before its final backup was taken, so its PVCs and their data are kept."
         return _give_up(made) or next(_owners(view, cluster, names.MANAGER), None) or LetGo(cluster, stay)
     return _outdated(made, cluster) or _take(made, cluster, now)
 
 
 def status(view: ObservedBackups, cluster: Cluster) -> FinalBackupStatus | None:
-    """None where nothing is waited for."""
+    """Returns the status of the final backup, or None if no deletion is waiting for one."""
     if not cluster.deleting or not held(cluster) or cluster.spec.last_backup_to is None:
         return None
     made = _made(view, cluster)
     last = next((one for one in made if one.succeeded is not False), made[-1] if made else None)
-    without = "To delete the RaftCluster without it, set spec.finalBackup to None."
+    without = "To delete the RaftCluster without a final backup, set spec.finalBackup to None."
     if last is None and (why := view.rejections.get(f"RaftBackup/{order(cluster)['metadata']['name']}")):
         return FinalBackupStatus(
-            reason="JobStalled", message=f"Kubernetes refuses to create the final backup: {why.rstrip('.')}. {without}"
+            reason="JobStalled", message=f"Kubernetes rejected the final RaftBackup: {why.rstrip('.')}. {without}"
         )
     if last is None:
-        return FinalBackupStatus(reason="Waiting", message="The last backup is about to begin.")
-    said = last.message("Succeeded") or "It is about to begin."
+        return FinalBackupStatus(reason="Waiting", message="The final backup is about to start.")
+    said = last.message("Succeeded") or "The backup is about to start."
     if last.succeeded:
         return FinalBackupStatus(reason="Verified", message=f"RaftBackup {last.name}: {said}", name=last.name)
     if last.succeeded is False:
         at = f"{_next(made):%Y-%m-%dT%H:%M:%SZ}"
-        again = f"The next one begins at {at}, or when you delete this one."
+        again = f"The next attempt starts at {at}, or as soon as you delete the failed RaftBackup."
         return FinalBackupStatus(
-            reason="Failed", message=f"RaftBackup {last.name} has failed: {said} {again} {without}", name=last.name
+            reason="Failed", message=f"RaftBackup {last.name} did not succeed. {said} {again} {without}", name=last.name
         )
     reason = "JobStalled" if last.message("Stalled") else "Waiting"
     if cluster.spec.hibernated:
-        said = "The cluster hibernates: it is taken once spec.hibernated is false."
+        said = "The cluster is hibernated, so the backup will be taken once spec.hibernated is false."
     return FinalBackupStatus(
         reason="Hibernated" if cluster.spec.hibernated else reason,
-        message=f"The RaftCluster is deleted once its last backup exists. RaftBackup {last.name}: {said} {without}",
+        message=(
+            f"The RaftCluster will be deleted once its final backup exists. RaftBackup {last.name}: {said} {without}"
+        ),
         name=last.name,
     )
 
 
 def _made(view: ObservedBackups, cluster: Cluster) -> list[Backup]:
-    """In the order in which they were begun."""
+    """Returns the cluster's final RaftBackups, oldest first."""
     mine = [one for one in view.backups if one.last_of == cluster.uid and not one.deleting]
     return sorted(mine, key=lambda one: (one.created, one.name))
 
@@ -126,7 +129,7 @@ def _verified(made: list[Backup]) -> bool:
 
 
 def _empty(cluster: Cluster, ending: DeletingCluster) -> bool:
-    """Was there never anything in it? Nobody was chosen to begin, or the backup that it was to begin with is not in."""
+    """Returns True if the cluster never had data: no seed member was chosen, or its restore did not complete."""
     if any(volume.member and not volume.terminating for volume in ending.volumes):
         return False  # The RaftCluster was re-created without its status, and has not adopted its volumes yet.
     latch, restore = cluster.status.bootstrap, cluster.status.restore
@@ -134,18 +137,18 @@ def _empty(cluster: Cluster, ending: DeletingCluster) -> bool:
 
 
 def _give_up(made: list[Backup]) -> Drop | None:
-    """What is still under way would begin anew with the next RaftCluster of this name."""
+    """Deletes an unfinished backup, which would otherwise start again for the next RaftCluster with this name."""
     return next((Drop(one) for one in made if one.succeeded is None), None)
 
 
 def _owners(view: ObservedBackups, cluster: Cluster, manager: str) -> Iterator[OwnClaim]:
-    """Of claims that have an owner and shall have none, or the other way round."""
+    """Yields a step for each PVC whose owner reference must be added or removed."""
     goes = cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
     for volume in view.endings[cluster.name].volumes:
         if not pvc.ours(cluster, volume) or volume.terminating or owned(volume.manifest, cluster) == goes:
             continue
         manifest = pvc.marked(cluster, volume)
-        if goes:  # by a manager of its own: the loop of the cluster may just write this claim, too, as it was before
+        if goes:  # This uses a separate field manager, because the cluster's reconciler may apply the old PVC manifest.
             meta = {key: volume.manifest["metadata"][key] for key in ("name", "namespace", "uid")}
             meta["ownerReferences"] = [names.owner(cluster.name, cluster.uid, controller=False)]
             manifest = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta}
@@ -154,7 +157,7 @@ def _owners(view: ObservedBackups, cluster: Cluster, manager: str) -> Iterator[O
 
 
 def _next(made: list[Backup]) -> datetime:
-    """When it is tried again, after all of these have failed."""
+    """Returns the time of the next attempt, given that all of these backups have failed."""
     ended = moment(made[-1].status.completion_time) or made[-1].created
     return ended + min(LONGEST_WAIT, FIRST_WAIT * (1 << min(len(made) - 1, 10)))
 
@@ -173,7 +176,10 @@ def _take(made: list[Backup], cluster: Cluster, now: datetime) -> BackupStep | N
 
 
 def order(cluster: Cluster, before: str = "") -> Manifest:
-    """The RaftBackup. Its name follows from the one that failed before it: two operators begin the same."""
+    """Returns the manifest of the final RaftBackup.
+
+    Its name is derived from the UID of the previous failed attempt, so that two operators create the same object.
+    """
     wanted = cluster.spec.last_backup_to
     assert wanted is not None
     part = hashlib.sha256(f"{cluster.uid} {before}".encode()).hexdigest()[:6]

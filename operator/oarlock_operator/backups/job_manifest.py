@@ -1,11 +1,13 @@
-"""The Job of a backup: one pod with the operator's image, and no rights in Kubernetes at all. Pure.
+"""Builds the Jobs that take, find, delete and restore backups. This module is pure.
 
-* It has none of the labels by which a Service, a disruption budget or a StatefulSet finds members.
-* It sees the cluster's token and whom its members trust, and no key.
-* A second pod begins only when the first has ended. One on a Node that was only cut off could otherwise go on, and each
-  delete what the other has just read back.
-* A Job that has ended is deleted by Kubernetes after a while. Whoever missed its last words makes it again: the program
-  finds what is stored.
+Each Job runs one Pod with the operator's image and without any Kubernetes permissions.
+
+* The Pod has none of the labels that Services, PodDisruptionBudgets and StatefulSets use to select members.
+* The Pod can read the cluster's admin token and CA certificate, but no private key.
+* A backup's replacement Pod starts only after the previous Pod has terminated. Otherwise, a Pod on a partitioned Node
+  could keep running, and each Pod could delete the files that the other has just verified.
+* Kubernetes deletes a finished Job after a while. If the operator has missed the result, it creates the Job again, and
+  the program finds the backup that is already stored.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ def job(view: ObservedBackups, backup: Backup, order: JobOrder, image: str) -> d
 
 
 def restore_job(cluster: Cluster, order: JobOrder, image: str, account: str | None) -> dict[str, Any]:
-    """That begins a cluster with a backup."""
+    """Returns the Job that bootstraps a cluster from a backup."""
     made = _job(order, image, account)
     made["metadata"] |= {
         "name": names.restore_job(cluster.name),
@@ -71,7 +73,7 @@ def restore_job(cluster: Cluster, order: JobOrder, image: str, account: str | No
 
 
 def inherited(view: ObservedBackups, backup: Backup) -> JobSettings:
-    """Returns the settings of the backup's cluster and schedule. The remembered ones stand in for one that is gone."""
+    """Returns the Job settings of the backup's cluster and schedule. If either is gone, the saved copy is used."""
     cluster = view.clusters.get(backup.spec.cluster.name)
     schedule = next((one for one in view.schedules if one.name == backup.schedule), None)
     asked = _asked(_cluster_settings(cluster) if cluster is not None else backup.remembered)
@@ -81,7 +83,7 @@ def inherited(view: ObservedBackups, backup: Backup) -> JobSettings:
 
 
 def _cluster_settings(cluster: Cluster) -> JobSettings:
-    """Returns `spec.job`, completed with those parts of `spec.pod` that usually apply to every pod of a namespace."""
+    """Returns `spec.job`, with defaults from the parts of `spec.pod` that usually apply to every Pod in a namespace."""
     pod = cluster.spec.pod
     shared = pod.model_dump(mode="json", by_alias=True, exclude_none=True, include=AS_MEMBERS) if pod else {}
     return JobSettings.model_validate(shared | _asked(cluster.spec.job))
@@ -92,7 +94,7 @@ def _asked(settings: JobSettings | None) -> dict[str, Any]:
 
 
 def _settle(made: dict[str, Any], asked: dict[str, Any]) -> None:
-    """Applies the settings in place, and records their hash, so that a Job that is stuck with others is replaced."""
+    """Applies the settings in place and records their hash, so that a stuck Job is replaced when they change."""
     meta, spec = made["spec"]["template"]["metadata"], made["spec"]["template"]["spec"]
     (container,) = spec["containers"]
     labels = {key: value for key, value in asked.get("labels", {}).items() if not key.startswith(f"{names.GROUP}/")}
@@ -156,7 +158,7 @@ def _job(order: JobOrder, image: str, account: str | None) -> dict[str, Any]:
 
 
 def _files(order: JobOrder) -> tuple[list[Any], list[Any], list[Any]]:
-    """Volumes, where they are mounted, and environment."""
+    """Returns the Pod's volumes, and the container's mounts and environment variables."""
     destination, cluster = order.destination, order.cluster
     volumes: list[dict[str, Any]] = [{"name": "tmp", "emptyDir": {}}]
     mounts: list[dict[str, Any]] = [{"name": "tmp", "mountPath": "/tmp"}]

@@ -1,5 +1,7 @@
-"""What the operator tells a backup's Job, and what that answers. The program may be of a later version than the one
-that is told: unknown fields are ignored."""
+"""Defines the order that the operator gives to a Job, the result that the Job returns, and the backup manifest.
+
+The writer and the reader may be of different versions, so unknown fields are ignored.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +13,15 @@ from ..api.destination import Destination
 
 ORDER_VARIABLE = "OARLOCK_BACKUP"
 NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"
-SECRETS = "/run/oarlock"  # the cluster's token, and whom its members trust
-CLAIM = "/backups"  # where the claim is mounted
+SECRETS = "/run/oarlock"  # contains the cluster's admin token and CA certificate
+CLAIM = "/backups"  # the mount path of the PVC
 S3_SECRET = "/run/s3"
 MANIFEST = "manifest.json"
-NOT_OWNER = "NotOwner"  # the reason of a take or delete that found another owner's backup, and changed nothing
+NOT_OWNER = "NotOwner"  # the reason of a `take` or `delete` that found another owner's backup and changed nothing
 
 
 def location(destination: Destination, directory: str = "") -> str:
-    """Equal for the destination of a backup with its directory, and for a restore that names both."""
+    """Returns the location as a URL. It is the same whether the directory is separate or part of the destination."""
     root = path = ""
     if destination.s3 is not None:
         root, path = f"s3://{destination.s3.bucket}", destination.s3.prefix
@@ -33,16 +35,16 @@ class _Value(BaseModel):
 
 
 class MemberAddress(_Value):
-    """Of a member. `tls`: port 2380 speaks it."""
+    """The address of a member. `tls` is True if its peer port (2380) uses TLS."""
 
     host: str
     tls: bool = False
 
 
 class BootstrapParameters(_Value):
-    """Of a cluster with a backup. The same request gets the same answer."""
+    """The parameters for bootstrapping a cluster from a backup. Repeating the request returns the same response."""
 
-    node_id: str  # of the seed: another disk is not to be touched
+    node_id: str  # the seed member's node ID, so that a different data directory is never modified
     request_id: str
     cluster_id: str
     min_voters: int
@@ -51,7 +53,7 @@ class BootstrapParameters(_Value):
 
 
 class RestoreResult(_Value):
-    """As the member that began with it says; its keys and their hash are those of the backup."""
+    """The result that the seed member reports. Its key count and content hash match the backup."""
 
     revision: int
     keys: int
@@ -59,11 +61,11 @@ class RestoreResult(_Value):
 
 
 class BackupOwner(_Value):
-    """The RaftBackup that a stored backup belongs to. It has no uid, so a re-created RaftBackup is the same owner."""
+    """The RaftBackup that a stored backup belongs to. It has no UID, so a re-created RaftBackup is the same owner."""
 
     namespace: str
     cluster: str
-    backup: str = ""  # the RaftBackup's name; in an order to find, empty matches every backup of the cluster
+    backup: str = ""  # the RaftBackup's name; in a `find` order, an empty name matches every backup of the cluster
 
     def __str__(self) -> str:
         return f"the RaftBackup {self.namespace}/{self.backup} of the cluster {self.cluster}"
@@ -76,26 +78,29 @@ def _owner(recorded: BackupOwner | None, backup: str, cluster: str) -> BackupOwn
 
 
 class JobOrder(_Value):
-    """`find` changes nothing. It looks up the backup in `directory`, whoever owns it, or without a directory the newest
-    backup of `owner`. It needs no members, and no Secret of the cluster. Neither does `list`, which prints
-    every backup below the destination (listing_format.py)."""
+    """The instructions for one Job.
+
+    `find` looks up the backup in `directory` regardless of its owner or, if there is no directory, the newest backup of
+    `owner`. `list` prints every backup under the destination (see listing_format.py). These two actions change nothing,
+    and need neither the cluster's members nor its Secrets.
+    """
 
     action: Literal["take", "delete", "restore", "find", "list"]
     backup: str = ""  # namespace/name of the RaftBackup
     uid: str = ""
     cluster: str
     destination: Destination
-    directory: str = ""  # of this backup alone, below what the destination names
-    members: tuple[MemberAddress, ...] = ()  # to restore: the seed
+    directory: str = ""  # this backup's own directory, relative to the destination
+    members: tuple[MemberAddress, ...] = ()  # for `restore`, only the seed member
     beginning: BootstrapParameters | None = None
-    # Backup tools restore Jobs too. These two fields keep such a Job from working for the original namespace, and from
-    # taking an old backup of a new cluster.
+    # Backup tools also restore Jobs. These two fields keep a restored Job from acting on the original namespace, and
+    # from storing a new cluster's data as an old backup.
     namespace: str = ""
     cluster_id: str = ""
     kubernetes: str | None = None  # identifies the owner's Kubernetes cluster; it is written into the manifest
-    any_namespace: bool = False  # to find: use another namespace's backup of this name if the owner has none
+    any_namespace: bool = False  # for `find`: if the owner has no backup, accept one of this name from any namespace
     owner: BackupOwner | None = None
-    spec: dict[str, Any] | None = None  # for the manifest: see recorded_spec.py
+    spec: dict[str, Any] | None = None  # written into the manifest; see recorded_spec.py
 
     @property
     def owned_by(self) -> BackupOwner | None:
@@ -103,7 +108,7 @@ class JobOrder(_Value):
 
 
 class BackupManifest(_Value):
-    """The manifest of a stored backup. It is written last: without it there is no backup."""
+    """The manifest of a stored backup. It is written last, so a directory without a manifest is not a backup."""
 
     format: int = 1
     backup: str
@@ -114,7 +119,7 @@ class BackupManifest(_Value):
     sha256: str
     index: int
     term: int
-    revision: int = 0  # members of 0.1 do not tell it
+    revision: int = 0  # Members of version 0.1 do not report it.
     cluster_id: str
     version: str
     source: str
@@ -130,14 +135,14 @@ class BackupManifest(_Value):
 
 
 class JobOutcome(_Value):
-    """The last words of a Job's pod."""
+    """The result of a Job, which its Pod writes to the termination message."""
 
     location: str = ""
     taken: BackupManifest | None = None
-    directory: str = ""  # of the backup that `find` found, below the destination
-    not_found: bool = False  # `find` read the store, and the backup is not there; the Job succeeds
+    directory: str = ""  # the directory of the backup that `find` found, relative to the destination
+    not_found: bool = False  # `find` read the store and found no backup. The Job still succeeds.
     restored: RestoreResult | None = None
-    reason: str = ""  # one word; empty where it did what it was told
+    reason: str = ""  # one word that identifies the failure; empty on success
     message: str = ""
 
 

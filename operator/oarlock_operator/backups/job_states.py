@@ -1,7 +1,7 @@
-"""Derives the state of a Job from the Job, its pods and their Events. Pure.
+"""Derives the state of a Job from the Job, its Pods and their Events. This module is pure.
 
-* Kubernetes reports a pod that it rejects only in an Event of the Job.
-* The container of our program decides whether a Job has finished. An injected sidecar may keep the pod running.
+* Kubernetes reports a rejected Pod only in an Event of the Job.
+* The backup container determines whether a Job has finished, because an injected sidecar may keep the Pod running.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ _POD_EVENTS = ("FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox")
 
 
 def pods_of(raw: Manifest, pods: Iterable[Manifest]) -> list[Manifest]:
-    """Returns the pods of a Job, the newest last."""
+    """Returns the Pods of a Job, oldest first."""
     uid = raw["metadata"]["uid"]
     mine = [pod for pod in pods if any(one["uid"] == uid for one in pod["metadata"].get("ownerReferences", []))]
     return sorted(mine, key=_created)
 
 
 def explained_by(raw: Manifest, pods: Sequence[Manifest]) -> str:
-    """Returns the uid of the object whose Events can say why the Job does not run, or an empty string."""
+    """Returns the UID of the object whose Events can explain why the Job is not running, or an empty string."""
     if (end := _end(raw)) is not None:
         return str(raw["metadata"]["uid"]) if end["type"] == "Failed" and not pods else ""
     if not pods or _phase(pods[-1]) == "Failed":
@@ -45,7 +45,7 @@ def job(
     progress: Mapping[str, JobProgress | None],
     now: datetime,
 ) -> Job:
-    """`pods` are the Job's own, the newest last. `events` are those of the object that `explained_by` names."""
+    """Returns the Job's state. `pods` are its Pods, oldest first. `events` belong to the object from `explained_by`."""
     meta, newest, end = raw["metadata"], pods[-1] if pods else None, _end(raw)
     ended = end["type"] if end is not None else ""
     why = ": ".join(filter(None, (end.get("reason"), end.get("message")))) if end is not None else ""
@@ -86,7 +86,7 @@ def last_words(pod: Manifest) -> JobOutcome | None:
     except ValidationError:
         if ended.get("exitCode") == 0:
             return None
-        return JobOutcome(reason="Killed", message=f"its pod ended with {observe.exit_of(ended)}")
+        return JobOutcome(reason="Killed", message=f"the Job's Pod terminated with {observe.exit_of(ended)}")
 
 
 def _end(raw: Manifest) -> Manifest | None:
@@ -108,7 +108,7 @@ def _state(pod: Manifest) -> Manifest:
 
 
 def _exited_beside_sidecar(pod: Manifest) -> Manifest | None:
-    """Returns the end of our container, if another container keeps the pod from finishing."""
+    """Returns the backup container's terminated state if another container keeps the Pod from finishing."""
     if _phase(pod) in ("Succeeded", "Failed") or len(pod.get("spec", {}).get("containers", ())) < 2:
         return None
     ended: Manifest | None = _state(pod).get("terminated")
@@ -116,12 +116,12 @@ def _exited_beside_sidecar(pod: Manifest) -> Manifest | None:
 
 
 def _why(pod: Manifest, events: Sequence[Manifest]) -> str:
-    """Returns why the pod does not run, or an empty string if it does."""
+    """Returns why the Pod is not running, or an empty string if it is."""
     if "deletionTimestamp" in pod["metadata"]:
         node = pod.get("spec", {}).get("nodeName", "")
         return (
-            f"it is ending on Node {node}, and the next one begins after that. If the Node is gone for good, delete "
-            f"it: kubectl delete node {node}"
+            f"it is terminating on Node {node}, and its replacement starts only after it is gone. If the Node is "
+            f"permanently lost, run: kubectl delete node {node}"
         )
     why = observe.why(pod.get("status", {}))
     detail = _state(pod).get("waiting", {}).get("message") or _newest(events, _POD_EVENTS, _NEVER)
@@ -129,7 +129,7 @@ def _why(pod: Manifest, events: Sequence[Manifest]) -> str:
 
 
 def _refusal(events: Sequence[Manifest], since: datetime) -> str:
-    """The pod's random name is removed, because it differs in each Event and the status would change with it."""
+    """Returns why the Job's Pod was rejected. It omits the Pod's random name, which would keep changing the status."""
     message = _newest(events, ("FailedCreate",), since)
     return re.sub(r'^.*?Error creating: (pods "[^"]*" is forbidden: )?', "", message)
 

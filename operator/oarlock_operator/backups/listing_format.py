@@ -1,4 +1,4 @@
-"""The list of the backups in a store, and its form in the log of the pod that `kubectl raft` reads it from. Pure.
+"""Encodes the list of a store's backups for a Pod's log, from which `kubectl raft` reads it. This module is pure.
 
 A termination message holds only 4 KiB, and Kubernetes keeps about 10 MiB of a log, so the list is compressed.
 """
@@ -15,7 +15,7 @@ from pydantic import BaseModel
 from .job_protocol import BackupManifest
 
 MARK = "oarlock-catalog "
-LINE_CHARACTERS = 4000  # below the size up to which a write to a pipe is atomic
+LINE_CHARACTERS = 4000  # small enough that writing a line to a pipe is atomic
 
 
 class CatalogEntry(BaseModel, frozen=True):

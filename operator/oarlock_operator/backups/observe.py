@@ -1,4 +1,4 @@
-"""Reads what one pass needs to know about the backups of a namespace."""
+"""Reads the objects that one reconcile of a namespace's backups needs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ _Read = TypeVar("_Read")
 
 
 async def observe_backups(kube: Kube, namespace: str, ask: Ask, now: datetime, *, with_jobs: bool) -> ObservedBackups:
-    """Reads Jobs and pods only if something is in progress, or if `with_jobs` asks for them. Raises KubeError."""
+    """Reads the namespace. Jobs and Pods are read only if work is in progress or `with_jobs` is set.
+
+    Raises KubeError.
+    """
     backups = _understood(await _listed(kube, names.BACKUP_KIND, namespace), observed_state.backup)
     schedules = _understood(await _listed(kube, names.SCHEDULE_KIND, namespace), observed_state.schedule)
     listed = await kube.list(names.API_VERSION, names.KIND, namespace)
@@ -100,7 +103,7 @@ async def _ending(kube: Kube, cluster: Cluster, pods: Iterable[Manifest]) -> Del
 
 
 async def ask_over_http(client: httpx.AsyncClient, ip: str) -> JobProgress | None:
-    """A network policy may forbid it: then only the number of bytes is missing."""
+    """Returns the Job's progress, or None. If a NetworkPolicy blocks the request, only the byte count is missing."""
     if not ip:
         return None
     host = f"[{ip}]" if ":" in ip else ip
@@ -113,7 +116,7 @@ async def ask_over_http(client: httpx.AsyncClient, ip: str) -> JobProgress | Non
 
 
 async def _listed(kube: Kube, kind: str, namespace: str) -> list[Manifest]:
-    """None of a kind that is not served."""
+    """Lists the objects of a kind. The list is empty if the API server does not serve the kind."""
     try:
         return await kube.list(names.API_VERSION, kind, namespace)
     except KubeError as error:

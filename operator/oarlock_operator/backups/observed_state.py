@@ -1,4 +1,4 @@
-"""What one pass knows of the backups of a namespace. Frozen values, no effects."""
+"""Defines the immutable view of a namespace's backups that one reconcile works with. This module is pure."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ _Model = TypeVar("_Model", bound=BaseModel)
 
 
 class BackupRecord(BaseModel):
-    """Where a RaftBackup's backup is stored, and who owns it. It is an annotation, because backup tools keep those."""
+    """Records where a RaftBackup's backup is stored and who owns it, in an annotation, which backup tools preserve."""
 
     model_config = ConfigDict(extra="ignore", frozen=True)
 
     directory: Annotated[str, Field(pattern=r"^[a-z][-a-z0-9]*/[A-Za-z0-9_-][A-Za-z0-9._-]*$")]
-    name: str  # of the RaftBackup, so that a manifest that was copied and renamed takes a new backup
-    namespace: str  # of the owner
-    kubernetes: str | None = None  # of the owner (`View.kubernetes`); None if it is not known
-    taken_by: str = ""  # uid of the only RaftBackup that may take the backup
-    held_by: str = ""  # uid of the last RaftBackup that was recognized as the owner
+    name: str  # the RaftBackup's name, so that a copied and renamed RaftBackup takes a new backup
+    namespace: str  # the owner's namespace
+    kubernetes: str | None = None  # the owner's Kubernetes cluster (`ObservedBackups.kubernetes`); None if unknown
+    taken_by: str = ""  # the UID of the only RaftBackup that may take the backup
+    held_by: str = ""  # the UID of the last RaftBackup that was recognized as the owner
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,18 +49,18 @@ class Backup:
     status: BackupStatus
     deleting: bool = False
     finalizers: tuple[str, ...] = ()
-    schedule: str = ""  # the RaftBackupSchedule that made it
-    at: datetime | None = None  # for which time of the schedule
+    schedule: str = ""  # the RaftBackupSchedule that created it
+    at: datetime | None = None  # the scheduled time for which it was created
     expired: bool = False
-    last_of: str = ""  # uid of the RaftCluster that goes once it is verified
+    last_of: str = ""  # for a final backup, the UID of the RaftCluster whose deletion waits for it
     annotations: Mapping[str, str] = field(default_factory=dict)
-    record: BackupRecord | None = None  # as it is stored; `records.record` says what it should be
-    remembered: JobSettings | None = None  # of its cluster and schedule, which may be gone
-    restored: bool = False  # a backup tool has marked it
+    record: BackupRecord | None = None  # the current annotation; `ownership.record` returns the desired value
+    remembered: JobSettings | None = None  # a copy of the settings of its cluster and schedule, which may be deleted
+    restored: bool = False  # whether a backup tool has labeled it as restored
 
     @property
     def succeeded(self) -> bool | None:
-        """None: it is under way, or waits."""
+        """Whether the backup succeeded, or None while it is running or waiting."""
         found = next((one.status for one in self.status.conditions if one.type == "Succeeded"), "Unknown")
         return {"True": True, "False": False}.get(found)
 
@@ -70,7 +70,7 @@ class Backup:
 
     @property
     def new_directory(self) -> str:
-        """Where a backup that this object takes is stored. It is unique, whoever else writes to the same bucket."""
+        """The directory for a backup that this object takes. It is unique even if the bucket has other writers."""
         return f"{self.spec.cluster.name}/{self.created:%Y%m%dT%H%M%SZ}-{self.uid[:8]}"
 
 
@@ -89,9 +89,12 @@ class Schedule:
 
     @property
     def both_days(self) -> bool:
-        """Earlier releases required both day fields to match if one of them started with `*`. A schedule that such a
-        release has run keeps that meaning until spec.schedule changes, because more frequent backups would make
-        `keepLast` delete the old ones sooner."""
+        """Whether both day fields of the cron expression must match.
+
+        Earlier releases required that if one of the fields started with `*`. A schedule that such a release has run
+        keeps that meaning until spec.schedule changes, because more frequent backups would make `keepLast` delete the
+        old ones sooner.
+        """
         return bool(self.status.conditions) and self.status.effective_schedule in ("", self.spec.schedule)
 
     @property
@@ -101,21 +104,22 @@ class Schedule:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """`ended`: Complete or Failed. `waits`: why its pod does not run, in Kubernetes' words."""
+    """A Job. `ended` is "Complete", "Failed" or empty. `waits` is Kubernetes' reason why its Pod is not running."""
 
     manifest: Manifest = field(repr=False)
-    owner: str  # uid
+    owner: str  # the owner's UID
     ended: str = ""
     why: str = ""
     waits: str = ""
-    outcome: JobOutcome | None = None  # the last words of its newest pod that had any
+    outcome: JobOutcome | None = None  # from the newest Pod that has a result
     progress: JobProgress | None = None
     deleting: bool = False
-    slow: bool = False  # its pod has been waiting for longer than a normal start takes
-    refused: str = ""  # why Kubernetes does not create its pod
+    slow: bool = False  # whether its Pod has been waiting for longer than a normal start takes
+    refused: str = ""  # why Kubernetes rejects its Pod
     has_pod: bool = False
-    lingers_since: datetime | None = None  # when the program ended, if a sidecar keeps the pod running
-    failed_pod: Manifest | None = field(default=None, repr=False)  # a sidecar keeps it from failing and being replaced
+    lingers_since: datetime | None = None  # when the program exited, if a sidecar keeps the Pod running
+    # A Pod whose program failed, but which a sidecar keeps from failing and being replaced.
+    failed_pod: Manifest | None = field(default=None, repr=False)
 
     @property
     def name(self) -> str:
@@ -127,16 +131,16 @@ class Job:
 
     @property
     def active(self) -> bool:
-        """Returns True for a Job of ours that Kubernetes does not regard as finished."""
+        """Returns True for a backup or restore Job that Kubernetes does not consider finished."""
         return names.BACKUP_OF_LABEL in self.labels and (not self.ended or self.lingers_since is not None)
 
 
 @dataclass(frozen=True, slots=True)
 class DeletingCluster:
-    """What is left of a RaftCluster that is being deleted, and held."""
+    """The remaining objects of a RaftCluster whose deletion is blocked by the final backup finalizer."""
 
-    orphaned: bool  # its children are to stay
-    pods: bool  # that run, or come back
+    orphaned: bool  # whether the deletion orphans the objects that the RaftCluster owns
+    pods: bool  # whether it has Pods that are running or will be re-created
     volumes: tuple[Volume, ...]
 
 
@@ -146,7 +150,7 @@ class ObservedBackups:
     schedules: tuple[Schedule, ...] = ()
     jobs: Mapping[str, Job] = field(default_factory=dict)  # by name
     clusters: Mapping[str, Cluster] = field(default_factory=dict)
-    members: Mapping[str, tuple[tuple[str, TlsStage], ...]] = field(default_factory=dict)  # pods by cluster
+    members: Mapping[str, tuple[tuple[str, TlsStage], ...]] = field(default_factory=dict)  # Pods by cluster
     endings: Mapping[str, DeletingCluster] = field(default_factory=dict)  # by cluster
     cluster_created: Mapping[str, datetime] = field(default_factory=dict)
     kubernetes: str = ""  # identifies this Kubernetes cluster
@@ -154,7 +158,7 @@ class ObservedBackups:
 
 
 def job_of(view: ObservedBackups, backup: Backup, action: str) -> Job | None:
-    """Its own, and not that of an earlier RaftBackup of this name."""
+    """Returns the RaftBackup's Job for the action. It ignores the Job of an earlier RaftBackup with the same name."""
     found = view.jobs.get(names.backup_job(backup.name, action))
     return found if found is not None and found.owner == backup.uid else None
 
@@ -170,13 +174,13 @@ def unavailable(cluster: Cluster) -> str:
 
 
 def beginning(cluster: Cluster) -> Restore | None:
-    """The stored backup that it is to begin with, and has not."""
+    """Returns the backup that the cluster should bootstrap from, or None if there is none or it has bootstrapped."""
     latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
     return None if wanted is None or (latch is not None and latch.cluster_id) else wanted.restore
 
 
 def moment(text: str | None) -> datetime | None:
-    """Returns None for an invalid time too, because anyone can edit an annotation."""
+    """Parses a timestamp. Returns None if it is missing or invalid, because users can edit annotations."""
     try:
         return datetime.fromisoformat(text).astimezone(UTC) if text else None
     except (ValueError, OverflowError):
@@ -192,7 +196,7 @@ def stamp(when: datetime | None) -> str | None:
 
 
 def backup(raw: Manifest) -> Backup:
-    """Raises ValidationError for one that this version does not understand."""
+    """Parses a RaftBackup. Raises ValidationError if this version of the operator cannot read it."""
     meta = raw["metadata"]
     annotations = meta.get("annotations") or {}
     record = _parsed(BackupRecord, annotations.get(names.RECORD_ANNOTATION))
@@ -225,7 +229,7 @@ def _parsed(model: type[_Model], text: str | None) -> _Model | None:
 
 
 def schedule(raw: Manifest) -> Schedule:
-    """Raises ValidationError."""
+    """Parses a RaftBackupSchedule. Raises ValidationError if this version of the operator cannot read it."""
     meta = raw["metadata"]
     return Schedule(
         namespace=meta["namespace"],

@@ -1,11 +1,11 @@
-"""Decides which stored backup a RaftBackup stands for, and whether it owns that backup. Pure.
+"""Determines which stored backup a RaftBackup represents, and whether it owns that backup. This module is pure.
 
-Backup tools and GitOps create a RaftBackup again without its uid and status, and sometimes without annotations.
+Backup tools and GitOps tools re-create a RaftBackup without its UID and status, and sometimes without annotations.
 
-* A RaftBackup is taken only if its record (an annotation) names its own uid. The record is written before the Job is
-  created. Every other RaftBackup only looks up a stored backup.
-* A RaftBackup without a record may be new, or may have been applied again from Git. Only the store can tell, so it is
-  searched for a backup of the same name first.
+* A RaftBackup takes a backup only if its record (an annotation) contains its own UID. The record is written before the
+  Job is created. Every other RaftBackup only looks up a stored backup.
+* A RaftBackup without a record may be new, or may have been applied again from Git. Only the store shows which, so the
+  operator first searches it for a backup with the same name.
 * A re-created RaftBackup owns its backup only in the namespace and the Kubernetes cluster where the backup was taken.
   If that is in doubt, the backup is never deleted.
 """
@@ -34,7 +34,7 @@ def record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
 
 
 def original(view: ObservedBackups, backup: Backup) -> bool:
-    """Returns True if this very object takes the backup, or has taken it."""
+    """Returns True if this object, and not an earlier one with the same name, takes or has taken the backup."""
     known = record(view, backup)
     return known is not None and known.taken_by == backup.uid
 
@@ -51,7 +51,7 @@ def directory(view: ObservedBackups, backup: Backup) -> str:
 
 
 def recreated(view: ObservedBackups, backup: Backup) -> bool:
-    """Returns True if the object is certainly not new, so that it must never be taken."""
+    """Returns True if the object is known not to be new, so that it must never take a backup."""
     if (known := record(view, backup)) is not None:
         return known.taken_by != backup.uid
     return backup.restored or bool(backup.last_of) or backup.at is not None
@@ -93,7 +93,7 @@ def _new(backup: Backup) -> BackupRecord | None:
 
 
 def _upgraded(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
-    """Returns the record of a RaftBackup that an operator without records has started."""
+    """Returns the record of a RaftBackup that was started by an operator version that wrote no records."""
     stored_in = "/".join(backup.status.location.split("/")[-2:])
     if stored_in not in ("", backup.new_directory):  # It was re-created with its status.
         return _record(backup, stored_in)
@@ -101,7 +101,7 @@ def _upgraded(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
 
 
 def _created_here(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
-    """Returns a new record if a schedule or a deleted cluster that still exists has created the RaftBackup."""
+    """Returns a new record if the RaftBackup was created by a schedule or a terminating cluster that still exists."""
     parents = {one.uid for one in view.schedules} | {one.uid for one in view.clusters.values()}
     parent = backup.last_of or backup.annotations.get(names.CREATED_FOR_ANNOTATION)
     return _new(backup) if parent in parents else None
@@ -123,7 +123,7 @@ def _looked_up(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
 
 
 def _of_this_object(view: ObservedBackups, backup: Backup, found: BackupManifest) -> bool:
-    """Returns True if the backup was taken of the RaftCluster that exists now, and not of one that it replaces."""
+    """Returns True if the backup was taken from the current RaftCluster, and not from a predecessor with its name."""
     cluster, taken_at = view.clusters.get(backup.spec.cluster.name), moment(found.taken_at)
     if cluster is None or taken_at is None or cluster.status.bootstrap is None:
         return False

@@ -1,9 +1,12 @@
-"""What is to be done next for a RaftBackup and a RaftBackupSchedule: pure, one step each a pass.
+"""Chooses the next step for a RaftBackup or a RaftBackupSchedule, one step per reconcile. This module is pure.
 
-* Each step can be repeated, and two operators that do it at once do it once: names follow from what is asked for.
-* What is stored is deleted by a Job, only after the Job that takes it is gone; until then a finalizer holds the
-  RaftBackup.
-* A schedule is silent while it is suspended, or its RaftCluster hibernates, is paused, being deleted, or not there.
+Invariants:
+* Every step is idempotent. Object names are deterministic, so two operators that take the same step concurrently create
+  only one object.
+* A Job deletes a stored backup only after the Job that takes the backup is gone. A finalizer keeps the RaftBackup until
+  the stored backup is deleted.
+* A schedule is inactive while it is suspended, or while its RaftCluster is hibernated, paused, being deleted or
+  missing.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ JobAction: TypeAlias = Literal["take", "find", "delete"]
 
 @dataclass(frozen=True, slots=True)
 class Create:
-    """Of a name that only this can have: one that is there already is no error."""
+    """Create an object. Its name is specific to this step, so it is not an error if the object already exists."""
 
     manifest: Manifest
 
@@ -58,7 +61,7 @@ class EndJob:
 
 @dataclass(frozen=True, slots=True)
 class EndPod:
-    """Delete the pod of a failed attempt, so that its Job starts the next one."""
+    """Delete the Pod of a failed attempt, so that its Job starts the next attempt."""
 
     manifest: Manifest
 
@@ -71,7 +74,7 @@ class Annotate:
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """The RaftBackup stays until what is stored has been deleted."""
+    """Add the finalizer that keeps the RaftBackup until its stored backup is deleted."""
 
     backup: Backup
 
@@ -83,7 +86,7 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Expire:
-    """Delete the RaftBackup, and what is stored."""
+    """Delete the RaftBackup and its stored backup."""
 
     backup: Backup
     why: str
@@ -93,7 +96,7 @@ BackupStep: TypeAlias = Create | EndJob | EndPod | Annotate | Hold | Release | E
 
 
 def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bool = False) -> BackupStep | None:
-    """`queued`: it is in the result of `queue`."""
+    """Returns the next step for a RaftBackup. `queued` is True if the result of `queue` contains it."""
     if backup.deleting:
         return _removal(view, backup, image, queued=queued)
     if removes(view, backup) and names.STORED_FINALIZER not in backup.finalizers:
@@ -138,7 +141,7 @@ def run(view: ObservedBackups, wanted: Manifest) -> BackupStep | None:
 
 
 def queue(view: ObservedBackups) -> set[str]:
-    """Returns the uids of the RaftBackups that must wait before they get a Job. The newest go first."""
+    """Returns the UIDs of the RaftBackups that must wait before they get a Job. Newer RaftBackups have priority."""
     running: Counter[str] = Counter()
     waiting = []
     for one in view.backups:
@@ -156,7 +159,7 @@ def queue(view: ObservedBackups) -> set[str]:
 
 
 def leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:
-    """Removes Jobs that a backup tool has restored, and Jobs and pods that only a sidecar keeps running."""
+    """Yields steps that delete Jobs restored by a backup tool, and Jobs and Pods that only a sidecar keeps running."""
     backups = {one.name for one in view.backups}
     restores = {names.restore_job(name) for name in view.clusters}
     for one in view.jobs.values():
@@ -172,7 +175,7 @@ def leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:
 
 
 def _recorded(view: ObservedBackups, finished: Job) -> bool:
-    """Returns True if the Job's owner holds its result. Its pod should then free its quota and the backups' volume."""
+    """Returns True if the owner has recorded the Job's result, so the Pod can release its quota and backup volume."""
     for backup in view.backups:
         if backup.uid == finished.owner and not backup.deleting:
             new = backup.record is not None and backup.record.taken_by == backup.uid
@@ -198,7 +201,7 @@ def _removal(view: ObservedBackups, backup: Backup, image: str, *, queued: bool)
     if deleting is not None and (deleting.ended == "Complete" or _not_owner(deleting)):
         return Release(backup)
     if backup.succeeded is False or (backup.succeeded is None and ownership.original(view, backup)):
-        # There is no backup to delete, and the cause of that probably keeps the cleanup from working too.
+        # No complete backup exists, and whatever prevented it will probably make the cleanup fail too.
         failed = deleting is not None and bool(deleting.ended or deleting.refused)
         if failed or f"Job/{wanted['metadata']['name']}" in view.rejections:
             return Release(backup)
@@ -211,7 +214,7 @@ def _not_owner(deleting: Job) -> bool:
 
 
 def removes(view: ObservedBackups, backup: Backup) -> bool:
-    """Does what is stored go with the object?"""
+    """Returns True if deleting the RaftBackup also deletes its stored backup."""
     return (backup.expired or backup.spec.deletion_policy == "Delete") and not ownership.foreign(view, backup)
 
 
@@ -246,7 +249,7 @@ def plan_schedule(view: ObservedBackups, schedule: Schedule, now: datetime) -> B
     busy = [one for one in taken_by(view, schedule) if one.succeeded is None]
     due = missed(schedule.spec, kept_until(view, schedule), now, both_days=schedule.both_days)
     if due is not None and busy and schedule.spec.concurrency_policy == "Replace":
-        return Expire(busy[0], "the next one is due")
+        return Expire(busy[0], "the next backup is due")
     if due is not None and (not busy or schedule.spec.concurrency_policy == "Allow"):
         return Create(scheduled(schedule, due))
     return None
@@ -261,7 +264,7 @@ def retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> Backu
     wanted = {location(found) for one in view.clusters.values() if (found := beginning(one)) is not None}
     return next(
         (
-            Expire(one, "it has had its time")
+            Expire(one, "the retention policy does not keep it")
             for one in mine
             if one.name in gone and location(one.spec.destination, ownership.directory(view, one)) not in wanted
         ),
@@ -280,32 +283,35 @@ def made_by(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
 
 
 def kept_until(view: ObservedBackups, schedule: Schedule) -> datetime:
-    """The last time of the schedule for which a backup was begun, also where the status does not say so yet."""
+    """Returns the last scheduled time for which a backup was started, even if the status does not show it yet."""
     told = schedule.status.last_schedule_time
     begun: Iterable[datetime] = (one.at for one in made_by(view, schedule) if one.at is not None)
     return max([schedule.created, *begun, *([datetime.fromisoformat(told)] if told else [])])
 
 
 def silent(view: ObservedBackups, schedule: Schedule) -> tuple[str, str] | None:
-    """Why it makes no backups: one word, and a sentence."""
+    """Returns a reason and a message if the schedule is inactive, or None if it creates backups."""
     name, cluster = schedule.spec.cluster.name, view.clusters.get(schedule.spec.cluster.name)
     if why := schedule_error(schedule.spec, both_days=schedule.both_days):
         return "InvalidSchedule", why
     if schedule.spec.suspend:
-        return "Suspended", "spec.suspend is true."
+        return "Suspended", "The schedule is suspended, because spec.suspend is true."
     if cluster is None:
         return "ClusterNotFound", f"There is no RaftCluster {name} in this namespace."
     if cluster.deleting:
         return "ClusterDeleted", f"The RaftCluster {name} is being deleted."
     if cluster.spec.hibernated:
-        return "ClusterHibernated", f"The RaftCluster {name} hibernates, as its spec.hibernated says."
+        return "ClusterHibernated", f"The RaftCluster {name} is hibernated (spec.hibernated is true)."
     if cluster.paused:
         return "ClusterPaused", f"The RaftCluster {name} is paused ({names.PAUSED_ANNOTATION})."
     return None
 
 
 def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
-    """The RaftBackup of this time. Its name is the time's. It inherits `job`, so that a correction reaches it too."""
+    """Returns the RaftBackup for a scheduled time, from which its name is derived.
+
+    `job` is inherited from the schedule instead of being copied, so that a correction also reaches this RaftBackup.
+    """
     taking = {name: getattr(schedule.spec, name) for name in BackupOptions.model_fields if name != "job"}
     return {
         "apiVersion": names.API_VERSION,

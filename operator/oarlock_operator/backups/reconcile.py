@@ -1,7 +1,10 @@
-"""The passes over the backups of one namespace: look, do what is next for each, say how it stands.
+"""Reconciles the backups of one namespace: it reads the objects, takes the next step for each, and writes its status.
 
-Rules: an object that fails holds up no other; every write goes through `Retries`, so none repeats without backoff; a
-restart loses nothing but that backoff; what a person made for a version that we do not know is left alone.
+Invariants:
+* A failure of one object does not block any other object.
+* Every write goes through `Retries`, so no write is repeated without backoff.
+* A restart of the operator loses only that backoff state.
+* Objects that this version cannot parse are left unchanged.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ IDLE_SECONDS, WAITING_SECONDS, BUSY_SECONDS, AT_ONCE_SECONDS = 30.0, 15.0, 3.0, 
 
 
 class BackupReconciler:
-    """`ask` gives how far the Job in the pod of this address is; None where it does not answer."""
+    """The reconciler for one namespace. `ask` returns the progress of the Job at a Pod IP, or None on failure."""
 
     def __init__(
         self, namespace: str, *, kube: Kube, image: str, metrics: Metrics, wall: Callable[[], datetime], ask: Ask
@@ -48,12 +51,15 @@ class BackupReconciler:
         self._wall, self._ask = wall, ask
         self._retries, self._polls = Retries(), Backoff()
         self._jobs_active = True  # A Job may outlive the work that it was created for.
-        self._crashes: dict[str, str] = {}  # of this pass, by uid
-        self._writes = 0  # steps that were carried out
-        self._pending = False  # whether a write of this pass has failed, or waits for its retry
+        self._crashes: dict[str, str] = {}  # unexpected exceptions in this reconcile, by object UID
+        self._writes = 0  # the number of steps that were carried out
+        self._pending = False  # whether a write in this reconcile has failed or is waiting for its retry
 
     async def one_pass(self, *, woken: bool) -> float | None:
-        """Returns the seconds until the next pass; never None, as there may be a backup again. Raises KubeError."""
+        """Reconciles once, and returns the seconds until the next reconcile. Raises KubeError.
+
+        It never returns None, which would stop the loop, because a new backup can appear at any time.
+        """
         seen = await observe_backups(self._kube, self._namespace, self._ask, self._wall(), with_jobs=self._jobs_active)
         now, writes, self._pending = self._wall(), self._writes, False
         self._jobs_active = any(one.active for one in seen.jobs.values())
@@ -71,7 +77,7 @@ class BackupReconciler:
         return AT_ONCE_SECONDS if self._writes != writes else self._pause(seen, now)
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """Does nothing, because the reconciler holds no resources."""
 
     async def _backups(self, seen: ObservedBackups, now: datetime) -> tuple[ObservedBackups, bool]:
         """Returns the view with the new statuses, and whether every new result was stored."""
@@ -79,7 +85,7 @@ class BackupReconciler:
         for one in seen.backups:
             with self._isolated(one.uid):
                 known[one.uid] = replace(one, status=statuses.backup_status(seen, one, now))
-        after = replace(seen, backups=tuple(known.values()))  # what has just succeeded is no more under way
+        after = replace(seen, backups=tuple(known.values()))  # A backup that just succeeded must not count as running.
         queue, steps, told = plan.queue(after), {}, True
         for before in seen.backups:
             backup = known[before.uid]
@@ -94,11 +100,14 @@ class BackupReconciler:
                 stored = await self._tell(statuses.manifest(backup, names.BACKUP_KIND, status))
                 told &= stored or backup.succeeded == before.succeeded
         for uid, step in steps.items():
-            await self._do(step, Release(known[uid]) if known[uid].deleting else None)  # what is stored stays
+            await self._do(step, Release(known[uid]) if known[uid].deleting else None)  # Release keeps the stored data.
         return after, told
 
     async def _schedule(self, seen: ObservedBackups, schedule: Schedule, now: datetime, *, told: bool) -> None:
-        """An old backup is deleted only if `told`: once it is written down that a newer one is whole."""
+        """Reconciles a schedule.
+
+        It takes steps only if `told`, so that an old backup is deleted only after a newer backup's success is stored.
+        """
         said, steps = schedule.status, []
         with self._isolated(schedule.uid):
             said = statuses.schedule_status(seen, schedule, now)
@@ -143,7 +152,7 @@ class BackupReconciler:
         await self._do(final_step, final_backup.LetGo(cluster))
 
     def _pause(self, seen: ObservedBackups, now: datetime) -> float:
-        """Jobs are not watched, so they are polled: often while one runs, less often while everything only waits."""
+        """Returns the polling interval. Jobs are not watched, so it is short while a Job runs and longer otherwise."""
         due = [observed_state.moment(one.status.next_schedule_time) for one in seen.schedules]
         soon = min(((one - now).total_seconds() for one in due if one is not None and one > now), default=IDLE_SECONDS)
         waits = bool(seen.endings) or any(restore_plan.unsettled(one) for one in seen.clusters.values())
@@ -155,7 +164,7 @@ class BackupReconciler:
         return min(pause, max(AT_ONCE_SECONDS, soon))
 
     async def _do(self, step: final_backup.FinalStep | None, otherwise: final_backup.FinalStep | None = None) -> None:
-        """`otherwise` is done in a namespace that is being deleted, where nothing can be created any more."""
+        """Carries out a step. It falls back to `otherwise` if a terminating namespace rejects the step."""
         if step is None:
             return
         what, kind = _name(step), type(step).__name__
@@ -163,7 +172,7 @@ class BackupReconciler:
         if not self._retries.begin(key, what, self._wall()):
             self._pending = True
             return
-        if isinstance(step, final_backup.LetGo) and step.warning:  # before it is gone
+        if isinstance(step, final_backup.LetGo) and step.warning:  # Post the Event while the RaftCluster still exists.
             told = StatusChange("NoFinalBackup", step.warning, type="Warning")
             await events.post(self._kube, step.cluster, [told], self._wall())
         try:
@@ -181,7 +190,7 @@ class BackupReconciler:
             self._writes += 1
 
     async def _tell(self, manifest: Manifest, manager: str = names.STATUS_MANAGER) -> bool:
-        """Writes a status. Returns False if the write failed, or waits for its retry."""
+        """Writes a status. Returns False if the write failed or is waiting for its retry."""
         key = (manager, manifest["metadata"]["uid"])
         if not self._retries.begin(key, "", self._wall()):
             self._pending = True
@@ -189,7 +198,7 @@ class BackupReconciler:
         try:
             stored = await self._kube.apply(manifest, manager=manager, subresource="status")
         except KubeError as error:
-            if error.status not in (404, 409):  # it is gone, or another one has its name
+            if error.status not in (404, 409):  # These mean that the object was deleted or re-created.
                 log.warning("backup_not_told", namespace=self._namespace, why=str(error))
             self._pending = True
             return False
@@ -209,7 +218,7 @@ class BackupReconciler:
 
 
 async def act(step: final_backup.FinalStep, kube: Kube) -> None:
-    """Raises KubeError."""
+    """Carries out a step through the Kubernetes API. Raises KubeError."""
     match step:
         case Create(manifest=manifest):
             try:
@@ -243,7 +252,7 @@ async def act(step: final_backup.FinalStep, kube: Kube) -> None:
 
 
 async def _release(kube: Kube, bare: Manifest, finalizer: str, manager: str) -> None:
-    """Removes a finalizer. Server-side apply leaves one that another field manager owns, as after a restore."""
+    """Removes a finalizer. Server-side apply is not enough if another field manager owns it, as after a restore."""
     left = (await kube.apply(bare, manager=manager))["metadata"]
     if finalizer in (left.get("finalizers") or ()):
         others = [one for one in left["finalizers"] if one != finalizer]
@@ -252,7 +261,7 @@ async def _release(kube: Kube, bare: Manifest, finalizer: str, manager: str) -> 
 
 
 def _holds(stored: Manifest, written: Manifest) -> bool:
-    """Conditions are left out, because the API server may store them in a different order."""
+    """Returns True if the written status was stored. It skips conditions, which the API server may reorder."""
     return covers(stored, {key: value for key, value in written.items() if key != "conditions"})
 
 
@@ -285,7 +294,7 @@ def _name(step: final_backup.FinalStep) -> str:
 
 
 def _version(step: final_backup.FinalStep) -> Hashable:
-    """Distinguishes steps on one name, so that a corrected spec or a new object does not wait for an old backoff."""
+    """Returns a key that differs for a corrected spec or a re-created object, so neither inherits an old backoff."""
     if isinstance(step, Create | final_backup.OwnClaim):
         return hash(json.dumps(step.manifest, sort_keys=True))
     if isinstance(step, EndJob | EndPod):

@@ -1,6 +1,6 @@
-"""The part of a RaftCluster's spec that a backup's manifest records, so that a restore does not need the RaftCluster.
+"""Records part of a RaftCluster's spec in a backup's manifest, so that a restore does not need the RaftCluster.
 
-The record holds the names of Secrets, but no secret. Pure.
+The record contains the names of Secrets, but no secret values. This module is pure.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _MACHINE = "OARLOCK_MACHINE"
 
 
 def record(spec: Spec) -> dict[str, Any]:
-    """A literal value in `env` may be a password, so only the name of the user's state machine is kept."""
+    """Returns the fields to record. It omits literal `env` values, which may be passwords, except OARLOCK_MACHINE."""
     whole = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     kept = {field: whole[field] for field in FIELDS if field in whole}
     for variable in (one for section in _WITH_ENV for one in kept.get(section, {}).get("env", ())):

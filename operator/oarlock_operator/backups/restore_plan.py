@@ -1,8 +1,8 @@
-"""RaftClusters that begin with a backup: the Job that sends it to the seed, and how far that is. Pure.
+"""Plans the Job that sends a backup to the seed member of a new cluster, and reports its status. This module is pure.
 
-* `planner/rules/bootstrap.py` has made sure that every member is empty, and has written down who begins
-  (`status.bootstrap`). The Job asks that one, with the request that stands there; the same request never begins twice.
-* Where another backup is named meanwhile, the first Job goes before the second one comes.
+* `planner/rules/bootstrap.py` has verified that every member is empty, and has recorded the seed member and the request
+  in `status.bootstrap`. The Job sends that request to that member. Repeating the request never bootstraps twice.
+* If the spec is changed to a different backup, the first Job is deleted before the second Job is created.
 """
 
 from __future__ import annotations
@@ -22,13 +22,15 @@ OPEN = ("Restoring", "RestoreFailed", "JobStalled")
 
 
 def begins(cluster: Cluster) -> bool:
-    """Is it to begin with a backup, and has not?"""
+    """Returns True if the cluster should bootstrap from a backup and has not done so yet."""
     return beginning(cluster) is not None
 
 
 def unsettled(cluster: Cluster) -> bool:
-    """Is there a Job to look at? Also once the cluster exists, which its own loop may notice before the Job has ended:
-    until `status.restore` says what came of it."""
+    """Returns True until `status.restore` reports the final result of the restore.
+
+    This can last beyond the bootstrap, because the cluster's own reconciler may notice that before the Job finishes.
+    """
     said = cluster.status.restore
     return begins(cluster) or (said is not None and said.reason in OPEN)
 
@@ -46,7 +48,7 @@ def step(view: ObservedBackups, cluster: Cluster, image: str) -> BackupStep | No
 
 
 def status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | None:
-    """None where there is nothing new to say."""
+    """Returns the new `status.restore`, or None if there is nothing new to report."""
     there, name = _job(view, cluster), names.restore_job(cluster.name)
     stalled, said = stall(view, name, there), cluster.status.restore
     last = there.outcome if there is not None else None
@@ -54,7 +56,7 @@ def status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | None:
         done = last.restored
         return RestoreStatus(
             reason="Restored",
-            message=f"{done.keys} keys were restored, with the backup's content hash.",
+            message=f"{done.keys} keys were restored, and their content hash matches the backup.",
             location=last.location,
             keys=done.keys,
             revision=done.revision,
@@ -71,21 +73,25 @@ def status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | None:
     why = last.message.rstrip(".") if last is not None and last.reason else ""
     if there.ended == "Failed":
         why = why or (there.refused or there.why).rstrip(".") or "no reason given"
-        again = "It is tried again ten minutes later, or when spec.bootstrap changes."
+        again = "The operator retries after 10 minutes, or when spec.bootstrap changes."
         return RestoreStatus(reason="RestoreFailed", message=f"The backup cannot be restored: {why}. {again}")
     if there.waits:
-        return RestoreStatus(reason="Restoring", message=f"The pod of the Job {name} does not run: {there.waits}.")
-    again = f" It is tried again after a failure: {why}." if why else ""
-    return RestoreStatus(reason="Restoring", message=f"The Job {name} restores the backup.{again}")
+        return RestoreStatus(reason="Restoring", message=f"The Pod of the Job {name} is not running: {there.waits}.")
+    again = f" The previous attempt failed: {why}." if why else ""
+    return RestoreStatus(reason="Restoring", message=f"The Job {name} is restoring the backup.{again}")
 
 
 def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
-    """The cluster exists, or no longer asks for a restore, and no Job has reported success."""
+    """Returns the status if no Job has reported success, but the cluster exists or its spec requests no restore."""
     latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
     if latch is None or not latch.cluster_id:
-        return RestoreStatus(reason="Cancelled", message="spec.bootstrap.restore was removed before the restore ended.")
+        return RestoreStatus(
+            reason="Cancelled", message="spec.bootstrap.restore was removed before the restore finished."
+        )
     if running:
-        return RestoreStatus(reason="Restoring", message="The cluster has started, and its Job verifies the data.")
+        return RestoreStatus(
+            reason="Restoring", message="The cluster has started, and the restore Job is verifying the data."
+        )
     why = "The cluster started from the backup, but the Job's result was lost, so the data was not verified against it."
     if wanted is None or wanted.restore is None:
         why = "spec.bootstrap.restore was removed before its Job reported a result. The cluster may have started empty."
@@ -93,12 +99,12 @@ def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
 
 
 def _essence(order: JobOrder) -> object:
-    """Leaves out the fields that a Job of an earlier release lacks, so that an upgrade does not restart a restore."""
+    """Returns the fields to compare. It omits those that earlier releases lack, so an upgrade restarts no restore."""
     return order.destination, order.members, order.beginning
 
 
 def _order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
-    """None while the seed's pod is not there."""
+    """Returns the order for the restore Job, or None while the seed member's Pod does not exist."""
     latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
     assert latch is not None
     assert wanted is not None

@@ -1,4 +1,4 @@
-"""Backoff for every write of the backup loop. Pure.
+"""Provides exponential backoff for every write of the backup reconciler. This module is pure.
 
 A write that is needed again has either failed or had no effect, so both cases are treated alike.
 """
@@ -36,11 +36,11 @@ class Retries:
         self._attempts[key].rejection = why
 
     def succeeded(self, key: Hashable) -> None:
-        """Resets the backoff of a write whose effect was seen."""
+        """Resets the backoff of a write that is known to have taken effect."""
         del self._attempts[key]
 
     def rejections(self) -> dict[str, str]:
-        """Returns the API server's message for each object whose last write it has rejected."""
+        """Returns the API server's message for each object whose last write was rejected."""
         last = {one.what: one.rejection for one in sorted(self._attempts.values(), key=lambda one: one.at)}
         return {what: why for what, why in last.items() if why}
 

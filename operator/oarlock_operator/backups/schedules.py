@@ -1,10 +1,12 @@
-"""When backups are due, and which have had their time. Pure; times have a time zone.
+"""Computes when scheduled backups are due and which backups have expired. This module is pure.
 
-* A time of the schedule is kept once: what was begun for it is known by that time, whatever became of it.
-* Of several that were missed, the last is made up for.
-* Cron's own rule for clocks that are put forward or back: a backup at a certain hour is made once that day.
-* The newest verified backup is never deleted, nor that of an earlier cluster: one that begins empty under the name of a
-  lost one would else push the last copy of its data out.
+* Each scheduled time is used only once. A backup is identified by its scheduled time, regardless of its result.
+* If several scheduled times were missed, only the most recent one gets a backup.
+* Daylight saving time is handled as in cron: a backup at a fixed hour runs once on the day on which the clocks change.
+* The newest verified backup of each cluster ID is never deleted. Otherwise, the backups of an empty cluster that reuses
+  the name of a lost cluster would displace the last copy of the lost data.
+
+All times are timezone-aware.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from cronsim import CronSim, CronSimError
 from ..api.backup import BackupRetention, ScheduleSpec
 
 FAILED_KEPT = 3
-"""Failed backups of a schedule that are kept, to be looked at."""
+"""The number of failed backups that are kept for each schedule, so that users can inspect them."""
 MACROS = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
@@ -34,13 +36,13 @@ MACROS = {
 
 @dataclass(frozen=True, slots=True)
 class ScheduledBackup:
-    """A backup of a schedule. `at`: the time of the schedule that it was made for."""
+    """A backup that a schedule created. `at` is its scheduled time."""
 
     name: str
     at: datetime
     verified: bool = False
     failed: bool = False
-    cluster_id: str = ""  # whose state it is
+    cluster_id: str = ""  # the cluster that was backed up
 
     @property
     def under_way(self) -> bool:
@@ -64,11 +66,11 @@ def expression(schedule: str, *, both_days: bool = False) -> str:
 
 
 def schedule_error(spec: ScheduleSpec, *, both_days: bool = False) -> str:
-    """Why it names no times; empty where it does."""
+    """Returns why the schedule or its time zone is invalid, or an empty string if both are valid."""
     try:
         zone = ZoneInfo(spec.time_zone)
     except (ValueError, OSError, LookupError):
-        return f"There is no time zone {spec.time_zone!r}: name one as Europe/Berlin or Etc/UTC."
+        return f"The time zone {spec.time_zone!r} is unknown. Use an IANA name, such as Europe/Berlin or Etc/UTC."
     text = expression(spec.schedule, both_days=both_days)
     try:
         if len(text.split()) != 5:
@@ -81,26 +83,27 @@ def schedule_error(spec: ScheduleSpec, *, both_days: bool = False) -> str:
 
 
 def following(spec: ScheduleSpec, moment: datetime, *, both_days: bool = False) -> datetime:
-    """The first time of the schedule after this moment."""
+    """Returns the first scheduled time after `moment`."""
     times = CronSim(expression(spec.schedule, both_days=both_days), moment.astimezone(ZoneInfo(spec.time_zone)))
-    # In the hour that repeats in autumn, cronsim can return a time of the first hour, which is in the past.
+    # During the repeated hour in the fall, cronsim can return a time in its first occurrence, which is in the past.
     return next(found for one in times if (found := one.astimezone(UTC)) > moment)
 
 
 def missed(spec: ScheduleSpec, since: datetime, now: datetime, *, both_days: bool = False) -> datetime | None:
-    """The last time of the schedule after `since` that has come, and that is not too long ago."""
-    second = now.astimezone(UTC).replace(microsecond=0) + timedelta(seconds=1)  # a time that is now has come
+    """Returns the latest scheduled time after `since` and up to `now`, unless its starting deadline has passed."""
+    second = now.astimezone(UTC).replace(microsecond=0) + timedelta(seconds=1)  # A time equal to `now` is due.
     text = expression(spec.schedule, both_days=both_days)
     earlier = CronSim(text, second.astimezone(ZoneInfo(spec.time_zone)), reverse=True)
     last = next((found for one in earlier if (found := one.astimezone(UTC)) <= now), since)
-    while (later := following(spec, last, both_days=both_days)) <= now:  # cronsim skipped the first autumn hour
+    # cronsim may have skipped the first occurrence of the repeated hour in the fall.
+    while (later := following(spec, last, both_days=both_days)) <= now:
         last = later
     late = spec.starting_deadline_seconds
     return last if last > since and (late is None or (now - last).total_seconds() <= late) else None
 
 
 def expired(made: Sequence[ScheduledBackup], retention: BackupRetention, now: datetime) -> list[ScheduledBackup]:
-    """Those to be deleted."""
+    """Returns the backups to delete: verified ones beyond the retention limits, and all but the newest failed ones."""
     verified = sorted((one for one in made if one.verified), key=lambda one: one.at, reverse=True)
     most = len(verified) if retention.keep_last is None else retention.keep_last
     oldest = math.inf if retention.max_age_seconds is None else retention.max_age_seconds

@@ -1,4 +1,4 @@
-"""What a RaftBackup and a RaftBackupSchedule say of themselves, as pure functions of what was seen."""
+"""Computes the status of RaftBackups and RaftBackupSchedules from the observed state. This module is pure."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _FROM_MANIFEST = ("size_bytes", "sha256", "index", "term", "revision", "cluster_
 
 
 def manifest(one: Backup | Schedule, kind: str, wanted: BaseModel) -> Manifest:
-    """What to apply to the status subresource."""
+    """Returns the manifest to apply to the status subresource."""
     meta = {"name": one.name, "namespace": one.namespace, "uid": one.uid}
     body = wanted.model_dump(mode="json", by_alias=True, exclude_none=True)
     return {"apiVersion": names.API_VERSION, "kind": kind, "metadata": meta, "status": body}
 
 
 def backup_status(view: ObservedBackups, backup: Backup, now: datetime) -> BackupStatus:
-    """The result does not change once the backup has succeeded or failed."""
+    """Returns the new status. The result does not change once the backup has succeeded or failed."""
     found: dict[str, ConditionValue | None] = {"Owned": _owned(view, backup), "Stalled": None}
     changes: dict[str, object] = {}
     if backup.deleting:
@@ -91,98 +91,112 @@ def _result(
 
 
 def _taken(view: ObservedBackups, backup: Backup) -> ConditionValue:
-    """True: the backup is stored, and was read back."""
+    """Returns the Succeeded condition of a new backup. It is True once the backup is stored and verified."""
     say, name = partial(ConditionValue, "Succeeded"), backup.spec.cluster.name
     job, cluster = job_of(view, backup, "take"), view.clusters.get(name)
     if job is None or job.deleting or interrupted(view, backup, job):
         if cluster is None:
             return say(None, "ClusterNotFound", f"There is no RaftCluster {name} in this namespace yet.")
         if not view.members.get(name):
-            return say(None, "NoMember", f"The RaftCluster {name} has no pod yet.")
+            return say(None, "NoMember", f"The RaftCluster {name} has no Pods yet.")
         if why := unavailable(cluster):
             return say(
-                None, "ClusterUnavailable", f"The backup waits until the RaftCluster {name} is available ({why})."
+                None, "ClusterUnavailable", f"The backup will start when the RaftCluster {name} is available ({why})."
             )
         return _unfinished(view, backup, "take", "Starting", "")
     last = job.outcome
     if job.ended == "Complete" and last is not None and last.taken is not None:
-        return say(True, "Verified", f"The backup is stored at {last.location}, and was read back.")
+        return say(True, "Verified", f"The backup is stored at {last.location}, and was verified by reading it back.")
     if job.ended == "Failed":
         reason, why = _failure(job)
-        return say(False, reason, f"{why}. Fix the cause, and then create another RaftBackup.")
-    return _unfinished(view, backup, "take", "Running", "takes the backup")
+        return say(False, reason, f"The backup failed: {why}. Fix the cause, and then create a new RaftBackup.")
+    return _unfinished(view, backup, "take", "Running", "is taking the backup")
 
 
 def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
-    """True: an earlier RaftBackup of this name has stored the backup, and it is still there."""
+    """Returns the Succeeded condition of a lookup. It is True if an earlier RaftBackup's backup is still stored."""
     say, job = partial(ConditionValue, "Succeeded"), job_of(view, backup, "find")
     cluster, last = view.clusters.get(backup.spec.cluster.name), job.outcome if job is not None else None
     if not possible(backup):
-        return say(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid name of a RaftCluster.")
+        return say(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid RaftCluster name.")
     if last is not None and last.taken is not None and backup.record is not None:
         return say(
             True,
             "Verified",
-            f"The backup is stored at {last.location}. An earlier RaftBackup of this name took it at "
-            f"{last.taken.taken_at} and read it back. No new backup was taken; use a different name for that.",
+            f"The backup is stored at {last.location}. An earlier RaftBackup with the same name took it at "
+            f"{last.taken.taken_at} and verified it, so no new backup was taken. For a new backup, use a different "
+            "name.",
         )
     if last is not None and last.not_found:
         return say(
             False,
             "NotFound",
-            f"This RaftBackup was re-created, and {last.location} does not hold its backup. It is not taken again, "
-            "because the cluster's data may be different now. For a new backup, use a different name.",
+            f"This RaftBackup was re-created, but its backup was not found at {last.location}. The backup is not taken "
+            "again, because the cluster's data may have changed. For a new backup, use a different name.",
         )
     if job is not None and job.ended == "Failed":
         reason, why = _failure(job)
         could_be_taken = not ownership.recreated(view, backup) and cluster is not None and not unavailable(cluster)
         if could_be_taken or reason == "Damaged":
-            return say(False, reason, f"{why}. Fix the cause, and then create another RaftBackup.")
+            return say(
+                False,
+                reason,
+                f"The lookup of a stored backup with this name failed: {why}. Fix the cause, and then create a new "
+                "RaftBackup.",
+            )
         return say(
-            None, "LookupFailed", f"The stored backup cannot be looked up: {why}. The next try is in 10 minutes."
+            None,
+            "LookupFailed",
+            f"The stored backup cannot be looked up: {why}. The operator retries every 10 minutes.",
         )
-    return _unfinished(view, backup, "find", "LookingUp", "checks whether a backup of this name is already stored")
+    return _unfinished(view, backup, "find", "LookingUp", "is checking whether this backup is already stored")
 
 
 def _unfinished(view: ObservedBackups, backup: Backup, action: str, reason: str, does: str) -> ConditionValue:
-    """Describes a Job without a result. `reason` and `does` apply while nothing is wrong with it."""
+    """Describes a Job without a result. `reason` and `does` are used if the Job is running normally."""
     say, name = partial(ConditionValue, "Succeeded"), names.backup_job(backup.name, action)
     job = job_of(view, backup, action)
     if (stalled := stall(view, name, job)) is not None:
         return say(None, "JobRefused" if job is None else "PodWaiting", stalled.message)
     if job is None and name in view.jobs:
-        return say(None, "JobExists", f"The Job {name} belongs to something else: it begins when that is gone.")
+        return say(
+            None,
+            "JobExists",
+            f"A Job named {name} already exists with a different owner. The backup starts when that Job is gone.",
+        )
     if job is None or job.deleting or not (job.has_pod or job.ended):
         return say(None, "Starting" if action == "take" else reason, f"The Job {name} is about to start.")
     last = job.outcome
     if job.ended and last is None:
-        return say(None, "ResultLost", f"The result of the Job {name} was lost. Another Job will read the store again.")
+        return say(None, "ResultLost", f"The result of the Job {name} was lost. A new Job will check the store again.")
     if job.waits:
-        return say(None, "PodWaiting", f"The pod of the Job {name} does not run: {job.waits.rstrip('.')}.")
-    again = f" It is tried again after a failure: {last.message.rstrip('.')}." if last and last.reason else ""
+        return say(None, "PodWaiting", f"The Pod of the Job {name} is not running: {job.waits.rstrip('.')}.")
+    again = f" The previous attempt failed: {last.message.rstrip('.')}." if last and last.reason else ""
     return say(None, reason, f"The Job {name} {does}.{again}")
 
 
 def _failure(job: Job) -> tuple[str, str]:
-    """Returns the reason of a failed Job, and a sentence without its full stop."""
+    """Returns the reason of a failed Job, and an explanation without a final period that can follow a colon."""
     last = job.outcome
     if last is not None and last.reason and "DeadlineExceeded" not in job.why:
         return last.reason, last.message.rstrip(".")
-    refused = f". Kubernetes refused its pod: {job.refused}" if job.refused else ""
-    return "JobFailed", f"The Job {job.name} failed: {(job.why or 'no reason given').rstrip('.')}{refused}".rstrip(".")
+    refused = f". Kubernetes rejected its Pod: {job.refused}" if job.refused else ""
+    return "JobFailed", f"the Job {job.name} failed: {(job.why or 'no reason given').rstrip('.')}{refused}".rstrip(".")
 
 
 def _removed(view: ObservedBackups, backup: Backup) -> ConditionValue:
     say, job = partial(ConditionValue, "Removed"), job_of(view, backup, "delete")
     keep = f"To keep the stored backup and delete only the RaftBackup, remove its finalizer {names.STORED_FINALIZER}."
     if job is not None and job.ended == "Failed":
-        why = f"The stored backup cannot be deleted: {_failure(job)[1]}. It is tried again every ten minutes."
+        why = f"The stored backup cannot be deleted: {_failure(job)[1]}. The operator retries every 10 minutes."
         return say(False, "DeletionFailed", f"{why} {keep}")
     if (stalled := stall(view, names.backup_job(backup.name, "delete"), job)) is not None:
         return say(None, "JobRefused" if job is None else "PodWaiting", f"{stalled.message} {keep}")
     if job is not None and job.waits:
-        return say(None, "PodWaiting", f"The pod that deletes what is stored does not run: {job.waits.rstrip('.')}.")
-    return say(None, "Deleting", "What is stored is being deleted.")
+        return say(
+            None, "PodWaiting", f"The Pod that deletes the stored backup is not running: {job.waits.rstrip('.')}."
+        )
+    return say(None, "Deleting", "The stored backup is being deleted.")
 
 
 def _stalled(view: ObservedBackups, backup: Backup, action: str, said: ConditionValue | None) -> ConditionValue | None:
@@ -192,18 +206,19 @@ def _stalled(view: ObservedBackups, backup: Backup, action: str, said: Condition
 
 
 def _owned(view: ObservedBackups, backup: Backup) -> ConditionValue | None:
-    """Returns None for the owner, which is the usual case."""
+    """Returns the Owned condition, or None in the usual case that the RaftBackup owns its stored backup."""
     say, known = partial(ConditionValue, "Owned"), ownership.record(view, backup)
     if known is None or not ownership.foreign(view, backup):
         return None
-    kept = "It can be restored, but it is never deleted from here."
+    kept = "It can be restored, but deleting this RaftBackup does not delete it."
     if known.namespace != backup.namespace:
         return say(False, "OtherNamespace", f"The stored backup belongs to the namespace {known.namespace}. {kept}")
     return say(
         False,
         "OtherKubernetes",
         f"The stored backup may belong to a namespace of the same name in another Kubernetes cluster. {kept} If the "
-        f"original RaftBackup is gone, annotate this one with {names.TAKE_OVER_ANNOTATION}=true.",
+        f"original RaftBackup is gone, annotate this RaftBackup with {names.TAKE_OVER_ANNOTATION}=true to take over "
+        "the backup.",
     )
 
 
@@ -230,13 +245,15 @@ def _ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> Conditio
     say, mine = partial(ConditionValue, "Ready"), taken_by(view, schedule)
     step = next_step(view, schedule, now)
     if isinstance(step, Create) and (why := view.rejections.get(f"RaftBackup/{step.manifest['metadata']['name']}")):
-        return say(False, "BackupStalled", f"Kubernetes refuses to create the next RaftBackup: {why.rstrip('.')}.")
+        return say(False, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
     for one in mine:
         if one.succeeded is None and (why := one.message("Stalled")):
             return say(False, "BackupStalled", f"The RaftBackup {one.name} cannot start. {why}")
     last = next((one for one in reversed(mine) if one.succeeded is not None), None)
     if last is not None and not last.succeeded:
-        return say(False, "BackupFailed", f"The last backup, {last.name}, has failed: {last.message('Succeeded')}")
+        return say(
+            False, "BackupFailed", f"The latest RaftBackup, {last.name}, did not succeed. {last.message('Succeeded')}"
+        )
     due = overdue_from(view, schedule)
     if due is not None and (now - due).total_seconds() > schedule.spec.active_deadline_seconds:
         waiting = [f" RaftBackup {one.name}: {one.message('Succeeded')}" for one in mine if one.succeeded is None]
@@ -244,19 +261,22 @@ def _ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> Conditio
         return say(False, "BackupStalled", why)
     legacy = ""
     if schedule.expression != expression(schedule.spec.schedule):
-        legacy = " Both day fields must match, as in the release that first ran it. Editing spec.schedule ends that."
-    return say(True, "Scheduled", f"Backups are made at the times of the schedule.{legacy}")
+        legacy = (
+            " The day of the month and the day of the week must both match, as in the release that first ran this "
+            "schedule. After you edit spec.schedule, a match of either field is enough."
+        )
+    return say(True, "Scheduled", f"Backups are taken on schedule.{legacy}")
 
 
 def last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:
-    """Includes a backup that has since been deleted, but no backup that was copied from elsewhere."""
+    """Returns the start time of the last successful backup, even if it was deleted. Copied backups do not count."""
     mine = [one for one in made_by(view, schedule) if one.succeeded and not ownership.foreign(view, one)]
     times = [schedule.status.last_success_time, *(one.status.start_time for one in mine)]
     return max(filter(None, map(moment, times)), default=None)
 
 
 def overdue_from(view: ObservedBackups, schedule: Schedule) -> datetime | None:
-    """When the first backup after the last one that succeeded was due. None while the schedule is silent."""
+    """Returns when the first backup after the last success was due, or None while the schedule is inactive."""
     if silent(view, schedule) is not None:
         return None
     since = max(last_success(view, schedule) or schedule.created, schedule.created)
@@ -264,8 +284,10 @@ def overdue_from(view: ObservedBackups, schedule: Schedule) -> datetime | None:
 
 
 def last_backup(view: ObservedBackups, cluster: Cluster) -> LastBackupStatus | None:
-    """Returns the newest backup of this cluster's data. It stays named after its RaftBackup is deleted, unless the
-    stored backup is deleted too."""
+    """Returns the newest backup of this cluster's data.
+
+    A backup is still reported after its RaftBackup is deleted, unless the stored backup is deleted too.
+    """
     latch, before = cluster.status.bootstrap, cluster.status.last_backup
     ids = {latch.cluster_id, latch.recovered_from} - {""} if latch is not None else set()
     gone = {one.status.location for one in view.backups if one.deleting and removes(view, one)}

@@ -1,4 +1,7 @@
-"""What a pod needs to reach a store. The operator's Jobs and `kubectl raft backups` share it. Pure."""
+"""Builds the volumes and environment variables that a Pod needs to access a backup store. This module is pure.
+
+The operator's Jobs and `kubectl raft backups` both use it.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ S3_KEYS = {"AWS_ACCESS_KEY_ID": False, "AWS_SECRET_ACCESS_KEY": False, "AWS_SESS
 
 
 def of_store(destination: Destination, *, read_only: bool) -> tuple[list[Any], list[Any], list[Any]]:
-    """Returns the pod's volumes, and the container's mounts and environment variables."""
+    """Returns the Pod's volumes, and the container's mounts and environment variables."""
     if destination.persistent_volume_claim is not None:
         claim = {"claimName": destination.persistent_volume_claim.claim_name}
         mount = {"name": "backups", "mountPath": CLAIM, "readOnly": read_only}

@@ -103,7 +103,7 @@ async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: py
             del street.members[seed.name]
 
             assert await taken(kept) == first, "one whose last words were lost is taken for what it is"
-            with pytest.raises(AttemptFailed, match="holds another backup"):
+            with pytest.raises(AttemptFailed, match="already contains a different backup"):
                 await taken(kept, "another")
             (files / first.file).write_bytes(data[:-1])
             second = await taken(kept)
@@ -112,7 +112,7 @@ async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: py
 
             await kept.delete(MANIFEST)
             monkeypatch.setattr(members, "snapshot_file", broken_off(members))
-            with pytest.raises(MemberError, match="broke off"):
+            with pytest.raises(MemberError, match=r"the download from .* was interrupted"):
                 await taken(kept)
             monkeypatch.undo()
             monkeypatch.setenv("NO_PROXY", "*")

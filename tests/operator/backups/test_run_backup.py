@@ -107,7 +107,7 @@ async def test_what_the_storage_spoils_gets_no_manifest(tmp_path: pathlib.Path) 
                 file = tmp_path / name
                 file.write_bytes(b"X" + file.read_bytes()[1:])
 
-    with pytest.raises(AttemptFailed, match="something else than was written"):
+    with pytest.raises(AttemptFailed, match="does not match the data that was written"):
         await taken(Members(), Spoils(tmp_path, "here"))
     assert not (tmp_path / MANIFEST).exists()
 
@@ -144,5 +144,5 @@ async def test_a_file_that_is_no_backup_is_refused_in_words(tmp_path: pathlib.Pa
     wanted = JobOrder(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
     with pytest.raises(AttemptFailed, match=r"^[^{]*the file is not an Oarlock snapshot"):
         await restore(wanted, Endpoint("a", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]
-    with pytest.raises(AttemptFailed, match="another disk"):
+    with pytest.raises(AttemptFailed, match="a different data directory"):
         await restore(wanted, Endpoint("b", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Lists every backup below a location, at any depth. It reads the manifests, but downloads no snapshot."""
+"""Lists every backup under a location, at any depth. It reads the manifests, but does not download snapshots."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def entries(store: BackupStore) -> list[CatalogEntry]:
 
 
 def _sharing_spec(entry: CatalogEntry, specs: dict[str, Any]) -> CatalogEntry:
-    """Most backups record the same spec. Thousands of separate copies of it would exceed the pod's memory limit."""
+    """Shares equal specs between entries, because thousands of separate copies would exceed the Pod's memory limit."""
     if entry.taken is None or entry.taken.spec is None:
         return entry
     spec = specs.setdefault(repr(entry.taken.spec), entry.taken.spec)
@@ -47,7 +47,7 @@ def _sharing_spec(entry: CatalogEntry, specs: dict[str, Any]) -> CatalogEntry:
 
 
 async def _entry(store: BackupStore, directory: str, files: Mapping[str, int]) -> CatalogEntry | None:
-    """Returns None for a directory in which another program has stored a manifest.json."""
+    """Returns the directory's entry, or None if its manifest.json was written by an unrelated program."""
     if MANIFEST not in files:
         return CatalogEntry(directory=directory, state="Incomplete", problem="it has no manifest")
     try:

@@ -1,9 +1,10 @@
-"""Takes one backup: from a member into a store, and back again to see that it is there.
+"""Takes one backup: it copies a member's snapshot to the store, and reads it back to verify it.
 
-* It is a state at or after the moment at which the Job asked the leader, of a member that does not lead if one can.
-* First the snapshot, then what verifies it, then the manifest: without a manifest there is no backup. A try that was
-  killed leaves none, and the next one deletes what it left, if the credentials permit that.
-* A manifest that is there already belongs to a try whose last words were lost. It counts if its snapshot is whole.
+* The snapshot includes every write that was committed when the Job contacted the leader. It comes from a follower if
+  possible.
+* The snapshot is written first, then verified, and the manifest is written last. A killed attempt therefore leaves no
+  manifest and no backup. The next attempt deletes its files if the credentials permit that.
+* An existing manifest belongs to an attempt whose result was lost. That backup is used if its snapshot is intact.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ CHUNK_BYTES = 1 << 20
 class Source:
     endpoint: Endpoint
     status: StatusResponse
-    least_index: int  # what its snapshot must reach
+    least_index: int  # the minimum log index of its snapshot
 
 
 async def take(
@@ -49,17 +50,20 @@ async def take(
     now: Callable[[], datetime],
     progress: Callable[[int, int], None],
 ) -> BackupManifest:
-    """Raises AttemptFailed, MemberError, StoreError."""
+    """Takes the backup and returns its manifest. Raises AttemptFailed, MemberError or StoreError."""
     if (there := await _stored(order, store)) is not None:
         return there
     for name in await own_files(order, store):
         try:
             await store.delete(name)
-        except StoreError as error:  # the credentials may not permit it, and the new snapshot has a different name
+        except StoreError as error:  # The credentials may not permit deletes. The new snapshot has a different name.
             log.warning("backup_leftover_kept", why=str(error))
     source = await choose(members, endpoints)
     if order.cluster_id not in ("", source.status.cluster_id):
-        why = f"the backup was started for the cluster {order.cluster_id}, but {source.status.cluster_id} answers now"
+        why = (
+            f"the backup was started for the cluster ID {order.cluster_id}, but the members report the cluster ID "
+            f"{source.status.cluster_id}"
+        )
         raise AttemptFailed("ClusterChanged", why)
     try:
         taken = await _copy(order, source, members, store, now, progress)
@@ -67,18 +71,18 @@ async def take(
         log.warning("backup_checksums_rejected", why=str(error))
         taken = await _copy(order, source, members, store, now, progress)
     await _verify(store, taken)
-    _agree(await _leader(members, endpoints))  # or they began to differ meanwhile
-    with suppress(ObjectExists):  # by another pod of this Job, that was thought dead
+    _agree(await _leader(members, endpoints))  # The members may have diverged during the copy.
+    with suppress(ObjectExists):  # Another Pod of this Job that was presumed dead may have written it.
         await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
     if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
         return taken
     if (there := await _stored(order, store)) is None:
-        raise AttemptFailed("NotVerified", f"{store.location} does not hold what was written there")
+        raise AttemptFailed("NotVerified", f"{store.location} does not contain the backup that was just written")
     return there
 
 
 async def choose(members: MemberClient, endpoints: Sequence[Endpoint]) -> Source:
-    """A member that has all that was committed by now. Raises AttemptFailed, MemberError."""
+    """Returns a member that has applied every entry committed so far. Raises AttemptFailed or MemberError."""
     answers = await _ask(members, endpoints)
     leader, status = _leading(answers)
     _agree(status)
@@ -107,7 +111,10 @@ async def _copy(
         headers = response.headers
         size, index = int(headers["content-length"]), int(headers["oarlock-snapshot-index"])
         if index < source.least_index:
-            raise AttemptFailed("Outdated", f"{source.status.node_id} gave a snapshot that is older than this backup")
+            raise AttemptFailed(
+                "Outdated",
+                f"{source.status.node_id} returned a snapshot that lacks writes from before the backup started",
+            )
 
         async def chunks() -> AsyncIterator[bytes]:
             nonlocal sent, broken
@@ -125,12 +132,14 @@ async def _copy(
         try:
             await store.write(name, chunks(), size)
         except Exception:
-            if broken is not None:  # what the store says of that is not the cause
-                raise MemberError(f"{source.status.node_id} broke off: {broken or type(broken).__name__}") from broken
+            if broken is not None:  # The download failed, so the store's error is only a consequence.
+                raise MemberError(
+                    f"the download from {source.status.node_id} was interrupted: {broken or type(broken).__name__}"
+                ) from broken
             raise
         wanted = headers["repr-digest"].removeprefix("sha-256=:").removesuffix(":")
         if sent != size or base64.b64encode(digest.digest()).decode() != wanted:
-            raise AttemptFailed("Damaged", f"what {source.status.node_id} sent does not match its digest")
+            raise AttemptFailed("Damaged", f"the snapshot that {source.status.node_id} sent does not match its digest")
         return BackupManifest(
             backup=order.backup,
             uid=order.uid,
@@ -159,11 +168,11 @@ async def _stored(order: JobOrder, store: BackupStore) -> BackupManifest | None:
         check_owner(order, store, taken)
         earlier = bool(order.uid) and taken.uid != order.uid
         if earlier and order.owner is None:
-            raise AttemptFailed("Exists", f"{store.location} holds another backup: {taken.backup}")
+            raise AttemptFailed("Exists", f"{store.location} already contains a different backup: {taken.backup}")
         try:
             await _verify(store, taken)
         except AttemptFailed:
-            if earlier:  # the cluster's data may be different by now, so it is not taken again
+            if earlier:  # The cluster's data may have changed, so the backup is not taken again.
                 raise
         else:
             return taken
@@ -173,23 +182,23 @@ async def _stored(order: JobOrder, store: BackupStore) -> BackupManifest | None:
 
 
 async def _verify(store: BackupStore, taken: BackupManifest) -> None:
-    """Reads it back. Raises AttemptFailed, StoreError."""
+    """Reads the snapshot back and checks its size and checksum. Raises AttemptFailed or StoreError."""
     if await store.size(taken.file) != taken.size_bytes:
-        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} is not there as it was written")
+        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} is missing or has the wrong size")
     digest = hashlib.sha256()
     async for part in store.read(taken.file, taken.size_bytes):
         digest.update(part)
     if digest.hexdigest() != taken.sha256:
-        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} holds something else than was written")
+        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} does not match the data that was written")
 
 
 async def _ask(members: MemberClient, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusResponse]]:
-    """Of those that answer. Raises AttemptFailed where none does."""
+    """Returns the status of each member that responds. Raises AttemptFailed if none does."""
     found = await asyncio.gather(*(members.status(one) for one in endpoints), return_exceptions=True)
     answers = [(one, said) for one, said in zip(endpoints, found, strict=True) if isinstance(said, StatusResponse)]
     if not answers:
         why = "; ".join(f"{one.ip}: {said}" for one, said in zip(endpoints, found, strict=True))
-        raise AttemptFailed("NoMember", f"no member answers: {why or 'there is none'}")
+        raise AttemptFailed("NoMember", f"no member responded: {why or 'the cluster has no members'}")
     return answers
 
 
@@ -200,26 +209,28 @@ async def _leader(members: MemberClient, endpoints: Sequence[Endpoint]) -> Statu
 def _leading(answers: list[tuple[Endpoint, StatusResponse]]) -> tuple[Endpoint, StatusResponse]:
     leading = [pair for pair in answers if pair[1].role is Role.LEADER]
     if not leading:
-        raise AttemptFailed("NoLeader", "no member that answers leads the cluster: it has no quorum, or is electing")
+        raise AttemptFailed(
+            "NoLeader",
+            "no member that responded is the leader: the cluster has no quorum, or an election is in progress",
+        )
     return max(leading, key=lambda pair: pair[1].term)
 
 
 def _agree(leader: StatusResponse) -> None:
-    """While nobody knows which state is right, none is a backup."""
+    """Raises AttemptFailed if members have diverged, because it is then unknown which state is correct."""
     others = sorted(node_id for node_id, peer in leader.peers.items() if peer.diverged)
     if others:
         raise AttemptFailed(
             "StatesDiffer",
-            f"{', '.join(others)} applied the same log to another state than the leader: see the RaftCluster's "
-            "conditions",
+            f"the state of {', '.join(others)} has diverged from the leader's state: see the RaftCluster's conditions",
         )
 
 
 async def _reaches(members: MemberClient, endpoint: Endpoint, index: int) -> bool:
-    """Within a bounded time: has it applied so much?"""
+    """Returns True if the member applies the log up to `index` within CATCH_UP_SECONDS."""
     try:
         async with asyncio.timeout(CATCH_UP_SECONDS):
-            while (await members.status(endpoint)).applied_index < index:  # noqa: ASYNC110  # it is another process
+            while (await members.status(endpoint)).applied_index < index:  # noqa: ASYNC110  # It polls another process.
                 await asyncio.sleep(0.2)
             return True
     except (MemberError, TimeoutError):

@@ -1,6 +1,8 @@
-"""Begins a cluster with a stored backup: `oarlock cluster bootstrap --from` checks it, sends it, and compares.
+"""Bootstraps a cluster from a stored backup.
 
-Nothing is changed before the file is known to be what its manifest says, and the member to be the one that was chosen.
+It downloads the snapshot and runs `oarlock cluster bootstrap --from`, which validates the file, sends it to the seed
+member, and compares the result. Nothing is changed until the file matches its manifest and the seed member has the
+expected node ID.
 """
 
 from __future__ import annotations
@@ -28,16 +30,20 @@ PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 async def restore(
     order: JobOrder, seed: Endpoint, members: MemberClient, store: BackupStore, secrets: str = SECRETS
 ) -> RestoreResult:
-    """Raises AttemptFailed, MemberError, StoreError."""
+    """Restores the backup on the seed member. Raises AttemptFailed, MemberError or StoreError."""
     beginning = order.beginning
     assert beginning is not None
     status = await members.status(seed)
     if status.node_id != beginning.node_id:
-        raise AttemptFailed("SeedChanged", f"{seed.ip} has another disk than the one that was chosen: {status.node_id}")
+        raise AttemptFailed(
+            "SeedChanged",
+            f"{seed.ip} is not the member that was chosen for the restore: it has a different data directory, with "
+            f"the node ID {status.node_id}",
+        )
     taken = await manifest(store)
     if taken is None:
         raise AttemptFailed(
-            "NoBackup", f"{store.location} holds no manifest.json of a backup: name the backup's own directory"
+            "NoBackup", f"{store.location} contains no valid manifest.json: specify the directory of a single backup"
         )
     with tempfile.TemporaryDirectory() as directory:
         file, digest, size = Path(directory) / "backup.snapshot", hashlib.sha256(), 0
@@ -48,10 +54,12 @@ async def restore(
                     digest.update(part)
                     size += len(part)
         except OSError as error:
-            raise StoreError(f"there is no room for the backup in the Job's pod: {error.strerror}") from error
+            raise StoreError(
+                f"the backup cannot be written to the temporary directory of the Job's Pod: {error.strerror}"
+            ) from error
         if (size, digest.hexdigest()) != (taken.size_bytes, taken.sha256):
             raise AttemptFailed(
-                "Damaged", f"{store.location}/{taken.file} is not what its manifest says: use another backup"
+                "Damaged", f"{store.location}/{taken.file} does not match its manifest: use a different backup"
             )
         command = [
             *PROGRAM,
@@ -82,12 +90,12 @@ async def restore(
         raise AttemptFailed("Refused", _why(said).replace(str(file), f"{store.location}/{taken.file}"))
     answer = BootstrapResponse.model_validate(json.loads(told))
     if answer.restored is None:
-        raise AttemptFailed("Refused", f"{answer.node_id} began a cluster without the backup")
+        raise AttemptFailed("Refused", f"{answer.node_id} bootstrapped a cluster without the backup")
     return RestoreResult.model_validate(answer.restored.model_dump())
 
 
 def _why(said: bytes) -> str:
-    """The error is one line of JSON, the last one; anything else is the end of a program that could not say it."""
+    """Returns the error in the last line of stderr. That line is JSON unless the program crashed."""
     last = (said.decode(errors="replace").strip().splitlines() or ["no reason given"])[-1]
     try:
         return str(json.loads(last)["detail"])

@@ -1,4 +1,4 @@
-"""Extracts what went wrong from the text of obstore's exceptions, which have no fields. Pure."""
+"""Parses the text of obstore's exceptions, which have no structured fields. This module is pure."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ class S3Error:
 
     @property
     def no_such_object(self) -> bool:
-        """A missing bucket also has the status 404, and so has an unknown access key on some servers."""
+        """Whether the object is missing. A missing bucket, and on some servers an unknown key ID, also gives 404."""
         return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound")
 
     def rejects(self, *feature: str) -> bool:
-        """Returns True if the store may not support a request header. `feature` are lower-case words that name it."""
+        """Returns True if the store may not support a request header. `feature` lists lowercase words that name it."""
         if self.status == 501 or self.code in ("NotImplemented", "InvalidArgument"):
             return True
         return self.status == 400 and any(word in f"{self.code} {self.message}".lower() for word in feature)
@@ -41,7 +41,7 @@ def parse(error: Exception) -> S3Error:
     text, _, debug = (str(error) or type(error).__name__).partition("\n\nDebug source:")
     status = _first(r"status code: (\d{3})", text)
     code, message = _first(r"<Code>(.*?)</Code>", text), html.unescape(_first(r"<Message>(.*?)</Message>", text))
-    if not code:  # only the debug text has the cause of a failed connection
+    if not code:  # Only the debug text contains the cause of a failed connection.
         cause = _first(r"(InvalidCertificate\(\s*\w+)", debug).replace("(", ": ") or _first(
             r'(?:message|error): "(.*?)"', debug
         )

@@ -1,7 +1,7 @@
 """Reads, finds and deletes stored backups.
 
-* Any order may read a stored backup. Only its owner may delete it, or write into its directory.
-* The manifest names the owner. Until there is a manifest, a tag in the snapshot's file name does.
+* Any Job may read a stored backup. Only the backup's owner may delete it or write to its directory.
+* The manifest identifies the owner. Until the manifest exists, a tag in the snapshot's file name identifies it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _TAGGED = re.compile(r"[0-9a-f]{16}-([0-9a-f]{12})\.snapshot")
 
 
 class AttemptFailed(Exception):
-    """This attempt has failed. `reason` is one word."""
+    """The attempt failed. `reason` is a single word that identifies the cause."""
 
     def __init__(self, reason: str, why: str):
         super().__init__(why)
@@ -71,14 +71,16 @@ async def own_files(order: JobOrder, store: BackupStore) -> list[str]:
     for name in names:
         if (tagged := _TAGGED.match(name)) and (owner is None or tagged[1] != _tag(owner)):
             raise AttemptFailed(
-                NOT_OWNER, f"{store.location} holds a different RaftBackup's snapshot, so it was left unchanged"
+                NOT_OWNER, f"{store.location} contains a different RaftBackup's snapshot, so it was left unchanged"
             )
     return names
 
 
 async def delete(order: JobOrder, store: BackupStore) -> None:
-    """Deletes the manifest first, so that an interrupted deletion leaves no backup. Raises AttemptFailed,
-    StoreError."""
+    """Deletes a backup. Raises AttemptFailed or StoreError.
+
+    The manifest is deleted first, so that an interrupted deletion leaves nothing that looks like a complete backup.
+    """
     try:
         if (taken := await manifest(store)) is not None:
             check_owner(order, store, taken)
@@ -90,8 +92,7 @@ async def delete(order: JobOrder, store: BackupStore) -> None:
 
 
 async def find(order: JobOrder, store: BackupStore) -> JobOutcome:
-    """Looks up one backup, and checks that its snapshot is there with the right size. Raises AttemptFailed,
-    StoreError."""
+    """Looks up a backup and checks that its snapshot has the right size. Raises AttemptFailed or StoreError."""
     directory, taken = order.directory, None
     if not directory:
         directory, taken = await _newest(order, store)
@@ -108,10 +109,10 @@ async def find(order: JobOrder, store: BackupStore) -> JobOutcome:
 
 
 async def _newest(order: JobOrder, store: BackupStore) -> tuple[str, BackupManifest | None]:
-    """A directory's name starts with the time at which its RaftBackup was created, so names sort by age."""
+    """Returns the owner's newest backup. Directory names start with the creation time, so they sort by age."""
     wanted = order.owned_by
     if wanted is None:
-        raise AttemptFailed("Invalid", "an order to find a backup must name a directory or an owner")
+        raise AttemptFailed("Invalid", "a request to find a backup must specify a directory or an owner")
     names = [f"{wanted.cluster}/{name}" for name in reversed(await store.below(wanted.cluster).directories())]
     elsewhere: tuple[str, BackupManifest | None] = "", None
     for start in range(0, len(names), CONCURRENT_READS):
@@ -127,7 +128,7 @@ async def _newest(order: JobOrder, store: BackupStore) -> tuple[str, BackupManif
 
 
 async def _candidate(order: JobOrder, wanted: BackupOwner, store: BackupStore) -> BackupManifest | None:
-    """Like `manifest`, but skips an unreadable one, such as an archived one, that cannot be the wanted backup."""
+    """Like `manifest`, but skips an unreadable (for example, archived) manifest that cannot be the wanted backup."""
     try:
         return await manifest(store)
     except StoreError:

@@ -1,7 +1,11 @@
-"""Where backups are kept: a directory of a volume, or a prefix of a bucket. One object each is a backup of.
+"""Implements the backup stores: a directory on a volume, or a prefix in an S3 bucket.
 
-Rules of this module: an object has its name once it is whole and durable; nothing that exists is written over; what is
-sent is never held as a whole.
+Each store instance represents one directory, such as the directory of a single backup.
+
+Invariants:
+* An object appears under its final name only when it is complete and durable.
+* An existing object is never overwritten.
+* Data is streamed, so a snapshot is never held in memory in full.
 """
 
 from __future__ import annotations
@@ -28,11 +32,11 @@ if TYPE_CHECKING:
     from obstore.store import ClientConfig
 
 PART_BYTES = 8 << 20
-MAX_PARTS = 9_000  # S3 takes 10,000
+MAX_PARTS = 9_000  # S3 allows at most 10,000.
 PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
 PARTIAL = ".partial"
-FILE_SYSTEM_DIRECTORIES = ("lost+found", ".snapshot", ".zfs")  # the last two show older copies of a volume
-ABORT_SECONDS = 20.0  # less than the grace period of the Job's pod
+FILE_SYSTEM_DIRECTORIES = ("lost+found", ".snapshot", ".zfs")  # The last two contain older copies of a volume.
+ABORT_SECONDS = 20.0  # less than the grace period of the Job's Pod
 IDENTITIES = (
     ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
     ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),  # IAM roles for service accounts
@@ -41,11 +45,11 @@ IDENTITIES = (
 
 
 class StoreError(Exception):
-    """The storage refused, failed or is full. A sentence."""
+    """The store rejected a request, failed, or is full. The message is shown to the user."""
 
 
 class ObjectExists(StoreError):
-    """There is an object of this name."""
+    """An object with this name already exists."""
 
 
 class ChecksumsRejected(StoreError):
@@ -53,7 +57,7 @@ class ChecksumsRejected(StoreError):
 
 
 class BackupStore(Protocol):
-    """`size` returns None for a missing object. Every failure raises StoreError.
+    """A directory of stored objects. `size` returns None for a missing object. Every failure raises StoreError.
 
     `walk` yields the path and size of every object at any depth, and the size None for a directory that it cannot list.
     """
@@ -72,18 +76,18 @@ class BackupStore(Protocol):
 
 
 def store(destination: Destination, directory: str, environment: Mapping[str, str], claim: str = CLAIM) -> BackupStore:
-    """Raises StoreError."""
+    """Returns the store for a directory in the destination. Raises StoreError."""
     if destination.s3 is not None:
         return Bucket(destination.s3, directory, environment)
     if destination.persistent_volume_claim is None:
-        raise StoreError("the backup names no destination")
+        raise StoreError("the backup has no destination")
     place = destination.persistent_volume_claim
     below = "/".join(filter(None, (place.path.strip("/"), directory)))
     return Folder(Path(claim) / below, f"pvc://{place.claim_name}/{below}")
 
 
 class Folder:
-    """A directory, made with its first object."""
+    """A directory on a volume. It is created when its first object is written."""
 
     def __init__(self, path: Path, location: str):
         self._path, self.location = path, location
@@ -102,7 +106,7 @@ class Folder:
             finally:
                 partial.unlink(missing_ok=True)
         except FileExistsError:
-            raise ObjectExists(f"{self.location}/{name} exists") from None
+            raise ObjectExists(f"{self.location}/{name} already exists") from None
         except OSError as error:
             raise self._failed(error) from error
 
@@ -141,7 +145,7 @@ class Folder:
         return await asyncio.to_thread(lambda: [name for name in names if (self._path / name).is_dir()])
 
     async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
-        await self.names()  # raises if the top directory cannot be listed
+        await self.names()  # This raises StoreError if the top directory cannot be listed.
         for found in await asyncio.to_thread(self._files):
             yield found
 
@@ -187,7 +191,7 @@ def _sync(file: Any) -> None:
 
 
 class Bucket:
-    """Objects below a prefix. An upload that fails or is cancelled is aborted, so its parts do not remain."""
+    """The objects under a bucket prefix. A failed or canceled upload is aborted, so that its parts do not remain."""
 
     def __init__(self, place: S3Destination, directory: str, environment: Mapping[str, str]):
         self._bucket, self._prefix = place.bucket, "/".join(filter(None, (place.prefix.strip("/"), directory)))
@@ -196,7 +200,7 @@ class Bucket:
         self._writer = client(place, environment, checksum_algorithm="SHA256") if place.checksums else self._store
 
     def below(self, directory: str) -> Bucket:
-        """The result shares this store's connections."""
+        """Returns the store for a subdirectory. It shares this store's connections."""
         inner = copy.copy(self)
         inner._prefix = self._key(directory)
         inner.location = f"s3://{self._bucket}/{inner._prefix}"
@@ -206,7 +210,7 @@ class Bucket:
         return f"{self._prefix}/{name}" if self._prefix else name
 
     async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
-        """obstore aborts an upload only if its source fails, so a cancellation makes the source fail."""
+        """Uploads an object. obstore aborts an upload only if its source fails, so cancellation fails the source."""
         part, source = max(PART_BYTES, -(-size // MAX_PARTS)), _Interruptible(chunks)
         upload = asyncio.ensure_future(
             obstore.put_async(
@@ -234,7 +238,7 @@ class Bucket:
     async def create(self, name: str, data: bytes) -> None:
         """Checks for the object first, because some stores reject conditional writes, and others ignore them."""
         if await self.size(name) is not None:
-            raise ObjectExists(f"{self.location}/{name} exists")
+            raise ObjectExists(f"{self.location}/{name} already exists")
         try:
             try:
                 await obstore.put_async(self._writer, self._key(name), data, mode="create")
@@ -243,23 +247,23 @@ class Bucket:
                     raise
                 await obstore.put_async(self._writer, self._key(name), data)
         except AlreadyExistsError:
-            raise ObjectExists(f"{self.location}/{name} exists") from None
+            raise ObjectExists(f"{self.location}/{name} already exists") from None
         except (BaseError, OSError) as error:
             raise self._failed(error) from error
 
     async def size(self, name: str) -> int | None:
-        """Gets the first byte, because the response to a HEAD request has no body that could explain an error."""
+        """Returns the object's size. It GETs one byte, because a HEAD response has no body to explain an error."""
         try:
             return int((await obstore.get_async(self._store, self._key(name), options={"range": (0, 1)})).meta["size"])
         except (BaseError, OSError) as error:
             if parse(error).no_such_object:
                 return None
-            if parse(error).status == 416:  # an empty object has no first byte
+            if parse(error).status == 416:  # An empty object has no first byte.
                 return 0
             raise self._failed(error) from error
 
     async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
-        """In parts, each of which is asked for again if the connection breaks."""
+        """Reads the object in parts, so that a broken connection repeats the request for only one part."""
         try:
             for start in range(0, size, PART_BYTES):
                 end = min(size, start + PART_BYTES)
@@ -273,7 +277,7 @@ class Bucket:
             async for batch in obstore.list(self._store, self._prefix):
                 for item in batch:
                     keys, last = keys + 1, item["path"]
-                    if item["path"].startswith(self._key("")):  # not the object by which a console marks a folder
+                    if item["path"].startswith(self._key("")):  # Skip the folder marker that some consoles create.
                         yield item["path"].removeprefix(self._key("")), item["size"]
             await self._check_paging(keys, last)
         except (BaseError, OSError) as error:
@@ -294,8 +298,8 @@ class Bucket:
     async def _check_paging(self, keys: int, last: str) -> None:
         """Raises StoreError if a listing of exactly one full page may be incomplete.
 
-        A store without ListObjectsV2 sends no continuation token, which obstore takes for the end of the listing. Such
-        a store also ignores `start-after`, and that can be detected.
+        A store without ListObjectsV2 sends no continuation token, which obstore treats as the end of the listing. Such
+        a store also ignores `start-after`, and this method detects that.
         """
         if keys != PAGE_KEYS:
             return
@@ -303,7 +307,7 @@ class Bucket:
         if following and following[0]["path"] < last:
             raise StoreError(
                 f"{self.location}: the store does not support ListObjectsV2, so only the first {PAGE_KEYS} entries can "
-                "be listed: choose a longer prefix, or name the backup's own directory"
+                "be listed: use a longer prefix, or specify the directory of a single backup"
             )
 
     async def delete(self, name: str) -> None:
@@ -318,7 +322,11 @@ class Bucket:
 
 
 def client(place: S3Destination, environment: Mapping[str, str], **settings: Any) -> S3Store:
-    """Raises StoreError unless one set of credentials is complete. obstore would then use the Node's own identity."""
+    """Returns an S3 client.
+
+    Raises StoreError unless one set of credentials is complete, because obstore would otherwise use the Node's
+    identity.
+    """
     # The values of a Secret often end in a newline.
     given = {name: value.strip() for name, value in environment.items() if value.strip()}
     identity = next((names for names in IDENTITIES if all(name in given for name in names)), None)
@@ -327,7 +335,7 @@ def client(place: S3Destination, environment: Mapping[str, str], **settings: Any
             "there are no credentials: set s3.credentialsSecretName to a Secret with AWS_ACCESS_KEY_ID and "
             "AWS_SECRET_ACCESS_KEY, or on Amazon EKS set serviceAccountName to a ServiceAccount that has an IAM role"
         )
-    for name in ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"):  # obstore panics if a header cannot hold the value
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"):  # obstore panics if the value is invalid in a header.
         if not given.get(name, "").isprintable():
             raise StoreError(f"{name} contains a line break or another control character: correct it in the Secret")
     settings |= {name.lower(): given[name] for name in (*identity, "AWS_SESSION_TOKEN") if name in given}
@@ -352,7 +360,7 @@ def client(place: S3Destination, environment: Mapping[str, str], **settings: Any
 
 
 class _Interruptible:
-    """Passes chunks on until it is interrupted, and then fails, even while it waits for the next chunk."""
+    """An iterator over chunks that fails as soon as it is interrupted, even while it waits for the next chunk."""
 
     def __init__(self, chunks: AsyncIterator[bytes]):
         self._chunks, self._interrupted = chunks, False
