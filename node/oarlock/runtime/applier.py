@@ -1,9 +1,13 @@
-"""Brings committed entries to the machine, in slices, between turns of the loop (rules 24 and 27).
+"""Applies committed entries to the state machine in short time slices, so that the event loop is never blocked.
 
-Four rules: entries are applied in the order of the log, each once, and an installed snapshot stands in that order too;
-while a slice's transaction is open or a swap is under way, nothing else writes to the environment; however often `run`
-is called, at most one slice is taken in a turn of the loop once there is a backlog; a job ends at each checkpoint, so
-that members can compare their states (rule 26).
+A job is one write transaction, which may take several slices. A swap replaces the state with a snapshot. See safety
+rules 24 (non-blocking apply) and 27 (follower apply batching).
+
+Invariants:
+* Each entry is applied once, in log order. An installed snapshot takes its position in the same order.
+* Nothing else writes to the environment while a job's transaction is open or a swap is in progress.
+* When there is a backlog, at most one slice runs per event loop iteration, however often `run` is called.
+* A job ends at every checkpoint, so that members can compare their states. See safety rule 26 (state hash comparison).
 """
 
 from __future__ import annotations
@@ -22,26 +26,33 @@ from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.replica.state_hash_comparison import job_length
 
 SLICE_SECONDS = 0.01
-PATIENCE_SECONDS = 0.1  # of a member whose clients neither read nor wait for what it applies
-WATCHED_SECONDS = 0.002  # of one that has watchers
-PATIENT_SLICE_SECONDS = 0.002  # followers begin together, and a commit waits for the first to end its slice
+PATIENCE_SECONDS = 0.1  # the apply delay on a member whose clients are not reading or waiting for results
+WATCHED_SECONDS = 0.002  # the apply delay on a member that has watchers
+# Delayed slices are short, because followers start them together and a commit waits for the first follower to finish.
+PATIENT_SLICE_SECONDS = 0.002
 JOB_BYTES = 256 << 10
-"""A transaction takes no further entry once it has so many. LMDB copies each page that a transaction changes: with
-scattered keys, a whole backlog would grow the file by twice the tree of keys, for good."""
+"""A transaction takes no further entries once it has this many bytes.
+
+LMDB copies each page that a transaction changes. With scattered keys, applying a whole backlog in one transaction would
+permanently grow the file by twice the size of the key tree.
+"""
 MAINTAIN_SECONDS = 0.003
-NO_SPACE_SECONDS = 0.5  # between tries while the machine has no room (rule 5)
+NO_SPACE_SECONDS = 0.5  # the interval between retries while out of space; see rule 5 (disk failures and full disks)
 
 
 class StateSwap(NamedTuple):
-    """The state becomes that of a snapshot."""
+    """A queued request to replace the state with a snapshot."""
 
     meta: SnapshotMeta
     has_marker: bool
 
 
 class Applier:
-    """`on_applied(entries, results)` after each commit; `swap(meta)` opens a snapshot as the next environment, and
-    `clear` removes the files of the ones before it."""
+    """Applies queued entries and snapshots in order.
+
+    `on_applied(entries, results, seconds)` is called after each transaction commits. `swap(meta)` opens a snapshot as
+    the next environment, and `clear` deletes the files of the previous environments.
+    """
 
     def __init__(
         self,
@@ -64,24 +75,28 @@ class Applier:
         self._entries: list[Entry] = []
         self._began = 0.0
         self._swapping: asyncio.Task[None] | None = None
-        self._durable_markers = 0  # of the swaps in the queue, from its front
-        self._next: asyncio.Handle | None = None  # the run that the loop will make
-        self._patient = False  # it is one that `run` may bring forward
+        self._durable_markers = 0  # how many of the queued swaps, counted from the front, have a durable marker
+        self._next: asyncio.Handle | None = None  # the scheduled call of `_run`
+        self._patient = False  # whether that call is a delayed call that `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
         self._closed = False
-        self.out_of_space = ""  # why a committed entry waits for room: this member is not ready meanwhile
-        self.no_space_to_maintain = False  # what frees pages in the environment needs a few first
+        self.out_of_space = ""  # why a committed entry is waiting for space; the member is not ready while this is set
+        self.no_space_to_maintain = False  # Maintenance frees pages, but it needs a few free pages to do so.
 
     def add(self, entries: list[Entry]) -> None:
         self._queue.append(entries)
 
     def add_swap(self, meta: SnapshotMeta, *, has_marker: bool = True) -> None:
-        """The log restarts at `meta`: what is added from now on follows it. It begins once its marker is durable.
-        Without a marker the log stays, and `swap` has to bring the new state to where this one is."""
+        """Queues a swap to the snapshot `meta`.
+
+        With a marker, the log restarts at `meta`, and entries that are added later follow the snapshot. The swap starts
+        once the marker is durable. Without a marker, the log is kept, and `swap` must bring the new state up to the
+        current applied index.
+        """
         self._queue.append(StateSwap(meta, has_marker))
 
     def marker_durable(self) -> None:
-        """The marker of the first swap that waits is on the disk (rule 18)."""
+        """Records that the marker of the next waiting swap is durable. See safety rule 18 (snapshot installation)."""
         self._durable_markers += 1
 
     @property
@@ -89,7 +104,7 @@ class Applier:
         return not self._queue and self._job is None and self._swapping is None
 
     def run(self) -> None:
-        """Works for one slice, and asks the loop for another if there is more. Does nothing while one is due."""
+        """Runs one slice, and schedules another if work remains. Does nothing if a slice is already about to run."""
         self._slice_seconds = SLICE_SECONDS
         if self._next is not None and self._patient:
             self._next.cancel()
@@ -98,7 +113,10 @@ class Applier:
             self._run()
 
     def run_later(self, *, watched: bool) -> None:
-        """The same, in a moment, with what is added until then: nobody here waits for it (rule 27)."""
+        """Schedules a slice after a short delay, so that entries that are added in the meantime share its transaction.
+
+        This is for entries that no local client is waiting for. See safety rule 27 (follower apply batching).
+        """
         if self._next is None:
             self._patient = True
             self._slice_seconds = PATIENT_SLICE_SECONDS
@@ -126,7 +144,7 @@ class Applier:
 
     @property
     def _waits(self) -> bool:
-        """Is there nothing that a slice could do now?"""
+        """Whether a slice would have nothing to do right now."""
         if self._job is not None:
             return False
         if self._swapping is not None or not self._queue:
@@ -135,7 +153,7 @@ class Applier:
         return isinstance(head, StateSwap) and head.has_marker and not self._durable_markers
 
     def maintain(self) -> bool:
-        """One small step of housekeeping in the environment, if no apply is due. True while more is to be done."""
+        """Runs one short maintenance step if there is nothing to apply. Returns True if more maintenance remains."""
         if not self.idle or self._closed:
             return False
         try:
@@ -147,14 +165,14 @@ class Applier:
         return more
 
     def halt(self) -> None:
-        """Nothing is applied any more."""
+        """Stops applying permanently."""
         self._closed = True
         if self._next is not None:
             self._next.cancel()
             self._next = None
 
     async def close(self) -> None:
-        """A swap that is under way is finished first; a job is dropped."""
+        """Stops applying, waits for a swap that is in progress, and aborts the current job."""
         self.halt()
         if self._swapping is not None:
             await asyncio.gather(self._swapping, return_exceptions=True)
@@ -179,12 +197,14 @@ class Applier:
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
             done = len(results)
-            if rest := entries[done:]:  # the next one is unknown here: the next job stops at it (rule 34)
+            # Entries remain if this version cannot apply the next entry. The next job stops at that entry, as safety
+            # rule 34 (mixed versions) requires.
+            if rest := entries[done:]:
                 self._queue.appendleft(rest)
             self._on_applied(entries[:done], results, self._work_clock() - self._began)
 
     def _one_job(self, head: list[Entry]) -> list[Entry]:
-        """The first entries of `head` and of the queue, up to a swap or a checkpoint. The others stay queued."""
+        """Takes the entries of one job from `head` and the queue, up to a swap, a checkpoint or JOB_BYTES."""
         job: list[Entry] = []
         room, most = JOB_BYTES, job_length(head[0].index)
         while True:
@@ -200,7 +220,7 @@ class Applier:
             self._queue.popleft()
 
     async def _run_swap(self, meta: SnapshotMeta) -> None:
-        """The new environment is in its place before the old one closes: readers never find a closed one."""
+        """Installs the new environment before it closes the old one, so that readers never see a closed environment."""
         try:
             environment = await self._swap_with_space(meta)
             before, self.environment = self.environment, environment
@@ -217,7 +237,10 @@ class Applier:
         self.run()
 
     async def _swap_with_space(self, meta: SnapshotMeta) -> Environment:
-        """Tries until there is room (rule 5): without this state the member can do nothing else."""
+        """Retries the swap until there is enough space, because the member cannot make progress without this state.
+
+        See safety rule 5 (disk failures and full disks).
+        """
         while True:
             try:
                 with wanting_room:

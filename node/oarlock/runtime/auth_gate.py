@@ -1,7 +1,8 @@
-"""What this member knows about authentication, before it serves a client (rule 36, permissions).
+"""Tracks whether this member knows the authentication state well enough to serve clients.
 
-A member serves nobody until it has applied the latest entry that it knows to have enabled or disabled authentication.
-So neither a restarted member nor a new one is open while it reads the log.
+A member serves no client until it has applied the latest entry that it knows to have enabled or disabled
+authentication. A restarted or new member therefore never allows unauthenticated access while it replays the log. See
+safety rule 36 (replicated permissions).
 """
 
 from __future__ import annotations
@@ -20,7 +21,11 @@ ALONE_SECONDS: Final = 30.0  # A member without a leader for this long may have 
 
 
 class AuthGate:
-    """`state` is a new object after every change. `switched_at` is the index of the latest known switch."""
+    """Holds the authentication state that requests are checked against.
+
+    `state` is a new object after every change. `switched_at` is the index of the latest known entry that enabled or
+    disabled authentication.
+    """
 
     def __init__(self, switched_at: int, current_driver: Callable[[], Driver | None]) -> None:
         self.state = AuthState()
@@ -29,7 +34,7 @@ class AuthGate:
         self._joins = 0  # attempts to join a cluster that are in progress
 
     def refresh(self) -> None:
-        """Must be called whenever the state may have changed."""
+        """Recomputes `state`. It must be called whenever the state may have changed."""
         if self._joins:
             self.state = UNKNOWN
             return
@@ -42,14 +47,14 @@ class AuthGate:
         self.state = environment.access if environment.applied.index >= self.switched_at else UNKNOWN
 
     def learn_of_switch(self, index: int) -> None:
-        """Takes the index from a peer's handshake."""
+        """Records the `switched_at` index that a peer reported in its handshake."""
         if index > self.switched_at:
             self.switched_at = index
             self.refresh()
 
     @contextmanager
     def joining(self) -> Iterator[None]:
-        """Serves nobody during a join, because the member may belong to the cluster before it knows its permissions."""
+        """Rejects clients during a join, because the member may belong to a cluster before it knows the permissions."""
         self._joins += 1
         self.refresh()
         try:
@@ -59,10 +64,10 @@ class AuthGate:
             self.refresh()
 
     def known_state(self) -> AuthState:
-        """Raises RequestError while this member cannot decide who may do what."""
+        """Returns the authentication state. Raises RequestError while this member does not know it."""
         if self.state is UNKNOWN:
             self.refresh()
         if self.state is UNKNOWN:
-            why = "this member does not know yet who may do what: use another one, or try again shortly"
+            why = "this member has not loaded the cluster's permissions yet; use another member, or try again shortly"
             raise RequestError("not_ready", why, retry_after_seconds=1.0)
         return self.state

@@ -1,6 +1,7 @@
-"""Detects at startup that a data directory is a copy, before the member contacts or accepts a peer (rules 38 and 39).
+"""Detects at startup that a data directory is a copy, before the member contacts or accepts a peer.
 
-A copy gets no driver, so it has no peers and cannot vote. It leaves that state through the recovery of rule 37.
+A copy gets no driver, so it has no peers and cannot vote. It leaves that state through a quorum recovery. See safety
+rules 37 (quorum recovery), 38 (copy isolation) and 39 (duplicate processes).
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ from oarlock.runtime.startup.data_origin import foreign_origin, previous_url, wi
 from oarlock.runtime.startup.log_summary import LogSummary, peek_log_summary
 
 DETACH = (
-    "To turn the copy into an independent cluster, run `kubectl raft detach`, or without Kubernetes give it its own"
+    "To turn the copy into an independent cluster, run `kubectl raft detach`. Without Kubernetes, give it its own"
     " scope and cluster token, and run `oarlock cluster recover` with the peer URLs of the copy"
 )
 
 
 async def check_before_opening(node: NodeState) -> LogSummary | None:
-    """Returns what a copied directory holds, without modifying it. Returns None if it is not known to be a copy.
+    """Returns the log summary of a copied directory without modifying it, or None if it is not known to be a copy.
 
     This reads the log an additional time, so it is skipped for a directory that is bound to this scope, and for a
-    member without any scope. `examine` checks those when their log is open.
+    member without any scope. `detect_copy` checks those when their log is open.
     """
     identity = node.directory.identity
     needs_binding = identity.cluster_id is not None and not identity.scope and node.settings.effective_scope
@@ -44,7 +45,7 @@ async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfigurat
     """Sets `node.participation.copied_from` if the configurations show that the data is a copy.
 
     A member that runs at a new address has either moved or been copied. It is a copy if a different process responds
-    under its node id at the previous address.
+    under its node ID at the previous address.
     """
     node.participation.copied_from = node.participation.copied_from or foreign_origin(
         node.directory.identity, node.settings, configurations
@@ -64,7 +65,7 @@ def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]
 
 
 def as_reported(node: NodeState, held: LogSummary) -> LogSummary:
-    """Returns what the member reports about its log."""
+    """Returns the log summary as the member reports it. A copy replaces the original's URLs with its own."""
     if node.participation.copied_from is None:
         return held
     configurations = tuple(without_original_urls(one, node.node_id, node.settings) for one in held.configurations)
@@ -78,7 +79,8 @@ def disable_copy(node: NodeState, held: LogSummary) -> None:
     origin = node.participation.copied_from
     cause = f"its data directory is a copy from {origin}, and it runs at {node.settings.peer_url} {here}"
     remedy = (
-        f"{DETACH}. If this is not a copy, restart the member with its previous scope, as the only process with its id"
+        f"{DETACH}. If this is not a copy, restart the member with its previous scope, and make sure that no other"
+        " process uses its node ID"
     )
     log.error(
         "member_copied", copied_from=node.participation.copied_from, scope=scope or None, why=cause, remedy=remedy

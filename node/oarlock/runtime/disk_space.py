@@ -1,8 +1,12 @@
-"""What a disk that runs short still takes, and what goes first to make room (rules 5, 19 and 20). Pure.
+"""Decides when a disk counts as low on space, and which snapshots to take or delete in order to free space.
 
-Two rules: nothing is refused where the disk has more free than the bound, whatever else is short; the older snapshot
-and the log before the newest are what cleaning up lives on, so they go only where that leads to a smaller snapshot, or
-leaves room for the next.
+The functions are pure. They implement safety rules 5 (disk failures and full disks), 19 (snapshot retention) and 20
+(snapshot scheduling).
+
+Invariants:
+* A disk with more free space than the threshold is never reported as low, regardless of the other figures.
+* The older snapshot and the log before the newest snapshot are the reserve that cleanup depends on. They are deleted
+  only if that leads to a smaller snapshot, or leaves enough space for the next snapshot.
 """
 
 from __future__ import annotations
@@ -10,14 +14,15 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-SLACK_BYTES = 1 << 20  # beside a snapshot's own size: names, its meta file, what is applied meanwhile
+SLACK_BYTES = 1 << 20  # added to a snapshot's size for directory entries, its meta file and concurrent writes
 
 
 def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: int, *, was_low: bool) -> bool:
-    """Low below the bound, well again only above one and a half times it, so that it does not flap.
+    """Returns whether the disk is low on space.
 
-    `spare_bytes` are free inside the store's own file, and count as free space as long as the file system has the
-    `needed_bytes` that log and snapshots will ask of it.
+    The disk becomes low below `bound_bytes`, and recovers only above 1.5 times that value, so that the result does not
+    flap. `spare_bytes` is the free space inside the state file. It counts as free space as long as the file system has
+    the `needed_bytes` that the log and the snapshots will need.
     """
 
     def enough(have: int, least: int) -> bool:
@@ -29,29 +34,33 @@ def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: in
 
 
 class SpaceFigures(NamedTuple):
-    """Bytes on the disk."""
+    """Disk usage figures, in bytes."""
 
     free: int
-    copy: int  # a snapshot taken now
-    newest: int  # the newest snapshot and the log after it: what the next one replaces
+    copy: int  # the size of a snapshot taken now
+    newest: int  # the newest snapshot and the log after it, which the next snapshot replaces
     older: int  # the snapshots before the newest, and the log that only they need
 
 
 class SpaceAction(Enum):
     NOTHING = auto()
-    TAKE = auto()  # a snapshot
-    LET_GO = auto()  # of the older snapshots, and of the log before the newest
-    LET_GO_AND_TAKE = auto()  # at once: or puts would fill the room that it needs
+    TAKE = auto()  # Take a snapshot.
+    LET_GO = auto()  # Delete the older snapshots, and the log before the newest snapshot.
+    LET_GO_AND_TAKE = auto()  # Do both in one step, because puts would otherwise fill the freed space.
 
 
 def next_step(room: SpaceFigures, *, due: bool, accepts_puts: bool, worth_bytes: int, bound_bytes: int) -> SpaceAction:
-    """`due`: by the length of the log (rule 20). Where less is free than puts should have, a snapshot is due, too, as
-    soon as it frees `worth_bytes` and a quarter of its own size: so none is taken again while nothing is gained."""
+    """Returns the next action on snapshots.
+
+    `due` means that the length of the log calls for a snapshot. When the disk is short of space, a snapshot is also due
+    as soon as it frees at least `worth_bytes` and at least a quarter of its own size. This minimum prevents repeated
+    snapshots that gain nothing.
+    """
     well = bound_bytes * 3 // 2
     short = room.free <= well or not accepts_puts
     need = room.copy + SLACK_BYTES
     if due or (short and room.newest - room.copy >= max(worth_bytes, room.copy // 4)):
-        grows = bound_bytes if accepts_puts else 0  # until it is taken
+        grows = bound_bytes if accepts_puts else 0  # an allowance for puts that arrive before the snapshot is taken
         if room.free < need and room.free + room.older >= need + grows:
             return SpaceAction.LET_GO_AND_TAKE
         return SpaceAction.TAKE if due or need <= room.free else SpaceAction.NOTHING

@@ -1,8 +1,13 @@
-"""A member at work: the loop, the log's thread, the machine and the peers' streams, around a `Replica`.
+"""Connects a `Replica` to the event loop, the WAL thread, the state machine and the peer streams.
 
-Rules of this module: the member's clock is the host's `monotonic` (the loop's own counts whole milliseconds); all that
-changes the member happens on the loop, in a turn or in what leads to one; nothing here blocks; once `halted`, nothing
-is written, sent or applied any more.
+The driver works in iterations ("turns" in the code). Each iteration collects all input since the previous iteration,
+and carries out the resulting sends, log writes and applies.
+
+Invariants:
+* The member's clock is `Host.monotonic`, because the event loop's clock has only millisecond resolution.
+* The member's state changes only on the event loop, either in an iteration or in a call that schedules an iteration.
+* Nothing in this module blocks.
+* Once `halted` is set, nothing is written, sent or applied.
 """
 
 from __future__ import annotations
@@ -49,15 +54,15 @@ from oarlock.storage.wal import Wal
 T = TypeVar("T")
 
 NOT_DETERMINISTIC = (
-    "Most often a command has used a clock, `random`, a file, a global variable or the order of a set: what it may use"
-    " is in self.context"
+    "The usual cause is a command that depends on a clock, `random`, a file, a global variable or the iteration order"
+    " of a set. Use the deterministic values in self.context instead"
 )
 
 
 _ANSWERS = frozenset({AppendReply, HeartbeatReply})
 _AWAITED = _ANSWERS | {Append, Heartbeat}
-"""Clients wait for these messages, and each is a whole batch already. So their turn is taken at once, unless queued
-writes could still be joined by others."""
+"""Messages that clients are waiting for. Each is already a complete batch, so it triggers an iteration immediately,
+unless there are queued writes that could still be batched with later writes."""
 
 
 class Driver:
@@ -99,8 +104,8 @@ class Driver:
         self._wal = host.log_thread(
             recovered.wal, self.loop, self._durable, self._wal_failed, self._space_changed, host.work_clock
         )
-        self.chore: asyncio.Future[Result] = self.loop.create_future()  # the machine's own last command
-        self.chore.cancel()  # there was none yet
+        self.chore: asyncio.Future[Result] = self.loop.create_future()  # the state machine's last housekeeping command
+        self.chore.cancel()  # No such command is pending yet.
         self._turn_due = False
         self._timer = Timer(self.loop, host.monotonic, self._deadline, self._tick)
         self._changes = ChangeNotifier(transport, metrics, events, host.monotonic)
@@ -111,7 +116,7 @@ class Driver:
             self.snapshots.write_back(recovered.environment.path, recovered.snapshot)
         self.wake()
 
-    # -- what others ask --------------------------------------------------------------------------------------------
+    # -- public interface -------------------------------------------------------------------------------------------
 
     @property
     def core(self) -> Core:
@@ -123,7 +128,7 @@ class Driver:
 
     @property
     def applying_blocked(self) -> str:
-        """Why a committed entry cannot be applied yet; "" if all can."""
+        """The reason why a committed entry cannot be applied yet, or "" if nothing is blocked."""
         return self._applier.out_of_space
 
     @property
@@ -134,22 +139,22 @@ class Driver:
         writes = self.replica.writes
         writes.submit(command, waiter, self.now(), grows=grows)
         if writes.could_begin:
-            self._turn()  # replicated while the rest of a burst is parsed
+            self._turn()  # Start replicating this batch while the rest of a burst is still being parsed.
         elif not self._turn_due:
             self.wake()
 
     def ask(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
-        """Of the leader's memory (machine.protocol.LeaderState). Raises RequestError."""
+        """Queues a leader-only request (see `machine.interface.LeaderState`). Raises RequestError."""
         writes, now = self.replica.writes, self.now()
         writes.submit(Command(question, by=by), waiter, now, grows=False, asks=True)
         wait = writes.questions_at - now
         if wait <= 0:
             self.wake()
         elif len(writes.questions) == 1:
-            self.loop.call_later(wait, self.wake)  # with what comes until then
+            self.loop.call_later(wait, self.wake)  # Requests that arrive in the meantime join the same batch.
 
     def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None:
-        """A question, or all that another member has sent at once."""
+        """Rejects one leader-only request, or all the requests that another member forwarded in one message."""
         for pending in (asked,) if isinstance(asked, PendingWrite) else leader_requests_of(asked):
             self.answer(pending, refused)
 
@@ -158,7 +163,7 @@ class Driver:
         self.wake()
 
     def answer(self, pending: PendingWrite, said: Result | RequestError) -> None:
-        """To who has asked, here or through another member."""
+        """Delivers the outcome of a request to a local client, or to the member that forwarded the request."""
         waiter, outputs = pending.waiter, self.replica.outputs
         if isinstance(waiter, ForwardSlot):
             if isinstance(said, RequestError):
@@ -190,7 +195,7 @@ class Driver:
             self._failed(e)
             return
         if self._turn_due or (message.__class__ in _ANSWERS and not self.replica.has_work()):
-            return  # most acknowledgements commit nothing: the one before did, or the next will
+            return  # Most acknowledgments commit nothing, because the previous one did or the next one will.
         if message.__class__ in _AWAITED and not self.replica.writes.queue:
             self._turn()
         else:
@@ -217,13 +222,13 @@ class Driver:
         self.wake()
 
     def wake(self) -> None:
-        """Something was asked of the member: take a turn, once for all that was asked since the last."""
+        """Schedules an iteration. All calls before that iteration runs are coalesced."""
         if not self._turn_due and not self.halted:
             self._turn_due = True
             self.loop.call_soon(self._turn)
 
     def participant(self, node_id: NodeId) -> Member | None:
-        """The member with this id in the latest configuration, either half."""
+        """Returns the member with this ID in the latest configuration, including the outgoing voters."""
         placed = self.core.placed.configuration
         for group in (placed.voters, placed.learners, placed.outgoing):
             for participant in group:
@@ -232,26 +237,26 @@ class Driver:
         return None
 
     def in_log_thread(self, function: Callable[..., Any]) -> asyncio.Future[Any]:
-        """Runs `function(wal)` between two writes."""
+        """Runs `function(wal)` on the WAL thread, between two writes."""
         return self._wal.call(function)
 
     def look_at_log(self, view: Callable[[Wal], T]) -> T:
-        """What one of the log's views says, also while a write waits for space."""
+        """Returns the result of the read-only function `view(wal)`, even while a write waits for disk space."""
         return self._wal.look(view)
 
     async def begin_log(self) -> None:
-        """The log has a frame when it returns, durably. Raises OutOfSpace of the storage, WalFailed."""
+        """Ensures that the log has at least one durable frame. Raises OutOfSpace or WalFailed."""
         await self.in_log_thread(lambda wal: wal.begin())
 
     async def begin_from(self, hard_state: HardState, entries: tuple[Entry, ...]) -> None:
-        """Bootstrap: the log of a member that has none begins with `entries`, durable before anything acts on them."""
+        """Initializes an empty log with `entries` for a bootstrap. They are durable before the replica sees them."""
         assert self.core.last_index == 0, "only an empty log can begin"
         await self.in_log_thread(lambda wal: wal.append([Frame(hard_state, entries, None)]))
         self.replica = self._replica(self._core(hard_state, entries, None))
         self.wake()
 
     def apply_now(self) -> None:
-        """A slice of what is committed, which a follower would put off for a moment."""
+        """Applies one slice of the committed entries immediately, without a follower's usual delay."""
         if not self.halted and not self._applier.idle:
             self._applier.run()
 
@@ -259,7 +264,7 @@ class Driver:
         return not self.halted and self._applier.maintain()
 
     def halt(self) -> None:
-        """No further part in anything; every waiter gets its answer."""
+        """Stops all participation in the cluster, and completes every waiter."""
         if self.halted:
             return
         self.halted = True
@@ -270,9 +275,12 @@ class Driver:
         self._timer.cancel()
 
     async def close(self) -> bool:
-        """After `halt`: ends the threads, closes log and state. True: the state is synced, and fit for reuse."""
+        """Stops the threads, and closes the log and the state. Must be called after `halt`.
+
+        Returns True if the state file is synced and can be reused.
+        """
         assert self.halted, "halt first"
-        await self._applier.close()  # first: a swap that is under way needs the snapshots' thread
+        await self._applier.close()  # This comes first, because a swap in progress needs the snapshot thread.
         await self.snapshots.close()
         await self._wal.close()
         try:
@@ -284,7 +292,7 @@ class Driver:
             self.environment.close()
         return True
 
-    # -- the turn ---------------------------------------------------------------------------------------------------
+    # -- iterations -------------------------------------------------------------------------------------------------
 
     def _turn(self) -> None:
         self._turn_due = False
@@ -292,17 +300,17 @@ class Driver:
             return
         try:
             self._take_turn()
-        except Exception as e:  # half of a turn is done: what was promised and not written must never be built upon
+        except Exception as e:  # A partial iteration may have lost writes that the core relies on, so it must stop.
             self._failed(e)
 
     def _take_turn(self) -> None:
-        """Everything that arrived since the last turn becomes one set of effects (rule 32)."""
+        """Turns all input since the last iteration into one set of effects. See safety rule 32 (entry batching)."""
         replica = self.replica
         now = self.now()
         turn = replica.turn(now, self.host.wall_ms)
         ready = turn.ready
         send = self._transport.send
-        for message in turn.messages:  # first: a follower's log is further away than this one
+        for message in turn.messages:  # Send first, because a follower's write takes longer than the local write.
             if not send(message):
                 replica.not_sent(message)
             if message.__class__ is Forward:
@@ -315,13 +323,13 @@ class Driver:
         if ready.committed:
             self._applier.add(ready.committed)
         if ready.committed or not self._applier.idle:
-            # A follower's apply keeps nobody waiting but its own readers. At once, it would hold up the log's thread,
-            # and with it the leader's next commit; and a put costs less, the more of them share a transaction.
+            # A follower delays applying unless its own clients are waiting. Applying immediately would hold up the
+            # WAL thread, and therefore the leader's next commit. Puts are also cheaper when they share a transaction.
             if replica.core.role is Role.LEADER or replica.awaits_applying:
                 if ready.committed:
                     self._observe_commits(ready.committed, now)
                 self._applier.run()
-            elif changes_access(ready.committed):  # every request is checked against the applied permissions
+            elif changes_access(ready.committed):  # Every request is checked against the applied permissions.
                 self._applier.run()
             else:
                 self._applier.run_later(watched=bool(self._events.applied))
@@ -383,7 +391,7 @@ class Driver:
                 self.metrics.commit_latency.observe_many(now - at, count)
                 self.metrics.commands_proposed += count
 
-    # -- the log ----------------------------------------------------------------------------------------------------
+    # -- log --------------------------------------------------------------------------------------------------------
 
     def _durable(self, durable: Durable) -> None:
         self.metrics.wal_fsync.observe(durable.seconds)
@@ -412,11 +420,11 @@ class Driver:
     def _space_changed(self, full: bool) -> None:
         self.disk_full = full
         if full:
-            log.error("disk_full", effect="writes wait until there is space")
+            log.error("disk_full", effect="writes are blocked until disk space is available")
             self.replica.reports.low_on_space = True
             self.loop.run_in_executor(None, self.directory.ballast.release)
 
-    # -- the machine ------------------------------------------------------------------------------------------------
+    # -- state machine ----------------------------------------------------------------------------------------------
 
     def _applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]], seconds: float) -> None:
         if self.halted:
@@ -442,7 +450,7 @@ class Driver:
         self._failed(error)
 
     async def _swap(self, meta: SnapshotMeta) -> Environment:
-        """Opens the installed snapshot as the next state (rule 18)."""
+        """Opens a copy of the installed snapshot as the next state. See safety rule 18 (snapshot installation)."""
         path = next_state(self.directory)
         await self.snapshots.copy_to(meta, path)
         environment = None
@@ -457,7 +465,7 @@ class Driver:
         return environment
 
     async def _catch_up(self, environment: Environment) -> None:
-        """Applies what the log has between a state that replaces this member's and that one."""
+        """Applies log entries to the replacement state until it reaches the current state's applied index."""
         while (first := environment.applied.index + 1) <= (last := self.environment.applied.index):
             job = environment.begin(self.core.entries(first, min(last, first + job_length(first) - 1)))
             while not job.run(SLICE_SECONDS, self.host.work_clock):  # noqa: ASYNC110
@@ -468,7 +476,7 @@ class Driver:
                 raise stopping()
 
     async def _clear(self) -> None:
-        """Drops the states before the newest, which is in use; one that is still read lasts until its reader leaves."""
+        """Deletes all state files except the newest, which is in use. An open file lasts until its reader closes it."""
         try:
             await asyncio.to_thread(lambda: drop_states(self.directory, but=newest_state(self.directory)))
         except OSError as e:
@@ -497,7 +505,7 @@ class Driver:
     # -- snapshots --------------------------------------------------------------------------------------------------
 
     def replace_state(self, meta: SnapshotMeta) -> None:
-        """By that of a snapshot, and what the log has after it."""
+        """Replaces the state with a snapshot plus the log entries that follow it."""
         self._applier.add_swap(meta, has_marker=False)
         self._applier.run()
 
@@ -505,7 +513,7 @@ class Driver:
         participant = self.participant(source)
         url = participant.peer_url if participant is not None else self._transport.url_of(source)
         if url is None:
-            self.snapshot_refused(meta, f"no address of {source} is known")
+            self.snapshot_refused(meta, f"the address of {source} is not known")
             return
 
         async def transfer(destination: Path) -> None:
@@ -514,7 +522,10 @@ class Driver:
         self.snapshots.fetch(source, meta, transfer)
 
     def snapshot_published(self, meta: SnapshotMeta) -> None:
-        """A local snapshot is durable: offers name it, and log that nothing needs goes (rules 6 and 19)."""
+        """Makes a durable local snapshot available to peers, and releases the log entries that are not needed.
+
+        See safety rules 6 (segment deletion) and 19 (snapshot retention).
+        """
         if self.halted:
             return
         self.core.snapshot_taken(meta)
@@ -534,7 +545,7 @@ class Driver:
             self.core.refuse_snapshot(meta, self.now())
             self.wake()
 
-    # -- inside -----------------------------------------------------------------------------------------------------
+    # -- internals --------------------------------------------------------------------------------------------------
 
     def _core(self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None) -> Core:
         return Core(
@@ -552,7 +563,7 @@ class Driver:
         )
 
     def _replica(self, core: Core) -> Replica:
-        # Numbers that no earlier process of this member has used: a late answer must find nobody who waits for it.
+        # Request numbers start at a random value, so that a late response to an earlier process matches no waiter.
         replica = Replica(core, self.now(), ReplicaLimits(), first_number=self.host.rng.getrandbits(56))
         replica.speaks_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.declaration = self.machine.declaration
@@ -578,8 +589,11 @@ class Driver:
         replica.class_in_force = self.environment.class_version
 
     def _failed(self, error: BaseException) -> None:
-        """What Raft excludes, a newer version wrote, or a state gone astray: stay, and say so. Else nobody knows, so
-        the process ends."""
+        """Halts the driver after an error.
+
+        After a violated Raft invariant, a diverged state or data from a newer version, the member is disabled and keeps
+        running to report the problem. Any other error leaves it in an unknown condition, so the process exits.
+        """
         if isinstance(error, (InvariantViolated, StateDiverged, *OUTDATED)):
             self.halt()
             broken = disabled_by(error)

@@ -1,7 +1,7 @@
-"""What changed since the last turn, of leader, configuration and peers, and who is told.
+"""Defines the driver's callbacks, and detects changes of the leader, the configuration and the peers.
 
-Two rules: it looks at the core after each turn and changes nothing in it; a turn in which nothing changed costs a few
-comparisons.
+`ChangeNotifier` inspects the Raft core after each driver iteration, and never modifies it. An iteration in which
+nothing changed costs only a few comparisons.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from oarlock.runtime.metrics import Counters
 
 @dataclass(frozen=True, slots=True)
 class DriverCallbacks:
-    """What the driver tells its owner; all of it on the loop."""
+    """The callbacks through which the driver notifies its owner. All of them run on the event loop."""
 
-    applied: list[Callable[[], None]]  # the state is another one
-    access: Callable[[], None]  # the access rights have changed: before anybody is answered who waited for it
-    changed: Callable[[], None]  # leader, configuration or a non-command entry moved
-    out_of_order: Callable[[Disabled], None]  # this member must not take part any more
-    fatal: Callable[[str], None]  # the process must end (rule 5)
-    removed: Callable[[], None]  # the log says that this id is tombstoned
+    applied: list[Callable[[], None]]  # Entries were applied, or a snapshot was installed.
+    access: Callable[[], None]  # The permissions changed. This is called before any waiter receives its result.
+    changed: Callable[[], None]  # The leader or the configuration changed, or a non-command entry was applied.
+    out_of_order: Callable[[Disabled], None]  # This member must stop participating.
+    fatal: Callable[[str], None]  # The process must exit. See safety rule 5 (disk failures and full disks).
+    removed: Callable[[], None]  # The log has a tombstone for this member's node ID.
 
 
 class ChangeNotifier:
@@ -53,8 +53,8 @@ class ChangeNotifier:
             self._placed = core.placed
             self._configuration_changed(core.placed)
         if before is None or outline[2:5] != before[2:5]:
-            participants = core.participants()  # those just dropped too, until they have been told
-            if participants:  # an Idle member hears its first leader as a guest until it knows a configuration
+            participants = core.participants()  # This includes removed members until they have been notified.
+            if participants:  # Until it knows a configuration, an Idle member treats its first leader as a guest.
                 self._transport.set_peers(participants.values())
         if core.removed:
             self._events.removed()

@@ -1,4 +1,7 @@
-"""The errors of the runtime. Each states whether its write may have been applied (rule 8, truthful outcomes)."""
+"""Defines the errors of the runtime.
+
+Every request error states whether its write may have been applied, as safety rule 8 (write outcomes) requires.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,12 @@ Outcome = Literal["not_applied", "unknown"]
 
 
 class StateDiverged(Exception):
-    """This member applied the same log to another state than the majority of the voters."""
+    """This member applied the same log as a majority of the voters, but reached a different state."""
 
     def __init__(self, index: int, found: str, right: str) -> None:
         super().__init__(
             f"the state at index {index} differs from that of a majority of the voters "
-            f"(state hash {found}, theirs {right})"
+            f"(this member's state hash is {found}, the majority's is {right})"
         )
 
 
@@ -54,7 +57,7 @@ class RequestError(Exception):
         self.leader = leader
 
     def with_unknown_outcome(self) -> Self:
-        """Returns a copy, because one error may have been given to many requests."""
+        """Returns a copy with the outcome `unknown`. It is a copy because many requests may share one error."""
         copy = type(self).__new__(type(self), self.message)
         copy.__dict__.update(self.__dict__, outcome="unknown")
         return copy
@@ -67,22 +70,28 @@ class WriteInterrupted(RequestError):
 
 
 class AdminConflict(RequestError):
-    """The member's state forbids an administrative request. The same code tells a client to use another member."""
+    """The member's state does not allow an admin request.
+
+    On the client port, the same error code tells a client to use another member.
+    """
 
     variant = "conflict"
 
 
 OUTDATED = (UnknownEntry, NewerState, NewerFormat, CannotApply)
-"""What a program meets that is older than its data: the data is sound, and must not be thrown away (rule 34)."""
+"""The errors that a program raises when its data was written by a newer version or by a different state machine.
+
+The data is intact and must not be discarded. See safety rule 34 (mixed versions).
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Disabled:
-    """Why a member takes no part until somebody helps. `why` ends with what helps."""
+    """The reason why a member does not participate until an administrator intervenes. `why` ends with the remedy."""
 
     state: Literal["Corrupt", "Outdated", "Frozen", "Copied"]
     why: str
-    lasting: bool = False  # the next start would not see it by itself: it is to be remembered
+    lasting: bool = False  # The next start would not detect the problem, so it must be stored in the identity file.
 
     @property
     def rejection(self) -> RequestError:
@@ -92,31 +101,35 @@ class Disabled:
 
 FROZEN = Disabled(
     "Frozen",
-    "it was frozen to recover a lost quorum, and neither votes nor serves: `oarlock cluster recover` goes on with it,"
-    " `oarlock cluster recover --cancel` ends it",
+    "it was frozen for a quorum recovery, so it does not vote or serve clients; run `oarlock cluster recover` to"
+    " continue the recovery, or `oarlock cluster recover --cancel` to cancel it",
 )
 
 
 def disabled_by(error: Exception) -> Disabled:
-    """A member whose data a newer version or another machine wrote is Outdated; any other that cannot go on is
-    Corrupt."""
+    """Returns the state that `error` puts the member in.
+
+    The state is Outdated if a newer version or a different state machine wrote the data, and Corrupt otherwise.
+    """
     if isinstance(error, CannotApply):
         return Disabled("Outdated", str(error))
     if isinstance(error, OUTDATED):
-        return Disabled("Outdated", f"{error}: run a newer version")
-    return Disabled("Corrupt", f"{error}: replace this member", lasting=isinstance(error, StateDiverged))
+        return Disabled("Outdated", f"{error}; run a newer version")
+    return Disabled("Corrupt", f"{error}; replace this member", lasting=isinstance(error, StateDiverged))
 
 
-def no_leader(why: str = "no leader is known; an election may be under way: try again shortly") -> RequestError:
+def no_leader(why: str = "no leader is known, and an election may be in progress; try again shortly") -> RequestError:
     return RequestError("no_leader", why, retry_after_seconds=1.0)
 
 
 def leader_changed() -> RequestError:
-    return no_leader("the leader changed while the write was forwarded: try again")
+    return no_leader("the leader changed while the write was being forwarded; try again")
 
 
 def not_leader(leader: str) -> RequestError:
-    return RequestError("not_leader", f"only the leader does this; it is {leader or 'not known'}", leader=leader)
+    return RequestError(
+        "not_leader", f"only the leader can handle this request; the leader is {leader or 'not known'}", leader=leader
+    )
 
 
 def overloaded(why: str) -> RequestError:
@@ -124,17 +137,20 @@ def overloaded(why: str) -> RequestError:
 
 
 def unknown_outcome(code: str, why: str) -> RequestError:
-    """The write was handed over and may yet be applied, or already is."""
+    """Returns the error for a write that was submitted, and that may already be applied or may be applied later."""
     return WriteInterrupted(code, why, outcome="unknown", retryable=False)
 
 
 def out_of_space(outgrown: NodeId = NOBODY) -> RequestError:
-    """`outgrown`: the member that is short of addresses, where it is not a majority that is short of disk."""
-    why = "a majority of members is low on disk space: delete keys or grow the volumes; reads and deletes go on"
+    """Returns the error for a write that needs more space than the cluster has.
+
+    `outgrown` names the member that is out of address space. Without it, a majority is low on disk space.
+    """
+    why = "a majority of members is low on disk space; delete keys or expand the volumes (reads and deletes still work)"
     if outgrown:
         why = (
-            f"the machine of {outgrown} has no addresses for a larger state: delete keys, or replace that member by one"
-            " on a machine that has more; reads and deletes go on"
+            f"the host of {outgrown} has no address space for a larger state; delete keys, or replace that member with"
+            " a member on a host that has more address space (reads and deletes still work)"
         )
     return RequestError("out_of_space", why, retryable=False)
 
@@ -146,7 +162,7 @@ def disk_error(what: str, error: OSError) -> RequestError:
 
 @contextmanager
 def starting_a_thread() -> Iterator[None]:
-    """Python raises RuntimeError where the machine refuses a thread. This makes it the OSError that it is."""
+    """Converts the RuntimeError that Python raises when the operating system cannot start a thread into an OSError."""
     try:
         yield
     except RuntimeError as e:
@@ -154,4 +170,4 @@ def starting_a_thread() -> Iterator[None]:
 
 
 def stopping() -> RequestError:
-    return RequestError("stopping", "this member is stopping: use another one", retry_after_seconds=0.1)
+    return RequestError("stopping", "this member is stopping; use another member", retry_after_seconds=0.1)

@@ -1,7 +1,8 @@
-"""Once a second: disk space, snapshots due, the machine's own proposals, what compaction left behind.
+"""Runs a member's periodic maintenance, once a second.
 
-Two rules: nothing here is needed in time, and a part that is late or fails is left to the next round, while the others
-are done and the process goes on; what takes long is done in slices or in a thread.
+The tasks check disk space, take snapshots that are due, propose the state machine's own commands, and delete compacted
+revisions. None of them is time-critical. A task that is late or fails is retried in the next round, and does not stop
+the other tasks or the process. Long-running work is done in slices or in a thread.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ from oarlock.storage.wal import Wal
 
 
 async def housekeep(node: NodeState) -> None:
-    """One round. Raises nothing: what fails is in the log, once until it fails otherwise or works again."""
+    """Runs one round of maintenance, and never raises.
+
+    A failure is logged once, and again only after the task has succeeded or failed with a different error.
+    """
     failures: dict[str, str] = {}
 
     async def attempt(what: str, work: Awaitable[None]) -> None:
@@ -32,26 +36,26 @@ async def housekeep(node: NodeState) -> None:
         except Exception as e:
             failures[what] = repr(e)
             if node.reported.failures.get(what) != failures[what]:
-                trace = None if isinstance(e, OSError) else e  # what the kernel refuses is no fault of the program
+                trace = None if isinstance(e, OSError) else e  # An OSError is not a bug, so it needs no traceback.
                 log.warning("housekeeping_failed", what=what, why=repr(e), exc_info=trace)
 
-    await attempt("look at the disk", _look_at_disk(node))
-    await attempt("let quarantines go", discard_quarantines(node, _wanted_bytes(node)))
-    await attempt("let a backup go", restore.discard_unused_backup(node))
+    await attempt("measure free disk space", _look_at_disk(node))
+    await attempt("delete expendable quarantines", discard_quarantines(node, _wanted_bytes(node)))
+    await attempt("delete an unused backup", restore.discard_unused_backup(node))
     driver = node.driver
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
-        await attempt("keep space", _keep_space(node, driver))
-        await attempt("keep the log short", _keep_log_short(node.disk, driver))
-        await attempt("look after the machine", _look_after_machine(node, driver))
-        await attempt("note the access rights", _save_auth_switch(node))
+        await attempt("manage disk space", _keep_space(node, driver))
+        await attempt("take snapshots and compact the log", _keep_log_short(node.disk, driver))
+        await attempt("maintain the state machine", _look_after_machine(node, driver))
+        await attempt("save the authentication state", _save_auth_switch(node))
         if not node.participation.removed:
             node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
     node.reported.failures = failures
 
 
 async def _save_auth_switch(node: NodeState) -> None:
-    """The next start must know that authentication is enabled before it has read the log."""
+    """Stores the index of the last authentication switch, which the next start needs before it has read the log."""
     if node.auth.switched_at > node.directory.identity.access_at:
         await node.identity_writer.update(access_at=node.auth.switched_at)
 
@@ -62,15 +66,21 @@ async def _look_at_disk(node: NodeState) -> None:
 
 
 async def _free_bytes(node: NodeState) -> int:
-    """Without the room that compressing a snapshot has saved: that is kept for the next snapshot (rule 19).
-    Negative if something else has taken a part of it."""
+    """Returns the free disk space, minus the space that was saved by compressing a snapshot.
+
+    The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative
+    if something else has used part of it.
+    """
     free = await asyncio.to_thread(node.directory.free_bytes)
     return free if node.driver is None else free - node.driver.snapshots.compressor.saved_bytes
 
 
 def _wanted_bytes(node: NodeState) -> int:
-    """What should be free, for the sake of which what nobody needs any more goes: twice the bound, so that puts are not
-    refused first; and the room of the next snapshot, or of a leader's and the state that is made of it."""
+    """Returns the free space below which expendable quarantines are deleted.
+
+    This is twice the low-space threshold, so that the deletion happens before puts are rejected. Added to that is the
+    space for the next snapshot, or for an incoming snapshot and the state file that is copied from it.
+    """
     wanted, driver = 2 * node.settings.low_space_bytes, node.driver
     if driver is None or driver.halted:
         return wanted
@@ -79,8 +89,7 @@ def _wanted_bytes(node: NodeState) -> int:
 
 
 async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
-    """Deletes what may be deleted without a person (storage/quarantine.py), the oldest first, until `wanted_bytes` are
-    free."""
+    """Deletes expendable quarantines (see storage/quarantine.py), oldest first, until `wanted_bytes` are free."""
     directory = node.directory
     found = await asyncio.to_thread(directory.quarantines, node.disk.quarantines)
     for new in [one for one in found if one not in node.disk.quarantines]:
@@ -95,7 +104,7 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
             "quarantine_deleted",
             name=one.name,
             bytes=one.size_bytes,
-            why="the disk is low on space, and nobody needs it",
+            why="the disk is low on space, and the quarantined data is not needed",
         )
         node.disk.quarantines = tuple(kept for kept in node.disk.quarantines if kept is not one)
         node.disk.free_bytes = await _free_bytes(node)
@@ -103,7 +112,7 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
 
 async def _keep_space(node: NodeState, driver: Driver) -> None:
     _judge_space(driver, node.disk.free_bytes, driver.environment.free_bytes)
-    if driver.applying_blocked or driver.maintenance_blocked:  # deletes must be applied, and old revisions swept
+    if driver.applying_blocked or driver.maintenance_blocked:  # Applying deletes and sweeping revisions need space.
         await asyncio.to_thread(node.directory.ballast.release)
     elif not driver.replica.reports.low_on_space:
         await asyncio.to_thread(node.directory.ballast.reserve, node.settings.ballast_bytes)
@@ -129,11 +138,14 @@ async def _look_after_machine(node: NodeState, driver: Driver) -> None:
     _propose_housekeeping(driver)
     await _rehearse_migration(node.reported, driver)
     while not node.stopping and driver.maintain():  # noqa: ASYNC110
-        await asyncio.sleep(0)  # work, not waiting: the loop turns between slices
+        await asyncio.sleep(0)  # This is not polling. It yields to the event loop between slices of work.
 
 
 async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> None:
-    """A migration that fails must not stand in the log: the class that corrects it would read it in another way."""
+    """Tries the migration to a new state machine version before that version is proposed.
+
+    A failing migration must never enter the log, because a corrected class would interpret that entry differently.
+    """
     replica, due = driver.replica, driver.replica.class_due
     if not due or not replica.class_in_force or due in (replica.class_rehearsed, reported.failed_migration):
         return
@@ -145,13 +157,13 @@ async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> Non
     except Exception as error:
         if driver.environment is environment and not driver.halted:
             reported.failed_migration = due
-            log.error("migration_failed", version=due, exc_info=error, effect="the old version stays in force")
+            log.error("migration_failed", version=due, exc_info=error, effect="the previous version stays active")
     else:
         replica.class_rehearsed = due
 
 
 async def finish_bootstrap(node: NodeState) -> None:
-    """A bootstrap that was broken off is tried again until it is done."""
+    """Retries an interrupted bootstrap, and logs the error if it still cannot be finished."""
     try:
         await cluster_operations.finish_bootstrap(node)
     except RequestError as e:
@@ -159,23 +171,33 @@ async def finish_bootstrap(node: NodeState) -> None:
 
 
 def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
-    """Rule 5. Who has met a full disk is low on space, whatever the file system says."""
+    """Updates the flags for low disk space and low address space. See safety rule 5 (disk failures and full disks).
+
+    A member that has hit a full disk counts as low on space, regardless of what the file system reports.
+    """
     settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.pages()
     bound, needed = settings.low_space_bytes, 2 * settings.segment_bytes + pages.copy
     stuck = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
     low = stuck or is_low(disk_bytes, pages.spare, needed, bound, was_low=reports.low_on_space)
     if low and not reports.low_on_space:
-        log.warning("disk_space_low", free_bytes=disk_bytes, effect="puts get 507 once a majority is low")
+        log.warning(
+            "disk_space_low",
+            free_bytes=disk_bytes,
+            effect="puts are rejected with 507 once a majority of voters is low on space",
+        )
     elif reports.low_on_space and not low:
         log.warning("disk_space_sufficient", free_bytes=disk_bytes, free_in_store_bytes=pages.spare)
     reports.low_on_space = low
     if address_bytes < bound and not reports.outgrown:
-        log.warning("address_space_low", free_bytes=address_bytes, effect="puts get 507")
-    reports.outgrown = address_bytes < bound  # which does not flap: the file of a state never shrinks
+        log.warning("address_space_low", free_bytes=address_bytes, effect="puts are rejected with 507")
+    reports.outgrown = address_bytes < bound  # This cannot flap, because the state file never shrinks.
 
 
 def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
-    """Once for each change of who it is and who is judged (rule 26). A member that is judged says so itself, too."""
+    """Logs each change in the set of members whose state differs from the leader's or is known to be wrong.
+
+    A member whose state is known to be wrong also reports that itself. See safety rule 26 (state hash comparison).
+    """
     found = driver.replica.reports.finding if driver.core.role is Role.LEADER else DivergenceFinding()
     alarm = frozenset((peer, peer in found.odd) for peer in (*found.differing, *found.odd))
     if alarm == reported.divergence:
@@ -188,13 +210,14 @@ def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
             odd_ones_out={member: odd.at for member, odd in found.odd.items()},
         )
     else:
-        log.warning("states_differ_ended", why="all are alike again, or another member leads")
+        log.warning("states_differ_ended", why="all state hashes match again, or this member lost leadership")
 
 
 def _propose_housekeeping(driver: Driver) -> None:
-    """The machine's own command, such as a compaction floor; one at a time. Leaders only.
+    """On the leader, proposes the state machine's own commands, such as a compaction, one at a time.
 
-    The machine is asked with the time that the command would carry: while nobody writes, only this moves cluster time.
+    The state machine receives the cluster time that the command would carry. While no client writes, only these
+    commands advance cluster time.
     """
     if driver.core.role is not Role.LEADER or driver.replica.writes.draining or not driver.chore.done():
         return
@@ -212,6 +235,6 @@ def _propose_housekeeping(driver: Driver) -> None:
 
 
 def _decided(chore: asyncio.Future[Result]) -> None:
-    """What was refused is proposed again while it is due."""
+    """Logs a rejected command. A later round proposes it again if it is still due."""
     if not chore.cancelled() and (error := chore.exception()) is not None:
         log.debug("housekeeping_delayed", why=str(error))

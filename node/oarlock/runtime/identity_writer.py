@@ -1,4 +1,4 @@
-"""Changes the identity file of a running member, one change at a time, so that none undoes another."""
+"""Updates the identity file of a running member, one change at a time, so that no change overwrites another."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from oarlock.storage.identity import Identity
 
 
 class IdentityWriter:
-    """Code that replaces the identity by other means must hold `lock`."""
+    """Serializes changes to the identity file. Code that replaces the identity by other means must hold `lock`."""
 
     def __init__(self, directory: DataDirectory, scope: str) -> None:
         self._directory, self._scope = directory, scope
@@ -23,14 +23,14 @@ class IdentityWriter:
         self._saving_alike: asyncio.Task[None] | None = None
 
     async def update(self, expected: Identity | None = None, /, **changes: object) -> bool:
-        """The change is durable when this returns. Raises RequestError if the disk fails.
+        """Applies `changes` durably. Raises RequestError if the disk fails.
 
-        Returns False, and changes nothing, if the identity is no longer `expected`.
+        Returns False, and changes nothing, if `expected` is given and differs from the current identity.
         """
         try:
             return await self.write(expected, **changes)
         except OSError as error:
-            raise disk_error("the identity could not be written", error) from error
+            raise disk_error("the identity file could not be written", error) from error
 
     async def write(self, expected: Identity | None = None, /, **changes: object) -> bool:
         """Like `update`, but raises OSError."""
@@ -39,31 +39,31 @@ class IdentityWriter:
             if expected is not None and identity != expected:
                 return False
             changed = msgspec.structs.replace(identity, **changes)
-            if identity.cluster_id is None and changed.cluster_id is not None:  # by a join, bootstrap or restore
+            if identity.cluster_id is None and changed.cluster_id is not None:  # a join, bootstrap or restore
                 changed = msgspec.structs.replace(changed, scope=self._scope or None)
             if changed != identity:
                 await asyncio.to_thread(self._directory.save, changed)
             return True
 
     def save_divergence(self, disabled: Disabled | None) -> None:
-        """Records in the background that the state has diverged, which the next start could not see (rule 26).
+        """Records in the background that the state has diverged, because the next start could not detect it.
 
-        Housekeeping calls this again until it has succeeded.
+        Housekeeping calls this again until it has succeeded. See safety rule 26 (state hash comparison).
         """
         saved = self._directory.identity.diverged is not None
         if disabled is not None and disabled.lasting and not saved and _is_idle(self._saving_divergence):
             self._saving_divergence = asyncio.create_task(self._save_divergence(disabled.why))
 
     def save_states_alike(self, alike: bool | None) -> None:
-        """Records in the background whether all states agreed, for when the data is quarantined (rule 26).
+        """Records in the background whether all state hashes matched, which decides if a quarantine may be deleted.
 
-        Housekeeping calls this again until it has succeeded.
+        Housekeeping calls this again until it has succeeded. See safety rule 26 (state hash comparison).
         """
         if self._directory.identity.states_alike is not alike and _is_idle(self._saving_alike):
             self._saving_alike = asyncio.create_task(self._save_states_alike(alike))
 
     async def finish(self) -> None:
-        """Waits for the background writes. A reset must do so, or one of them would bring the old node ID back."""
+        """Waits for the background writes. A reset must call this, or a late write could restore the old node ID."""
         for task in (self._saving_divergence, self._saving_alike):
             if task is not None:
                 await task
@@ -81,7 +81,7 @@ class IdentityWriter:
             log.error(
                 "divergence_not_saved",
                 why=error.message,
-                remedy="do not restart this member before it is saved: it would participate again",
+                remedy="do not restart this member until the divergence is saved, or it will participate again",
             )
 
 

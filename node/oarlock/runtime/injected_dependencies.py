@@ -1,7 +1,7 @@
-"""What a member takes from the machine that it runs on: clocks, chance, files, the log's thread, the way to its peers.
+"""Bundles the dependencies that a member takes from its host: clocks, randomness, files, WAL thread and peer client.
 
-Rule of this module: nothing in the runtime asks for one of these anywhere else. So a simulation, which brings its own,
-repeats a whole cluster's run from one seed.
+The runtime obtains these only through `Host`. A simulation supplies its own implementations, and can therefore
+reproduce the run of a whole cluster from one seed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,11 @@ def read_wall_ms() -> int:
 
 
 def quiet_gc() -> None:
-    """A full collection over a large log takes a tenth of a second, in which no heartbeat leaves (rule 11)."""
+    """Makes full garbage collections rare and cheap.
+
+    A full collection over a large log takes a tenth of a second, during which no heartbeat is sent. See safety rule 11
+    (heartbeats before data).
+    """
     gc.collect()
     gc.freeze()
     gc.set_threshold(100_000, 50, 100)
@@ -34,19 +38,22 @@ def quiet_gc() -> None:
 @dataclass(frozen=True, slots=True)
 class Host:
     monotonic: Callable[[], float] = time.monotonic  # seconds; the member's clock
-    work_clock: Callable[[], float] = time.perf_counter  # seconds; how long a piece of work has taken
+    work_clock: Callable[[], float] = time.perf_counter  # seconds; measures the duration of work
     wall_ms: Callable[[], int] = read_wall_ms
     rng: random.Random = field(default_factory=random.SystemRandom)
     files: FileSystem = field(default_factory=RealFiles)
     log_thread: type[WalThread] = WalThread
     peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
-    settled: Callable[[], None] = quiet_gc  # after a start has made its garbage
-    process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # drawn once per start (rule 39)
+    settled: Callable[[], None] = quiet_gc  # called once startup has finished
+    process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # new for each start; rule 39 (duplicate processes)
 
     def nonce(self) -> bytes:
-        """Of a log's segment."""
+        """Returns a random nonce for a log segment."""
         return self.rng.randbytes(NONCE_BYTES)
 
     def token(self) -> str:
-        """16 hex digits: an incarnation, or what keeps two clusters of one name apart (rule 16)."""
+        """Returns 16 random hex digits, for an incarnation or for the suffix of a cluster ID.
+
+        The suffix distinguishes two clusters with the same name. See safety rule 16 (cluster ID binding).
+        """
         return self.rng.randbytes(8).hex()

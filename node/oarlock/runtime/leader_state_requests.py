@@ -1,11 +1,15 @@
-"""The machine's keeper on the member that leads: what clients ask of the leader's memory, and what that proposes.
+"""Serves leader-only requests, such as lease keepalives, from the state machine's in-memory `LeaderState`.
 
-Rules of this module:
-* A question is answered after a read round that began after it arrived (rule 9), in the term that the keeper knows: a
-  leader that was deposed without knowing it answers nothing.
-* A question does not wait until the committed entries are applied, because that can take longer than a lease lasts.
-  The keeper is shown those entries, and decides whether the question depends on them.
-* What cannot be answered yet is asked again at every tick, and whenever more has been applied.
+This module also proposes the commands that the `LeaderState` generates, such as lease expirations. The code calls the
+`LeaderState` the keeper, and a leader-only request a question.
+
+Invariants:
+* A request is served only after a read round that started after the request arrived, and only in the term that the
+  keeper was initialized for. A deposed leader therefore serves nothing, even if it does not know that it was deposed.
+  See safety rule 9 (linearizable reads).
+* A request does not wait until all committed entries are applied, because that can take longer than a lease's TTL.
+  Instead, the keeper previews those entries and decides whether the request depends on them.
+* A request that cannot be served yet is retried at every tick, and whenever more entries have been applied.
 """
 
 from __future__ import annotations
@@ -29,12 +33,12 @@ from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.types import ResultWaiter
 
-PREVIEW_BYTES: Final = 64 << 10  # of entries that the keeper is shown in one iteration of the event loop
-ENTRY_BYTES: Final = 64  # what an entry counts for, in addition to its data
+PREVIEW_BYTES: Final = 64 << 10  # the total size of the entries that the keeper previews in one event loop iteration
+ENTRY_BYTES: Final = 64  # the overhead that is counted for each entry, in addition to its data
 
 
 class LeaderRequestsOwner(Protocol):
-    """What a LeaderRequests needs of the driver that it belongs to."""
+    """The part of the driver that LeaderRequests uses."""
 
     now: Callable[[], float]
     host: Host
@@ -51,7 +55,7 @@ class LeaderRequestsOwner(Protocol):
 
 
 class OwnCommandWaiter:
-    """Waits for a command of the keeper's own."""
+    """The waiter for a command that the keeper generated."""
 
     __slots__ = ("_keeper", "_payload")
 
@@ -72,9 +76,9 @@ class OwnCommandWaiter:
 class LeaderRequests:
     def __init__(self, driver: LeaderRequestsOwner, keeper: LeaderState | None) -> None:
         self._driver, self._keeper = driver, keeper
-        self._term = 0  # that the keeper knows
-        self._shown = 0  # the keeper knows every entry up to this index, from the state or from `_preview`
-        self._barrier = 0  # no question is answered early before this index is applied
+        self._term = 0  # the term that the keeper was initialized for
+        self._shown = 0  # The keeper knows every entry up to this index, from the state or from `_preview`.
+        self._barrier = 0  # Until this index is applied, no request is served from a state that is behind.
         self._retry_due = False
         self.held: list[tuple[int, PendingWrite]] = []  # each with the commit index at the end of its read round
 
@@ -108,7 +112,7 @@ class LeaderRequests:
         return leads
 
     def answer(self, questions: Sequence[PendingWrite | Forward]) -> None:
-        """Their read round is over. Entries that were committed by then may not be applied yet."""
+        """Serves requests whose read round has finished. Entries committed by then may not be applied yet."""
         keeper, driver = self._keeper, self._driver
         now, index = driver.now(), driver.core.commit_index
         if keeper is None or not self._leads(keeper, now):
@@ -130,7 +134,7 @@ class LeaderRequests:
                     self._say(pending, index, result)
 
     def retry(self) -> None:
-        """Asks the held questions again."""
+        """Retries the requests that could not be served yet."""
         keeper, driver = self._keeper, self._driver
         now = driver.now()
         if keeper is None or not self.held or not self._leads(keeper, now):
@@ -147,12 +151,12 @@ class LeaderRequests:
         self.retry()
 
     def _preview(self, keeper: LeaderState) -> None:
-        """Shows the keeper the next entries that are committed and not applied."""
+        """Passes the next committed but unapplied entries to the keeper."""
         core, applied = self._driver.core, self._driver.environment.applied.index
         keeper.applied(applied)
         self._shown = max(self._shown, applied)
         room = PREVIEW_BYTES
-        while core.first_index <= self._shown + 1 <= core.commit_index:  # a pending snapshot has no entries to show
+        while core.first_index <= self._shown + 1 <= core.commit_index:  # A pending snapshot has no entries to preview.
             if room <= 0:
                 if not self._retry_due:
                     self._retry_due = True
@@ -167,13 +171,13 @@ class LeaderRequests:
     def _show(self, keeper: LeaderState, entry: Entry) -> None:
         try:
             commands = decode_batch(entry.data).commands
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # the member will stop at this entry
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The member will stop at this entry.
             self._barrier = entry.index
             return
         for command in commands:
             if not command.of_access:
                 keeper.committed(command.payload, entry.index, entry.term)
-            elif entry.term != self._term:  # an earlier leader may have acknowledged this change of permissions
+            elif entry.term != self._term:  # An earlier leader may have acknowledged this change of permissions.
                 self._barrier = entry.index
 
     def _answer(

@@ -1,7 +1,7 @@
-"""Leadership is handed over before a member stops.
+"""Transfers leadership before a member stops.
 
-Two rules: it goes to the follower that is furthest, so that clients wait for a round trip and not for an election; it
-is a courtesy with an end, a stop never waits longer than its patience.
+The target is the most up-to-date follower, so that clients wait for one round trip instead of an election. The
+transfer is best effort, and never delays the shutdown beyond its timeout.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.driver import Driver
 
-POLL_SECONDS = 0.01  # once in a member's life
+POLL_SECONDS = 0.01  # Polling is acceptable because it happens only once, at shutdown.
 
 
 async def hand_over(driver: Driver, patience_seconds: float) -> None:
-    """Then what is under way here is seen to its end, as far as patience reaches."""
+    """Transfers leadership and then waits for in-flight writes, for at most `patience_seconds` in total."""
     end = driver.host.monotonic() + patience_seconds
     await _transfer(driver, end)
     while driver.replica.writes.in_flight_bytes and driver.host.monotonic() < end and not driver.halted:  # noqa: ASYNC110

@@ -1,9 +1,9 @@
-"""What a member counts while it works: plain integers and fixed buckets, read when somebody scrapes.
+"""Holds a member's metrics as plain integers and fixed-bucket histograms, which are read on each scrape.
 
-* Nothing here allocates, locks or knows a metrics library: `x.count += 1` and `h.observe(seconds)` is all there is.
-* Counters are written by the event loop. `wal_fsync` and the snapshot figures come from other threads' results, but
-  are written by the loop as well, when it hears of them.
-* The number of buckets and of counters is fixed: nothing a client sends can make this grow (rule 33).
+* Recording a value needs no allocation, lock or metrics library. It is only `x.count += 1` or `h.observe(seconds)`.
+* Only the event loop writes metrics. `wal_fsync` and the snapshot figures describe work in other threads, but the
+  event loop records them when it receives the results.
+* The number of buckets and counters is fixed, so no client can make it grow. See safety rule 33 (bounded resources).
 """
 
 from __future__ import annotations
@@ -12,14 +12,17 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 FAST_SECONDS = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
-"""Bucket bounds for what takes a disk write or a round trip."""
+"""Bucket bounds for operations that take one disk write or one round trip."""
 
 SLOW_SECONDS = (0.01, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0)
 """Bucket bounds for elections and snapshots."""
 
 
 class Histogram:
-    """Counts of observations by upper bound. `counts[i]` holds those in (bounds[i-1], bounds[i]], the last the rest."""
+    """Counts observations by upper bound.
+
+    `counts[i]` counts the observations in (bounds[i-1], bounds[i]]. The last element counts all larger observations.
+    """
 
     __slots__ = ("bounds", "counts", "total")
 
@@ -33,7 +36,7 @@ class Histogram:
         self.total += seconds
 
     def observe_many(self, seconds: float, times: int) -> None:
-        """The same duration for `times` observations: a batch commits as one."""
+        """Records the same duration `times` times, for the commands of a batch that commit together."""
         self.counts[bisect_left(self.bounds, seconds)] += times
         self.total += seconds * times
 
@@ -42,7 +45,7 @@ class Histogram:
         return sum(self.counts)
 
     def cumulative(self) -> list[tuple[str, int]]:
-        """(upper bound, observations up to it), ending with "+Inf": the shape the exposition format wants."""
+        """Returns (upper bound, cumulative count) pairs that end with "+Inf", as the Prometheus format requires."""
         pairs, seen = [], 0
         for bound, count in zip(self.bounds, self.counts, strict=False):
             seen += count
@@ -52,7 +55,7 @@ class Histogram:
 
 
 class Counters:
-    """One member's figures since its process started."""
+    """The metrics of one member since its process started."""
 
     __slots__ = (
         "apply_seconds",
@@ -74,19 +77,19 @@ class Counters:
     )
 
     def __init__(self) -> None:
-        self.election_duration = Histogram(SLOW_SECONDS)  # from the loss of a leader, or start, until one is known
-        self.commit_latency = Histogram()  # propose to commit, on the leader, one observation a command
-        self.wal_fsync = Histogram()  # one write with its fdatasync
-        self.apply_seconds = Histogram()  # one batch applied
+        self.election_duration = Histogram(SLOW_SECONDS)  # from startup or the loss of a leader until a leader is known
+        self.commit_latency = Histogram()  # from proposal to commit on the leader, one observation per command
+        self.wal_fsync = Histogram()  # one write including its fdatasync
+        self.apply_seconds = Histogram()  # applying one batch
         self.snapshot_seconds = Histogram(SLOW_SECONDS)  # copy, digest and publish
         self.snapshots_taken = 0
         self.snapshots_installed = 0
         self.snapshot_failures = 0
-        self.snapshot_bytes = 0  # written by snapshots taken, in all
+        self.snapshot_bytes = 0  # the total size of the snapshots taken
         self.wal_bytes_written = 0
-        self.commands_proposed = 0  # on this member as leader
-        self.commands_forwarded = 0  # handed to the leader by this member
-        self.commands_refused = 0  # answered with an error that says not_applied
-        self.reads = 0  # linearizable reads asked of this member
+        self.commands_proposed = 0  # proposed by this member as the leader
+        self.commands_forwarded = 0  # forwarded to the leader by this member
+        self.commands_refused = 0  # rejected with the outcome not_applied
+        self.reads = 0  # linearizable reads requested from this member
         self.watchers = 0  # open watches, and requests that wait for a change or a lock
-        self.watchers_cut_off = 0  # for reading too slowly
+        self.watchers_cut_off = 0  # watches that were closed because the client read too slowly

@@ -1,7 +1,8 @@
-"""One process's member, for the API: directory, transport and driver, from start to clean stop.
+"""Runs a member from startup to clean shutdown, and is the interface through which the API layer uses it.
 
-Rules of this module: it answers probes and status from the first moment, and takes part when the driver exists; a
-request that cannot be served raises RequestError, which says whether a write may have happened.
+A `Node` owns the data directory, the peer transport and the driver. It responds to probes and status requests as soon
+as it starts, and it participates in the cluster once the driver exists. A request that cannot be served raises
+RequestError, which states whether a write may have been applied.
 """
 
 from __future__ import annotations
@@ -50,12 +51,12 @@ T = TypeVar("T")
 
 HOUSEKEEPING_SECONDS = 1.0
 HANDOVER_SECONDS = 2.0
-HOLD_SECONDS = 30.0  # for a person to read in the status what may stop this member again
-NO_SPACE_SECONDS = 1.0  # between tries to recover while the machine has no room
+HOLD_SECONDS = 30.0  # a startup delay, so that a user can read in the status what may stop this member again
+NO_SPACE_SECONDS = 1.0  # the interval between startup attempts while the host is out of disk space or other resources
 
 
 class Node(NodeState):
-    """Use `await Node.start(...)`."""
+    """A running member. Create it with `await Node.start(...)`."""
 
     def __init__(
         self,
@@ -94,15 +95,18 @@ class Node(NodeState):
         self._running: asyncio.Task[None] | None = None
         self._unbroken: set[asyncio.Task[Any]] = set()
 
-    # -- life -------------------------------------------------------------------------------------------------------
+    # -- lifecycle --------------------------------------------------------------------------------------------------
 
     @classmethod
     async def start(
         cls, settings: NodeSettings, machine: StateMachine, on_fatal: Callable[[str], None], host: Host | None = None
     ) -> Node:
-        """Opens the directory and begins to recover. Raises storage errors, with a sentence, where it is not ours.
+        """Opens the data directory and starts crash recovery in the background.
 
-        `on_fatal` is called when the process must end (rule 5); it must not return to work.
+        Raises a storage error with an explanation if this member cannot use the directory.
+
+        `on_fatal` is called when the process must exit, and must not let the member resume. See safety rule 5 (disk
+        failures and full disks).
         """
         host = host or Host()
         open_directory = functools.partial(DataDirectory.open, new_incarnation=host.token)
@@ -132,7 +136,7 @@ class Node(NodeState):
         if self.directory.identity.frozen is not None:
             await start_frozen(self, self._with_space)
             return
-        if self.participation.disabled is not None:  # found before a reset that the disk refused, and not noted yet
+        if self.participation.disabled is not None:  # a divergence that is not stored yet, kept across a failed reset
             return
         if copy is not None:
             copy_detection.disable_copy(self, copy)
@@ -177,7 +181,10 @@ class Node(NodeState):
         self.announce()
 
     async def _bind_scope(self, recovered: StartupState) -> LogSummary | None:
-        """Binds the directory to this member's scope. If it is a copy, closes it instead and returns what it holds."""
+        """Binds the data directory to this member's scope and returns None.
+
+        If the directory is a copy, closes `recovered` instead and returns a summary of the log.
+        """
         try:
             held = summarize_log(recovered.snapshot, recovered.hard_state, recovered.entries)
             await copy_detection.detect_copy(self, held.configurations)
@@ -186,7 +193,7 @@ class Node(NodeState):
                 and (scope := copy_detection.unbound_scope(self, held.configurations)) is not None
             ):
                 await self._with_space(lambda: self.identity_writer.write(scope=scope))
-        except (Exception, asyncio.CancelledError):  # not GeneratorExit, which comes only after the loop has ended
+        except (Exception, asyncio.CancelledError):  # GeneratorExit is excluded: it occurs only after the loop stops.
             recovered.close()
             raise
         if self.participation.copied_from is None:
@@ -195,8 +202,11 @@ class Node(NodeState):
         return held
 
     async def _with_space(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Waits for room where the machine has none (rule 5). A thread is never left behind: if this task is cancelled,
-        what it opened is closed first, before the directory may become another's."""
+        """Runs `work`, and retries it while the host is out of disk space or other resources.
+
+        If this task is canceled, it waits for `work` and closes the files that `work` opened. No thread can therefore
+        still use the data directory when it passes to its next owner. See rule 5 (disk failures and full disks).
+        """
         while True:
             begun = asyncio.ensure_future(work())
             try:
@@ -221,7 +231,7 @@ class Node(NodeState):
             await discard_quarantines(self, self.disk.free_bytes + 1)
 
     async def _set_to_work(self, recovered: StartupState, events: DriverCallbacks) -> Driver:
-        """Waits as long as the machine refuses a thread."""
+        """Creates the driver, and retries while the operating system cannot start a thread."""
         with contextlib.ExitStack() as unless_at_work:
             unless_at_work.callback(recovered.close)
             while True:
@@ -251,7 +261,10 @@ class Node(NodeState):
         )
 
     async def stop(self) -> None:
-        """A clean stop: leadership handed over, waiters answered, log settled, state synced and marked as clean."""
+        """Shuts the member down cleanly.
+
+        This transfers leadership, completes all waiters, flushes the log, syncs the state and marks the stop as clean.
+        """
         if self.stopping:
             return
         self.stopping = True
@@ -271,7 +284,10 @@ class Node(NodeState):
         log.info("member_stopped", node_id=self.node_id)
 
     async def end_work(self) -> bool:
-        """Whether the state is synced, and fit for reuse. Holding `life`."""
+        """Stops the driver, and returns whether the state file is synced and can be reused.
+
+        The caller must hold `admin.lifecycle`.
+        """
         if self._running is not None:
             self._running.cancel()
             await asyncio.gather(self._running, return_exceptions=True)
@@ -286,8 +302,10 @@ class Node(NodeState):
     def propose(
         self, payload: bytes, key: str = "", fingerprint: bytes = b"", *, grows: bool = True, by: int = MEMBER
     ) -> asyncio.Future[Result]:
-        """Hands a command to the cluster, through its leader. The future gets the Result, or raises RequestError. `by`:
-        the client's token; without it, this program speaks for itself."""
+        """Submits a command through the leader. The future resolves to the Result or raises RequestError.
+
+        `by` identifies the client's token. By default, the command is issued by the member itself.
+        """
         return self.propose_command(self.auth.state.signed(by, payload, key, fingerprint), grows=grows)
 
     def propose_command(self, command: Command, *, grows: bool) -> asyncio.Future[Result]:
@@ -299,8 +317,10 @@ class Node(NodeState):
         return future
 
     def submit(self, command: Command, waiter: ResultWaiter, *, grows: bool) -> None:
-        """Hands a command to the cluster, through its leader; `waiter` gets the Result, or a RequestError. Raises
-        RequestError, and then `waiter` hears nothing."""
+        """Submits a command through the leader. `waiter` receives the Result or a RequestError.
+
+        If this method raises RequestError, `waiter` is never called.
+        """
         try:
             self.active_driver().submit(command, waiter, grows=grows)
         except RequestError:
@@ -308,8 +328,10 @@ class Node(NodeState):
             raise
 
     def ask(self, question: bytes, by: int = MEMBER) -> asyncio.Future[Result]:
-        """A question to the memory of the leader, whoever that is. The future gets the Result, or raises
-        RequestError."""
+        """Sends a leader-only request, such as a keepalive, which the current leader serves from memory.
+
+        The future resolves to the Result or raises RequestError.
+        """
         future: asyncio.Future[Result] = self.loop.create_future()
         try:
             self.ask_leader_for(question, future, by)
@@ -318,7 +340,7 @@ class Node(NodeState):
         return future
 
     def ask_leader_for(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
-        """`waiter` gets the answer. Raises RequestError, and then it hears nothing."""
+        """Like `ask`, but `waiter` receives the result. If this raises RequestError, `waiter` is never called."""
         self.active_driver().ask(question, waiter, by)
 
     @property
@@ -333,7 +355,7 @@ class Node(NodeState):
     def status(self) -> NodeStatus:
         return status_of(self)
 
-    # -- operators --------------------------------------------------------------------------------------------------
+    # -- admin operations -------------------------------------------------------------------------------------------
 
     async def bootstrap(self, request_id: str, cluster_id: str, min_voters: int) -> str:
         return await cluster_operations.bootstrap(self, request_id, cluster_id, min_voters)
@@ -361,13 +383,16 @@ class Node(NodeState):
         return await self.active_driver().snapshots.take()
 
     async def finished_snapshot(self, *, fresh: bool = False) -> SnapshotMeta:
-        """What `newest_snapshot` opens."""
+        """Returns the metadata of the snapshot that `newest_snapshot` would open."""
         return await self.active_driver().snapshots.finished(fresh=fresh)
 
     def newest_snapshot(
         self, *, fresh: bool = False, inspect: Callable[[Path], None] | None = None
     ) -> AbstractAsyncContextManager[tuple[SnapshotMeta, BinaryIO]]:
-        """The newest finished snapshot, open while the body runs; one is taken first if there is none, or `fresh`."""
+        """Returns a context manager that opens the newest finished snapshot.
+
+        A snapshot is taken first if there is none or if `fresh` is set.
+        """
         return self.active_driver().snapshots.opened_newest(fresh=fresh, inspect=inspect)
 
     async def reset(self, request_id: str, node_id: NodeId, recovered_as: str | None = None) -> tuple[NodeId, str]:
@@ -384,7 +409,7 @@ class Node(NodeState):
         return await self._to_the_end(force_new_cluster.recover_cluster(self, self, request_id, cluster_id, min_voters))
 
     def _to_the_end(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
-        """Whoever asked may go away meanwhile."""
+        """Runs `work` to completion, even if the caller is canceled."""
         task = asyncio.create_task(work)
         self._unbroken.add(task)
         task.add_done_callback(self._unbroken.discard)
@@ -453,12 +478,14 @@ class Node(NodeState):
 
     def _told_stale(self, by: NodeId) -> None:
         if self.participation.stale is None and self.leader == NOBODY:
-            self.participation.stale = f"{by} belongs to another cluster than this directory ({self.cluster_id})"
+            self.participation.stale = (
+                f"{by} belongs to a different cluster than this member's data directory ({self.cluster_id})"
+            )
             log.warning("member_stale", why=self.participation.stale)
             self.announce()
 
     def _found_double(self, handshake: Handshake) -> None:
-        if self.participation.copied_from is not None:  # The rejected member is the original, which nobody should stop.
+        if self.participation.copied_from is not None:  # The rejected member is the original, which must keep running.
             return
         log.error(
             "member_duplicated",
@@ -467,13 +494,16 @@ class Node(NodeState):
             ip=handshake.ip,
             scope=handshake.scope or scope_of(handshake.peer_url) or None,
             remedy="a process that advertises this URL was rejected. A copy may advertise its original's URL, so check"
-            " which process runs on the copy, and stop or detach that one",
+            " which process runs on the copy, and stop or detach that process",
         )
 
-    # -- inside -----------------------------------------------------------------------------------------------------
+    # -- internals --------------------------------------------------------------------------------------------------
 
     def _found_out_of_order(self, broken: Disabled) -> None:
-        """Neither votes nor counts any more, but stays to say so (rules 2 and 34)."""
+        """Marks the member as disabled. It does not vote or count toward a quorum, but keeps running to report why.
+
+        See safety rules 2 (torn tail or corruption) and 34 (mixed versions).
+        """
         if self.participation.disabled is None:
             self.participation.disabled = broken
             log.error("member_disabled", state=broken.state, why=broken.why)

@@ -1,4 +1,4 @@
-"""The state of a member, divided among its owners, and the reads that need nothing else.
+"""Holds the state of a member, grouped by the code that owns it, and the read operations that need only that state.
 
 `Node` extends this class with the member's lifecycle. A function that needs only one part receives only that part.
 """
@@ -32,19 +32,19 @@ from oarlock.tls import Credentials
 
 @dataclass(slots=True)
 class Participation:
-    """Why the member does not participate in its cluster. Startup, peers and admin operations set these."""
+    """The reasons why the member does not participate in its cluster. Startup, peers and admin operations set them."""
 
     examined_id: NodeId  # the node ID whose data `copied_from` describes
     copied_from: str | None = None  # see `copy_detection`
     disabled: Disabled | None = None
-    log_summary: LogSummary | None = None  # of a frozen or copied member, once its log has been read
-    stale: str | None = None  # why the data belongs to a different cluster than the peers' data
+    log_summary: LogSummary | None = None  # set for a frozen or copied member, once its log has been read
+    stale: str | None = None  # set to an explanation if the data belongs to a different cluster than the peers' data
     removed: bool = False
 
 
 @dataclass(slots=True)
 class DiskUsage:
-    """What housekeeping last measured."""
+    """The disk usage that housekeeping last measured."""
 
     free_bytes: int
     wal_bytes: int = 0
@@ -54,11 +54,11 @@ class DiskUsage:
 
 @dataclass(slots=True)
 class ReportedProblems:
-    """What housekeeping has logged already, so that it does not log the same problem every second."""
+    """The problems that housekeeping has already logged, so that it does not log them again every second."""
 
-    divergence: frozenset[tuple[NodeId, bool]] = frozenset()  # each member, and whether it is known to be the wrong one
-    failures: dict[str, str] = field(default_factory=dict)  # of the last round, by task
-    failed_migration: int = 0  # the version of a user's state machine to which the state cannot be migrated
+    divergence: frozenset[tuple[NodeId, bool]] = frozenset()  # (node ID, whether its state is known to be wrong)
+    failures: dict[str, str] = field(default_factory=dict)  # the errors of the last round, by task
+    failed_migration: int = 0  # the version of a user-defined state machine whose trial migration failed
 
 
 @dataclass(slots=True)
@@ -67,12 +67,12 @@ class AdminOperations:
 
     lifecycle: asyncio.Lock = field(default_factory=asyncio.Lock)  # stop, reset, freeze, and starting a new cluster
     bootstrapping: asyncio.Lock = field(default_factory=asyncio.Lock)
-    restoring: asyncio.Lock = field(default_factory=asyncio.Lock)  # receiving a backup, or restoring it
-    received_digest: str = ""  # of the backup that has been uploaded
+    restoring: asyncio.Lock = field(default_factory=asyncio.Lock)  # receiving or restoring a backup
+    received_digest: str = ""  # the digest of the uploaded backup
 
 
 class NodeState:
-    """`Node` creates `transport`. `driver` exists while the member participates."""
+    """The state of a member. `Node` creates `transport`, and `driver` exists only while the member participates."""
 
     transport: Transport
 
@@ -129,7 +129,7 @@ class NodeState:
         return driver.environment.revision, (place[0], NOBODY) if driver.halted else place, member
 
     def read(self) -> asyncio.Future[int]:
-        """Resolves with the applied index once `environment` may answer a linearizable read that began now."""
+        """Starts a linearizable read. The future resolves to the applied index once `environment` can serve it."""
         future: asyncio.Future[int] = self.loop.create_future()
         try:
             self.read_for(future)
@@ -138,18 +138,21 @@ class NodeState:
         return future
 
     def read_for(self, waiter: ReadWaiter) -> None:
-        """`waiter` gets the applied index, or a RequestError. Raises RequestError, and then it hears nothing."""
+        """Starts a linearizable read. `waiter` receives the applied index or a RequestError.
+
+        If this method raises RequestError, `waiter` is never called.
+        """
         self.metrics.reads += 1
         self.active_driver().read(waiter)
 
     def apply_now(self) -> None:
-        """Somebody reads, or waits for what is committed and not applied yet."""
+        """Starts to apply committed entries without the usual delay, because a client reads or waits for them."""
         if self.driver is not None:
             self.driver.apply_now()
 
     @property
     def environment(self) -> Environment:
-        """For reads within one turn of the loop. Raises RequestError while there is none."""
+        """The applied state, valid for one event loop iteration. Raises RequestError if the member cannot serve."""
         return self.active_driver().environment
 
     @property
@@ -165,12 +168,14 @@ class NodeState:
         if self.participation.disabled is not None:
             raise self.participation.disabled.rejection
         if self.participation.removed:
-            raise RequestError("removed", "this member was removed from the cluster: use another one")
+            raise RequestError("removed", "this member was removed from the cluster; use another member")
         if driver is None or driver.halted:
-            why = "this member is starting or stopping: use another one, or try again shortly"
+            why = "this member is starting or stopping; use another member, or try again shortly"
             raise RequestError("not_ready", why, retry_after_seconds=1.0)
         if self.directory.identity.cluster_id is None:
-            raise RequestError("idle", "this member belongs to no cluster yet: bootstrap it, or add it to one")
+            raise RequestError(
+                "idle", "this member does not belong to a cluster yet; bootstrap it, or add it to a cluster"
+            )
         return driver
 
     def fatal(self, why: str) -> None:

@@ -1,7 +1,8 @@
-"""Whom a member talks to, and how it comes to belong to a cluster (rules 10 and 16).
+"""Decides which peers a member accepts, and makes an Idle member join a cluster.
 
-Two rules: an Idle member takes the word of the first cluster that comes, durably, before it answers anything; it
-belongs to one only when its log has a frame, so that one of a cluster without such a frame has lost it.
+An Idle member joins the first cluster that contacts it, and stores the cluster ID durably before it responds. It writes
+a log frame before it stores the ID, so a member that has a cluster ID but no frame is known to have lost its log. See
+safety rules 10 (membership never blocks votes) and 16 (cluster ID binding).
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from oarlock.storage.errors import OutOfSpace
 
 
 async def admit_peer(node: NodeState, handshake: Handshake) -> HandshakeResult:
-    """Whether to talk to this opener."""
+    """Decides whether to accept the peer that sent `handshake`."""
     driver = node.driver
     if driver is None or driver.halted or node.stopping:
         return HandshakeResult.NOT_READY
@@ -31,26 +32,31 @@ async def admit_peer(node: NodeState, handshake: Handshake) -> HandshakeResult:
     if node.cluster_id not in (None, handshake.cluster_id):
         return HandshakeResult.WRONG_CLUSTER
     if node.cluster_id is not None:
-        node.auth.learn_of_switch(handshake.access_at)  # before anything of that cluster is applied here
+        node.auth.learn_of_switch(handshake.access_at)  # This must precede applying any entry of that cluster.
     return HandshakeResult.OK
 
 
 def is_removed(driver: Driver | None, node_id: NodeId) -> bool:
-    """By a configuration that is committed (rule 10)."""
+    """Returns whether the committed configuration has a tombstone for `node_id`.
+
+    See safety rule 10 (membership never blocks votes).
+    """
     return driver is not None and node_id in driver.core.committed_placed.configuration.tombstones
 
 
 async def _join(node: NodeState, handshake: Handshake) -> None:
-    """Durable when it returns; the first cluster to come wins. Raises RequestError, OutOfSpace: then nothing was
-    joined."""
+    """Joins the peer's cluster durably, unless the member joins a different cluster first.
+
+    Raises RequestError or OutOfSpace, in which case the member has not joined.
+    """
     while (identity := node.directory.identity).cluster_id is None:
         driver = node.driver
         if driver is None or driver.halted:
-            raise RequestError("not_ready", "this member is stopping, or being reset")
+            raise RequestError("not_ready", "this member is stopping or being reset")
         await driver.begin_log()
         joined = {"cluster_id": handshake.cluster_id, "access_at": handshake.access_at}
         with node.auth.joining():
-            done = await node.identity_writer.update(identity, **joined)  # False: something came between
+            done = await node.identity_writer.update(identity, **joined)  # False after a concurrent change
             if done:
                 node.auth.learn_of_switch(handshake.access_at)
         if done:

@@ -1,4 +1,7 @@
-"""What a member is told at its start. Seconds and bytes; nothing here changes while it runs."""
+"""Defines the settings that a member receives at startup.
+
+Durations are in seconds and sizes are in bytes. No setting changes while the member runs.
+"""
 
 from __future__ import annotations
 
@@ -10,26 +13,29 @@ from oarlock.cluster_scope import scope_of
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    name: str  # stable, e.g. the pod's name; the node id is this plus the incarnation of the directory
+    name: str  # a stable name, such as the Pod name; the node ID is this name plus the data directory's incarnation
     data_dir: Path
-    peer_url: str  # how other members reach this one's peer port
-    client_url: str  # how clients reach this one's client port
-    token: str = field(repr=False)  # the cluster's, for the peer port: at the start, as `Node.tokens` follows its file
-    advertise_ip: str = ""  # tried by peers before the name in `peer_url`
-    election_timeout_seconds: float = 1.0  # random in [T, 2T)
+    peer_url: str  # the URL at which other members reach this member's peer port
+    client_url: str  # the URL at which clients reach this member's client port
+    token: str = field(repr=False)  # the cluster token for the peer port at startup; `Node.tokens` has the current one
+    advertise_ip: str = ""  # Peers try this address before the host name in `peer_url`.
+    election_timeout_seconds: float = 1.0  # T; each actual timeout is chosen randomly from [T, 2T)
     heartbeat_seconds: float = 0.1
-    snapshot_entries: int = 100_000  # a snapshot is due after so many entries,
-    snapshot_wal_bytes: int = 64 << 20  # or so much log and a quarter of the last snapshot (rule 20)
+    # A snapshot is due after `snapshot_entries` entries, or when the log since the last snapshot exceeds both
+    # `snapshot_wal_bytes` and a quarter of that snapshot's size. See safety rule 20 (snapshot scheduling).
+    snapshot_entries: int = 100_000
+    snapshot_wal_bytes: int = 64 << 20
     segment_bytes: int = 16 << 20
-    trailing_bytes: int = 16 << 20  # log kept in memory behind a snapshot, for peers slightly behind
-    low_space_bytes: int = 64 << 20  # free space under which puts are refused (rule 5)
-    ballast_bytes: int = 8 << 20  # given back when the disk is full, so that deletes can still be written (rule 5)
+    trailing_bytes: int = 16 << 20  # how much log before a snapshot stays in memory for peers that lag slightly
+    # The next two settings implement safety rule 5 (disk failures and full disks).
+    low_space_bytes: int = 64 << 20  # the free space below which puts are rejected
+    ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written
     pod_uid: str = ""
     scope: str = ""  # where this cluster is installed; if empty, it is derived from `peer_url` where possible
-    accepted_tokens: tuple[str, ...] = field(default=(), repr=False)  # besides, while a token is replaced
-    further_peers: tuple[str, ...] = ()  # peer URLs where members may be that do not answer at the configured ones
+    accepted_tokens: tuple[str, ...] = field(default=(), repr=False)  # additional tokens, accepted during a rotation
+    further_peers: tuple[str, ...] = ()  # peer URLs to try for members that do not respond at their configured URLs
 
     @property
     def effective_scope(self) -> str:
-        """The member's scope (rule 38), or "" if it has none."""
+        """The member's scope, or "" if it has none. See safety rule 38 (copy isolation)."""
         return self.scope or scope_of(self.peer_url)

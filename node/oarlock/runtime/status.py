@@ -1,4 +1,7 @@
-"""What a member says of itself. Frozen values; the API translates them to the wire."""
+"""Computes the status that a member reports about itself.
+
+The results are immutable values, which the API layer converts to its wire format.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ State = Literal[
     "Draining",
 ]
 
-LAG_ENTRIES = 10_000  # further behind the known commit than this, a voter is Lagging
+LAG_ENTRIES = 10_000  # A voter is Lagging if it is more than this many entries behind the known commit index.
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +39,7 @@ class PeerReplicationStatus:
     match_index: int
     contact_age_seconds: float | None
     progress: str
-    diverged: bool  # its state is not the leader's at the same index (rule 26)
+    diverged: bool  # Its state differs from the leader's at the same index. See rule 26 (state hash comparison).
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +51,7 @@ class StorageStatus:
     low_on_space: bool
     failure: str | None
     quarantines: tuple[Quarantine, ...]
-    quarantines_known: bool  # False until this process has looked for them
+    quarantines_known: bool  # False until this process has scanned for quarantines
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,22 +78,25 @@ class NodeStatus:
     state_hash: str
     revision: int
     peers: dict[NodeId, PeerReplicationStatus]
-    replay_target: int | None  # while Replaying
+    replay_target: int | None  # set only in the state Replaying
     storage: StorageStatus
     snapshot: SnapshotMeta | None
     snapshot_failure: str | None
     pod_uid: str | None
     volume_uid: str | None
     access_rights: bool
-    frozen_by: str | None  # the request that holds the latch
-    recovered_from: str | None  # the lost cluster whose data this one began with, if this member was its first
+    frozen_by: str | None  # the ID of the request that holds the freeze
+    recovered_from: str | None  # the previous cluster ID, if this member was the survivor of a quorum recovery
     scope: str | None = None
     copied_from: str | None = None
     duplicates: tuple[NodeId, ...] = ()
 
 
 def status_of(node: NodeState) -> NodeStatus:
-    """Everything of one instant. Cheap enough for a call a second; probes use `is_ready`."""
+    """Returns the complete status at one instant.
+
+    This is cheap enough to call once a second. Probes use `is_ready` instead.
+    """
     identity = node.directory.identity
     driver, held = node.driver, node.participation.log_summary
     core = driver.core if driver is not None else None
@@ -99,7 +105,7 @@ def status_of(node: NodeState) -> NodeStatus:
     now = node.host.monotonic()
     failure = _storage_failure(node.participation, driver)
     placed, committed = _latest_configuration(core, held)
-    part = driver.core if driver is not None and not driver.halted else None  # None: it takes part in nothing
+    part = driver.core if driver is not None and not driver.halted else None  # None if the member does not participate
     environment = driver.environment if driver is not None else None
     snapshots = driver.snapshots if driver is not None else None
     return NodeStatus(
@@ -112,7 +118,7 @@ def status_of(node: NodeState) -> NodeStatus:
         incarnation=identity.node_id.rpartition("-")[2],
         cluster_version=environment.cluster_version if environment is not None else 0,
         class_version=environment.class_version if environment is not None else 0,
-        role=str(part.role) if part is not None else "follower",  # a person would believe what it thought last
+        role=str(part.role) if part is not None else "follower",  # A halted member's last role would be misleading.
         term=log.term if log is not None else 0,
         leader=part.leader or None if part is not None else None,
         leader_contact_age_seconds=contact_age(node, now),
@@ -139,7 +145,7 @@ def status_of(node: NodeState) -> NodeStatus:
         snapshot=snapshots.newest if snapshots is not None else None,
         snapshot_failure=snapshots.failure if snapshots is not None else None,
         pod_uid=(node.settings.pod_uid if node.participation.copied_from else None)
-        or identity.pod_uid,  # a copy does not store it
+        or identity.pod_uid,  # A copy does not store its Pod UID.
         volume_uid=identity.volume_uid,
         access_rights=node.auth.state.on and 0 < node.auth.state.switched_at <= identity.access_at,
         frozen_by=identity.frozen.request_id if identity.frozen is not None else None,
@@ -151,7 +157,7 @@ def status_of(node: NodeState) -> NodeStatus:
 
 
 def _latest_configuration(core: Core | None, held: LogSummary | None) -> tuple[PlacedConfiguration | None, bool]:
-    """And whether it is committed."""
+    """Returns the latest configuration, and whether it is committed."""
     if core is not None:
         return (core.placed if core.placed.index else None), core.committed_placed.id == core.placed.id
     if held is None or not held.configurations:
@@ -181,13 +187,13 @@ def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
 
 
 def state_of(node: NodeState) -> tuple[State, str]:
-    """The member's state, and a sentence where it is not Participating."""
+    """Returns the member's state and an explanation, which is empty for Participating."""
     if node.participation.disabled is not None and not (
         node.participation.removed and node.participation.disabled.state == "Outdated"
     ):
         return node.participation.disabled.state, node.participation.disabled.why
     if node.participation.removed:
-        return "Removed", "this member's id was removed from the cluster; it never returns under it"
+        return "Removed", "this member was removed from the cluster, and cannot rejoin with the same node ID"
     if node.stopping:
         return "Draining", "this member is stopping"
     if node.participation.stale is not None:
@@ -196,24 +202,27 @@ def state_of(node: NodeState) -> tuple[State, str]:
     if driver is None:
         return "Replaying", node.machine.hold or "reading the snapshot and the log"
     if node.cluster_id is None:
-        return "Idle", "waits to be bootstrapped or to be added to a cluster"
+        return "Idle", "waiting to be bootstrapped or added to a cluster"
     core = driver.core
     applied = driver.environment.applied.index
     if applied < driver.replay_target:
-        return "Replaying", f"applied {applied} of {driver.replay_target} entries that were committed before the start"
+        return "Replaying", f"applied {applied} of {driver.replay_target} entries that were committed before startup"
     if driver.applying_blocked:
         return "Lagging", f"a committed entry cannot be applied yet: {driver.applying_blocked}"
     if core.awaited_snapshot is not None:
-        return "Lagging", f"the log does not reach back: fetching the snapshot at {core.awaited_snapshot.index}"
+        return (
+            "Lagging",
+            f"too far behind the leader's log; fetching the snapshot at index {core.awaited_snapshot.index}",
+        )
     configuration = core.placed.configuration
     if not any(m.id == core.node_id for m in (*configuration.voters, *configuration.outgoing)):
-        return "Lagging", "not a voter (yet): it catches up as a learner"
+        return "Lagging", "not a voter yet; catching up as a learner"
     if core.role is not Role.LEADER:
         age = contact_age(node, node.host.monotonic())
         if age is None or age > 2 * node.settings.election_timeout_seconds:
-            return "Isolated", "no contact with a leader for two election time-outs"
+            return "Isolated", "no contact with a leader for two election timeouts"
         if core.known_commit is None:
-            return "Lagging", "the leader has not said yet how far the cluster is"
+            return "Lagging", "the leader has not reported its commit index yet"
     known = max(core.commit_index, core.known_commit or 0)
     if known - applied > LAG_ENTRIES:
         return "Lagging", f"{known - applied} committed entries are not applied yet"
@@ -221,19 +230,25 @@ def state_of(node: NodeState) -> tuple[State, str]:
 
 
 def is_ready(node: NodeState) -> bool:
-    """May clients be sent here? A voter that participates, or is Isolated and says so (stale reads, honest 503s);
-    never before the cluster has had `min_voters`, and not while a committed entry waits for disk."""
+    """Returns whether clients may be routed to this member.
+
+    A voter is ready if it is Participating or Isolated. An isolated voter still serves stale reads, and explains in a
+    503 response why it rejects other requests. No member is ready before the cluster has reached `min_voters`, or while
+    a committed entry waits for disk space.
+    """
     driver = node.driver
     if driver is None or driver.applying_blocked or driver.core.committed_placed.configuration.min_voters:
         return False
     if node.machine.class_version and not driver.environment.class_version:
-        return False  # no command is taken before the first version is in force
+        return False  # No command is accepted before the first version of the state machine class is active.
     return state_of(node)[0] in ("Participating", "Isolated")
 
 
 def contact_age(node: NodeState, now: float) -> float | None:
-    """Seconds since a leader was heard; a leader hears itself. Before the first time a member's start counts, for two
-    election time-outs; then None."""
+    """Returns the seconds since the last contact with a leader, which is 0 on the leader.
+
+    Before the first contact, this returns the time since startup for two election timeouts, and None after that.
+    """
     driver = node.driver
     if driver is None or driver.halted:
         return None

@@ -1,7 +1,10 @@
-"""The timer that wakes a member at its deadline.
+"""Provides the timer that wakes a member at its next deadline.
 
-Rules of this module: a late wake-up drains the sockets before anybody's silence is judged (rule 11); a timer may be a
-millisecond late, never early; a deadline that moves away costs nothing, it is moved at every turn.
+Invariants:
+* After a late wake-up, the member reads its sockets before it decides that a peer has timed out. See safety rule 11
+  (heartbeats before data).
+* The timer may fire a millisecond late, but never early.
+* Postponing the deadline costs nothing, which matters because every driver iteration does it.
 """
 
 from __future__ import annotations
@@ -9,13 +12,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-LATE_SECONDS = 0.05  # a wake-up later than this drains the sockets first
-ROUNDING_SECONDS = 0.001  # what the loop rounds to
+LATE_SECONDS = 0.05  # A wake-up that is later than this reads the sockets first.
+ROUNDING_SECONDS = 0.001  # the resolution of the event loop's timers
 BEFORE_ALL = float("-inf")
 
 
 class Timer:
-    """Calls `tick(now)` when `deadline()`, on the clock `monotonic`, has come; then `arm` sets the next."""
+    """Calls `tick(now)` when the clock `monotonic` reaches `deadline()`. The owner then calls `arm` again."""
 
     def __init__(
         self,
@@ -29,7 +32,7 @@ class Timer:
         self._at = 0.0
 
     def arm(self, deadline: float) -> None:
-        """A deadline that has moved away costs nothing: the early wake-up looks, and arms again."""
+        """Schedules a wake-up for `deadline`. An earlier wake-up is kept, and rearms the timer when it fires."""
         if self._handle is not None:
             if self._at <= deadline:
                 return
@@ -49,8 +52,8 @@ class Timer:
         if now < deadline:
             self.arm(deadline)
         elif now - deadline > LATE_SECONDS and not drained:
-            # We slept, or were starved: hear first what peers said meanwhile, then judge their silence.
-            # No turn may arm over this one: under load they follow each other closely, and the tick would never come.
+            # The process was suspended or starved of CPU, so read pending peer messages before checking timeouts.
+            # `arm` must not replace this wake-up. Under load, iterations are so frequent that the tick would never run.
             self._at = BEFORE_ALL
             self._handle = self._loop.call_later(LATE_SECONDS / 5, self._fire, True)
         else:

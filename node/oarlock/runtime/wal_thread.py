@@ -1,8 +1,10 @@
-"""The thread that writes the log: frames queued while one write is under way go out together (group commit).
+"""Writes the log in a dedicated thread. Frames that are queued during a write share the next write (group commit).
 
-Three rules: reports come back on the loop in the order of the submissions; a failed write or fsync is fatal and never
-retried (rule 5); no space is not fatal: the frames stay queued here, nothing is acknowledged, and the write is tried
-again until space returns.
+Invariants:
+* Completions are reported on the event loop, in the order of submission.
+* A failed write or fsync is fatal and is never retried. See safety rule 5 (disk failures and full disks).
+* A full disk is not fatal. The frames stay queued, nothing is acknowledged, and the write is retried until there is
+  space.
 """
 
 from __future__ import annotations
@@ -24,18 +26,22 @@ from oarlock.storage.errors import OutOfSpace, WalFailed
 from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal
 
-SETTLE_SECONDS = 0.01  # idleness after which the last group commit gets its watermark (rule 3)
-NO_SPACE_SECONDS = 0.5  # between tries while the disk is full
-WRITE_BYTES = 2 << 20  # of one write, or a single larger frame: a disk that is only slow is heard of in between
+SETTLE_SECONDS = 0.01  # the idle time before the last group commit gets its watermark; rule 3 (no silent truncation)
+NO_SPACE_SECONDS = 0.5  # the interval between retries while the disk is full
+# The size limit of one write, except for a single larger frame. It lets a disk that is merely slow report progress.
+WRITE_BYTES = 2 << 20
 PREPARE_BYTES = 256 << 10
-"""One step fills this much of the next segment, or twice the last write. Steps run after each write and while idle.
-To fill a whole segment would delay the next write by a tenth of a second, on all members at once."""
+"""One step preallocates this much of the next segment, or twice the size of the last write if that is more.
+
+Steps run after each write and while the thread is idle. Preallocating a whole segment in one step would delay the next
+write by a tenth of a second, on all members at the same time.
+"""
 
 
 class Submission(Struct):
     frame: Frame
     token: PersistToken
-    after: list[Any]  # messages that may leave once this is durable
+    after: list[Any]  # the messages that may be sent once the frame is durable
 
 
 class Durable(Struct, frozen=True):
@@ -49,9 +55,9 @@ T = TypeVar("T")
 
 
 class WalThread:
-    """Owns `wal` from `start()` to `close()`; `call` runs a function on the thread, between writes.
+    """The thread that owns `wal` from `start()` to `close()`. `call` runs a function on the thread, between writes.
 
-    `step` is all of its work, and never waits; `put`, `start`, `close` and `_run` are all that knows of a thread.
+    `step` does all the work and never waits. Only `put`, `start`, `close` and `_run` depend on there being a thread.
     """
 
     def __init__(
@@ -77,7 +83,7 @@ class WalThread:
         self.ended = False
 
     def start(self) -> None:
-        """Raises OSError where the machine refuses a thread: nothing has begun then."""
+        """Starts the thread. Raises OSError, with nothing started, if the operating system cannot create a thread."""
         with starting_a_thread():
             self._thread.start()
 
@@ -85,7 +91,7 @@ class WalThread:
         self.put(submission)
 
     def call(self, function: Callable[[Wal], Any]) -> asyncio.Future[Any]:
-        """Runs `function(wal)` on the thread; the future gets its result, or its exception."""
+        """Runs `function(wal)` on the thread. The future receives its result or its exception."""
         future: asyncio.Future[Any] = self._loop.create_future()
 
         def run() -> None:
@@ -102,25 +108,30 @@ class WalThread:
         return future
 
     def look(self, view: Callable[[Wal], T]) -> T:
-        """What one of the log's views says, at once: a `call` waits as long as a write waits for space."""
+        """Returns `view(wal)` immediately, unlike `call`, which is delayed while a write waits for disk space."""
         if not self.waits_for_space:
             self.put(_nothing)  # see `_idle`
         return view(self._wal)
 
     async def close(self) -> None:
-        """Writes what is queued, settles, ends the thread and closes the log. What waits for space is given up: nobody
-        was told that it is durable."""
+        """Writes the queued frames and the final watermark, stops the thread and closes the log.
+
+        Frames that are waiting for disk space are dropped. That is safe because they were never reported as durable.
+        """
         self._closing.set()
         self.put(None)
         await asyncio.to_thread(self._thread.join)
 
     def put(self, item: Item) -> None:
-        """Queue it for the next step. None: the last one."""
+        """Queues `item` for the next step. None makes that step the last."""
         self._queue.put(item)
 
     def step(self, items: Sequence[Item]) -> float | None:
-        """Do what was queued: one write, then the calls. `items` is empty when the time that the last step named has
-        passed. The seconds after which the next step is due if nothing is queued; None: no step before that."""
+        """Writes the queued frames and then runs the queued calls.
+
+        Returns the seconds after which the next step is due even if nothing is queued, or None if no step is needed
+        until something is queued. `items` is empty for a step that runs because this delay has passed.
+        """
         try:
             return self._step(items)
         except BaseException as e:
@@ -129,13 +140,13 @@ class WalThread:
             return None
 
     def give_up(self) -> None:
-        """The writer ends while a write waits for space."""
+        """Closes the log while a write is still waiting for disk space."""
         self.ended = True
         self._wal.close()
 
     @property
     def waits_for_space(self) -> bool:
-        """Is there a write that only a step without items, after its time, tries again?"""
+        """Whether a write is waiting for disk space. It is retried by a step without items, after the retry delay."""
         return bool(self._batch)
 
     def _run(self) -> None:
@@ -175,10 +186,10 @@ class WalThread:
             self._idle()
             self._wal.close()
             self.ended = True
-        return SETTLE_SECONDS  # after a call too: it may have written, and `_idle` has a look at the disk
+        return SETTLE_SECONDS  # also after a call, because the call may have written and `_idle` checks the disk
 
     def _write(self) -> bool:
-        """The first of the batch. False: there is no space, and they stay."""
+        """Writes the first frames of the batch. Returns False, and keeps them queued, if the disk is full."""
         began = self._clock()
         count = _fitting(self._batch)
         first, rest = self._batch[:count], self._batch[count:]
@@ -193,17 +204,23 @@ class WalThread:
         return True
 
     def _idle(self) -> bool:
-        """Also soon after each `look`, of which there is one a second: that is how a full disk is found to have space
-        again when nobody writes, since nobody may. True: there is more to do."""
+        """Writes the watermark and preallocates part of the next segment. Returns True if there is more to do.
+
+        This also runs shortly after each `look`, which happens once a second. That is how the member notices that a
+        full disk has space again, even though writes are being rejected.
+        """
         try:
             self._wal.settle()
-        except OutOfSpace:  # a file system that copies on write; the next write vouches instead
+        except OutOfSpace:  # This happens on copy-on-write file systems. The next write carries the watermark instead.
             self._space(full=True)
         return self._prepare(PREPARE_BYTES)
 
     def _prepare(self, most_bytes: int) -> bool:
-        """True: the next segment needs another step. That there is space again is said only here: while what is written
-        still fits and the next segment does not, a write's success would say so many times a second."""
+        """Preallocates part of the next segment. Returns True if the segment needs another step.
+
+        Only this method reports that the disk has space again. If successful writes did so, the status would flap many
+        times a second while writes still fit in the current segment and the next segment does not fit on the disk.
+        """
         try:
             whole = self._wal.prepare(most_bytes)
         except OutOfSpace:
@@ -224,7 +241,7 @@ class WalThread:
 
 
 def _fitting(batch: Sequence[Submission]) -> int:
-    """How many of them go out in one write; the first always does."""
+    """Returns how many submissions fit in one write, which is always at least one."""
     if len(batch) == 1:
         return 1
     sizes = itertools.accumulate(sum(map(size_of, submission.frame.entries)) for submission in batch)

@@ -79,7 +79,7 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
 async def test_members_without_a_vote_are_not_frozen(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         await until(node, "Idle")
-        with pytest.raises(RequestError, match="belongs to no cluster"):
+        with pytest.raises(RequestError, match="does not belong to a cluster"):
             await freeze(node, "f1")
 
 
@@ -109,15 +109,15 @@ async def test_a_cluster_is_recovered_from_its_frozen_member_once(tmp_path: Path
         before = await put(node, b"a", b"1")
         await node.take_snapshot()
         before = await put(node, b"b", b"2")
-        with pytest.raises(RequestError, match="has not frozen this member"):
+        with pytest.raises(RequestError, match="is not frozen by the request"):
             await node.recover_cluster("f1", "main", 1)
         old_id, old_cluster = node.node_id, node.cluster_id
         await freeze(node, "f1")
-        with pytest.raises(RequestError, match="may be the last"):
+        with pytest.raises(RequestError, match="may hold the last copy"):
             await node.reset("r1", node.node_id)
-        with pytest.raises(RequestError, match="still one of that very cluster"):
+        with pytest.raises(RequestError, match="already belongs to the cluster that the request names"):
             await node.reset("r1", node.node_id, node.cluster_id)
-        with pytest.raises(RequestError, match="was not told that its data shall go on"):
+        with pytest.raises(RequestError, match="was not chosen as the survivor"):
             await node.recover_cluster("f1", "main", 1)
         assert (await freeze(node, "f1", old_id)).survivor == old_id
         done = await node.recover_cluster("f1", "main", 1)
@@ -186,7 +186,7 @@ async def test_a_disk_that_refuses_the_new_cluster(tmp_path: Path, monkeypatch: 
         await freeze(node, "f1")
         await freeze(node, "f1", node.node_id)
         monkeypatch.setattr(DataDirectory, "succeed", broken)
-        with pytest.raises(RequestError, match="could not take the place"):
+        with pytest.raises(RequestError, match="could not be switched to the new cluster"):
             await node.recover_cluster("f1", "main", 1)
         assert len(ended) == (error == errno.EIO)
         if not ended:

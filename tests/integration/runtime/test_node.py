@@ -446,7 +446,7 @@ async def test_a_member_whose_log_is_gone_stays_out(tmp_path: Path) -> None:
     for _ in range(2):  # the first start leaves an empty directory behind
         async with running(tmp_path) as node:
             await until(node, "Corrupt")
-            assert "its log is gone: replace this member" in node.status().reason
+            assert "its log is missing; replace this member" in node.status().reason
             assert node.driver is None
             assert (
                 await peer_admission.admit_peer(node, handshake(node, node.cluster_id or ""))

@@ -518,5 +518,5 @@ def test_a_marker_before_its_snapshot_is_found(monkeypatch: pytest.MonkeyPatch) 
         return one
 
     monkeypatch.setattr(SnapshotStore, "publish", late)
-    with pytest.raises(Corrupt, match="begins after"):
+    with pytest.raises(Corrupt, match="starts after"):
         explore(member_life, check_member, killed=False)

@@ -133,7 +133,7 @@ async def test_waiting_reads_and_writes_do_not_crowd_out_keepalives(member: Runn
     replica._reads._most = 0
     replica.writes.in_flight_bytes = replica.limits.in_flight_bytes
     for rejected in (node.read(), node.propose(encode_put(b"k", b""))):
-        with pytest.raises(RequestError, match="slow down"):
+        with pytest.raises(RequestError, match="retry at a lower rate"):
             await rejected
     assert (await node.ask(encode_lease_request(Renew(lease)))).status == Status.OK
 

@@ -279,7 +279,7 @@ def test_a_marker_without_its_snapshot_is_corruption(home: Home) -> None:
     home.log(Frame(HardState(1, "", 5), (), meta), Frame(HardState(1, "", 5), entries(6, 8)))
     assert home.directory is not None
     SnapshotStore(home.directory.snapshots, RealFiles()).path(meta).unlink()
-    with pytest.raises(Corrupt, match="begins after index 5"):
+    with pytest.raises(Corrupt, match="starts after index 5"):
         home.restart()
     with pytest.raises(Corrupt):  # and the log is not left open
         home.restart()
@@ -323,7 +323,7 @@ def test_a_cluster_that_begins_with_a_backup_never_begins_without(home: Home) ->
     assert home.directory is not None
     home.directory.save(msgspec.structs.replace(home.directory.identity, bootstrap=None))
     SnapshotStore(home.directory.snapshots, RealFiles()).path(meta).write_bytes(b"rotten")
-    with pytest.raises(Corrupt, match="begins after index 5"):
+    with pytest.raises(Corrupt, match="starts after index 5"):
         home.restart()
 
 

@@ -208,7 +208,7 @@ def test_a_member_that_a_majority_contradicts_is_told_and_stops() -> None:
         note(cluster, name, state_hash)
     with pytest.raises(StateDiverged, match="majority of the voters") as caught:
         cluster.run(3.0)
-    assert "hash z, theirs x" in str(caught.value)
+    assert "hash is z, the majority's is x" in str(caught.value)
     assert cluster[leader].reports.finding.odd.keys() == {node_id(odd)}
     told = [m for m in cluster.sent if isinstance(m, Diverged)]
     assert {m.to for m in told} == {node_id(odd)}
@@ -219,7 +219,7 @@ def test_a_leader_that_a_majority_contradicts_stops() -> None:
     note(cluster, leader, "z")
     for name in others:
         note(cluster, name, "x")
-    with pytest.raises(StateDiverged, match="hash z, theirs x"):
+    with pytest.raises(StateDiverged, match="hash is z, the majority's is x"):
         cluster.run(3.0)
     assert not [m for m in cluster.sent if isinstance(m, Diverged)]
 

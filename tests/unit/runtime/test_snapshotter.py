@@ -227,7 +227,7 @@ async def test_readers_are_bounded(bench: Bench) -> None:
     async with AsyncExitStack() as stack:
         for _ in range(MAX_READERS):
             await stack.enter_async_context(bench.snapshots.opened_newest(fresh=True))
-        with pytest.raises(RequestError, match="copying snapshots") as rejection:
+        with pytest.raises(RequestError, match="downloading snapshots") as rejection:
             await stack.enter_async_context(bench.snapshots.opened_newest(fresh=False))
         assert (rejection.value.code, to_problem(rejection.value).status) == ("overloaded", 429)
     assert bench.snapshots.readers == 0
@@ -297,7 +297,7 @@ async def test_one_that_has_no_room_is_not_begun(bench: Bench, monkeypatch: pyte
     """Rule 5: it would take the last page from the log before it fails."""
     monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 4096)
     monkeypatch.setattr(Environment, "copy_to", None)
-    with pytest.raises(RequestError, match="4096 are free") as rejection:
+    with pytest.raises(RequestError, match="4096 bytes are free") as rejection:
         await bench.take(3)
     assert (rejection.value.code, to_problem(rejection.value).status) == ("out_of_space", 507)
 

@@ -1,7 +1,7 @@
-"""What an operator asks of a member: bootstrap, membership, transfer, barrier. (resetting has the reset.)
+"""Implements the admin operations for bootstrap, membership changes, leadership transfer and read barriers.
 
-Two rules: a call that changes something answers only when the change is committed, or says that it is unknown; nothing
-here decides what is safe, the core and the directory do.
+An operation that changes something returns only when the change is committed, or reports that the outcome is unknown.
+This module does not decide what is safe. The Raft core and the data directory do that.
 """
 
 from __future__ import annotations
@@ -25,10 +25,13 @@ from oarlock.storage.identity import BootstrapRecord
 
 
 async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voters: int) -> str:
-    """Makes this Idle member the only voter of a new cluster. The same request gets the same answer; the effective
-    cluster id has a nonce minted here, so that two accidental bootstraps can never merge (rule 16).
+    """Makes this Idle member the only voter of a new cluster, and returns the effective cluster ID.
 
-    The request is durable before the log begins, so that a crash between the two is finished at the next start.
+    Repeating a request returns the same result. The effective ID includes a nonce that is generated here, so that two
+    accidentally bootstrapped clusters can never merge. See safety rule 16 (cluster ID binding).
+
+    The request is durable before the first log entry is written, so the next start can finish the bootstrap after a
+    crash between the two steps.
     """
     if node.participation.disabled is not None:
         raise node.participation.disabled.rejection
@@ -43,33 +46,33 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
         await finish_bootstrap(node)
         return identity.cluster_id
     if identity.cluster_id is not None:
-        why = f"this member belongs to cluster {identity.cluster_id} already: only an Idle member can be bootstrapped"
+        why = f"this member already belongs to cluster {identity.cluster_id}; only an Idle member can be bootstrapped"
         raise RequestError("not_idle", why, retryable=False)
     if node.driver is None or node.driver.halted:
-        raise RequestError("replaying", "this member is still starting: try again shortly")
+        raise RequestError("replaying", "this member is still starting; try again shortly")
     try:
         await node.driver.begin_log()
     except OutOfSpace:
-        raise RequestError("out_of_space", "the disk is full: there is no room for a log") from None
+        raise RequestError("out_of_space", "the log cannot be created because the disk is full") from None
     effective = f"{cluster_id}+{node.host.token()}"
     plan = BootstrapRecord(request_id, cluster_id, min_voters)
     if not await node.identity_writer.update(identity, cluster_id=effective, bootstrap=plan):
-        # Something came between: a cluster that added this member, or the same request again.
+        # The identity changed concurrently, because a cluster added this member or the same request was repeated.
         return await bootstrap(node, request_id, cluster_id, min_voters)
     await finish_bootstrap(node)
     return effective
 
 
 async def finish_bootstrap(node: NodeState) -> None:
-    """Writes the first entry, a configuration of this member alone. Does nothing without an unfinished request.
+    """Writes the first log entry, a configuration with only this member. Does nothing if no bootstrap is pending.
 
-    Raises RequestError; the request stays, and is finished by its repetition or by the housekeeping.
+    Raises RequestError. The bootstrap then stays pending until a repeated request or housekeeping finishes it.
     """
     async with node.admin.bootstrapping:
         try:
             await _finish_bootstrap(node)
         except OutOfSpace:
-            why = "the disk is full: the bootstrap goes on when there is space"
+            why = "the disk is full; the bootstrap will continue when space is available"
             raise RequestError("out_of_space", why, outcome="unknown") from None
 
 
@@ -79,7 +82,7 @@ async def _finish_bootstrap(node: NodeState) -> None:
     if plan is None or plan.done or driver is None or driver.halted:
         return
     if driver.core.last_index == 0 and plan.restored is not None:
-        return  # this driver was there before: the next one begins with the restored state
+        return  # This driver predates the restore. The next driver starts from the restored state.
     if driver.core.last_index == 0:
         settings = node.settings
         me = Member(identity.node_id, settings.peer_url, settings.client_url)
@@ -95,8 +98,10 @@ async def _finish_bootstrap(node: NodeState) -> None:
 async def change_configuration(
     node: NodeState, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
 ) -> str:
-    """The id of the final configuration, committed. Raises RequestError; `unknown` if the time-out came first (rule
-    14)."""
+    """Changes the membership, and returns the ID of the final configuration once it is committed.
+
+    Raises RequestError, with the outcome `unknown` if the timeout expires first. See safety rule 14 (joint consensus).
+    """
     core = _leading(node)
     known = {m.id for group in _groups(core.placed.configuration) for m in group}
     for newcomer in [m for m in [*voters, *learners] if m.id not in known]:
@@ -118,19 +123,23 @@ async def change_configuration(
 
     if not await _until(node, final, timeout_seconds):
         raise unknown_outcome(
-            "timeout", "the change was not committed in time; it may still be: read the configuration"
+            "timeout",
+            "the membership change was not committed in time, but it may be committed later; check the configuration",
         )
     known_term = core.term_at(index)
     if known_term is None:
-        why = "a snapshot replaced the log before the change's fate was seen here: read the configuration"
+        why = (
+            "a snapshot replaced this member's log before the outcome of the membership change was known; check the"
+            " configuration"
+        )
         raise unknown_outcome("snapshot_installed", why)
     if known_term != term:
-        raise AdminConflict("superseded", "another leader's entry took the change's place: it was not applied")
+        raise AdminConflict("superseded", "the membership change was not applied, because another leader overwrote it")
     return core.committed_placed.id
 
 
 async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
-    """(new leader, its term), once this member has heard of it. Raises RequestError."""
+    """Transfers leadership, and returns the new leader and its term once they are known. Raises RequestError."""
     core = _leading(node)
     if target == core.node_id:
         return core.node_id, core.term
@@ -147,13 +156,13 @@ async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> t
         return core.term > term and core.leader != ""
 
     if not await _until(node, moved, timeout_seconds, poll_seconds=0.02):
-        why = f"leadership did not move to {target} in time; it may still"
+        why = f"the leadership transfer to {target} did not finish in time, but it may still succeed"
         raise RequestError("transfer_timeout", why, outcome="unknown")
     return core.leader, core.term
 
 
 async def barrier(node: NodeState, timeout_seconds: float) -> tuple[int, int]:
-    """(index, term) of an applied state that is at least as new as this call. Raises RequestError."""
+    """Returns the index and term of an applied state that is at least as recent as this call. Raises RequestError."""
     try:
         async with asyncio.timeout(timeout_seconds):
             await node.read()
@@ -182,20 +191,24 @@ def _leading(node: NodeState) -> Core:
 
 
 async def _dial(node: NodeState, newcomer: Member) -> None:
-    """A new learner must answer under its id before it is written into the log (rule 13's spirit: no blind members)."""
+    """Checks that a new member responds under its node ID before it is written to the log.
+
+    This has the same purpose as safety rule 13 (unique peer URLs and promotion): it keeps members that do not exist
+    out of the configuration.
+    """
     try:
         await node.transport.dial(newcomer)
     except HandshakeRejected as e:
-        why = f"{newcomer.id} at {newcomer.peer_url} refused: {e}"
+        why = f"{newcomer.id} at {newcomer.peer_url} rejected the handshake: {e}"
         # With 503 the newcomer is starting or busy, and its message asks for a retry.
         raise RequestError("member_refused", why, retryable=e.status == 503) from None
     except PeerUnreachable as e:
-        why = f"{newcomer.id} at {newcomer.peer_url} does not answer: {e}{_certificate_hint(node, newcomer, e)}"
+        why = f"{newcomer.id} at {newcomer.peer_url} does not respond: {e}{_certificate_hint(node, newcomer, e)}"
         raise RequestError("member_unreachable", why) from None
 
 
 def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable) -> str:
-    """A member that rejects a client certificate closes the connection without sending the reason."""
+    """Returns a hint about TLS, because a member that rejects a client certificate disconnects without a reason."""
     if not newcomer.peer_url.startswith("https:") or not isinstance(error, PeerDisconnected):
         return ""
     period = "" if str(error).endswith(".") else "."
@@ -206,7 +219,7 @@ def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable)
 
 
 async def _until(node: NodeState, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25) -> bool:
-    """Waits until `true()`, looking at each announced change and every `poll_seconds`."""
+    """Waits until `true()` holds, checking after each announced change and every `poll_seconds`."""
     end = node.host.monotonic() + timeout_seconds
     while not true():
         left = end - node.host.monotonic()

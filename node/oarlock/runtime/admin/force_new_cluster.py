@@ -1,8 +1,9 @@
-"""A frozen member becomes the first one of a new cluster, which begins with all that its log holds (rule 37).
+"""Turns a frozen member into the first member of a new cluster, whose state includes every entry in the member's log.
 
-Rules of this module: everything is prepared beside the member's data, which stays as it is; one step that is durable at
-once makes the new cluster (storage/directory.py), and a crash before it has changed nothing; what cannot be applied
-whole is refused, and the member stays frozen.
+Invariants, from safety rule 37 (quorum recovery):
+* The new cluster is prepared next to the member's existing data, which is not modified.
+* One atomic, durable step creates the new cluster (see storage/directory.py). A crash before that step changes nothing.
+* If the log cannot be applied completely, the request is rejected and the member stays frozen.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from oarlock.storage.wal import Wal
 
 
 class NewCluster(NamedTuple):
-    cluster_id: str  # effective
+    cluster_id: str  # the effective cluster ID, including its random suffix
     node_id: NodeId
     quarantine: str
 
@@ -42,8 +43,11 @@ class NewCluster(NamedTuple):
 async def recover_cluster(
     node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int
 ) -> NewCluster:
-    """Refused unless this very request froze the member, and its data can be read whole. The same request gets the same
-    answer. Whether this is the right member, and the only one, `oarlock.wire.recovery_decision` says."""
+    """Creates a new cluster from this member's data. Repeating a request returns the same result.
+
+    The request is rejected unless it is the request that froze the member, and all of the data is readable.
+    `oarlock.wire.recovery_decision` decides whether this member is the correct and only survivor.
+    """
     async with node.admin.lifecycle:
         identity = node.directory.identity
         if (done := identity.succession) is not None and done.request_id == request_id:
@@ -51,17 +55,17 @@ async def recover_cluster(
         if node.stopping:
             raise stopping()
         if identity.frozen is None or identity.frozen.request_id != request_id:
-            why = f"the request {request_id} has not frozen this member, or another one has since"
+            why = f"this member is not frozen by the request {request_id}; a later request may have replaced it"
             raise RequestError("not_frozen", why, retryable=False)
         if identity.frozen.survivor != identity.node_id:
-            why = "this member was not told that its data shall go on: freeze it once more, with itself as the survivor"
+            why = "this member was not chosen as the survivor; freeze it again, and name it as the survivor"
             raise RequestError("not_chosen", why, retryable=False)
         if node.participation.log_summary is None:
-            raise RequestError("replaying", "this member is still reading its log: try again shortly")
+            raise RequestError("replaying", "this member is still reading its log; try again shortly")
         if node.participation.log_summary.failure is not None:
             raise RequestError("unreadable", node.participation.log_summary.failure, retryable=False)
         if node.participation.log_summary.last_index == 0:
-            raise RequestError("empty", "this member holds nothing of its cluster", retryable=False)
+            raise RequestError("empty", "this member has no data to recover the cluster from", retryable=False)
         effective = f"{cluster_id}+{node.host.token()}"
         me = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
         configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
@@ -69,7 +73,7 @@ async def recover_cluster(
         try:
             access_at = await _prepared(node, configuration)
         except BaseException:
-            with contextlib.suppress(OSError):  # else the next try, or the next start, does it
+            with contextlib.suppress(OSError):  # If this fails, the next attempt or the next start cleans up.
                 await asyncio.to_thread(node.directory.discard_successor)
             restart_participating(node, life)
             raise
@@ -82,7 +86,7 @@ async def recover_cluster(
 
 
 async def _prepared(node: NodeState, configuration: Configuration) -> int:
-    """See `prepare`. Raises RequestError."""
+    """Runs `prepare` in a thread, and converts its errors to RequestError."""
     try:
         return await asyncio.to_thread(prepare, node.directory, node.machine, configuration, node.settings, node.host)
     except CannotRestore as e:
@@ -90,25 +94,27 @@ async def _prepared(node: NodeState, configuration: Configuration) -> int:
     except (WrongState, Corrupt, *OUTDATED) as e:
         raise RequestError("cannot_recover", disabled_by(e).why, retryable=False) from e
     except (StateOutOfSpace, storage_errors.OutOfSpace) as e:
-        raise RequestError("out_of_space", f"there is no room for the new cluster's state: {e}") from e
+        raise RequestError("out_of_space", f"there is not enough space for the new cluster's state: {e}") from e
     except OSError as e:
-        raise disk_error("the new cluster could not be written", e) from e
+        raise disk_error("the new cluster's data could not be written", e) from e
 
 
 async def _succeed(
     node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
 ) -> None:
-    """Where the disk refuses in the middle, the process ends: how much of it is done, the next start finds out. Raises
-    RequestError."""
+    """Switches the data directory to the new cluster. Raises RequestError.
+
+    If the disk fails partway through, the process exits, and the next start determines how far the switch got.
+    """
     before = node.directory.identity
-    async with node.identity_writer.lock:  # or a note that is being saved would bring the old id back
+    async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
         try:
             scope = node.settings.effective_scope
             await asyncio.to_thread(node.directory.succeed, request_id, node_id, cluster_id, access_at, scope)
         except OSError as e:
-            refused = disk_error("the new cluster could not take the place of the old one", e)
+            refused = disk_error("the data directory could not be switched to the new cluster", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.message}; the next start goes on with it")
+                node.fatal(f"{refused.message}; the next start finishes or discards the partial recovery")
             else:
                 restart_participating(node, life)
             raise refused from e
@@ -117,11 +123,12 @@ async def _succeed(
 def prepare(
     directory: DataDirectory, machine: StateMachine, configuration: Configuration, settings: NodeSettings, host: Host
 ) -> int:
-    """The first snapshot and the log of a new cluster, durable in `directory.successor`; the entry that turned access
-    rights on or off last. Blocks.
+    """Durably writes the first snapshot and the log of a new cluster to `directory.successor`. This function blocks.
 
-    Raises as `recovery.recover` does, UnknownEntry and CannotApply for an entry that this version cannot apply, and
-    CannotRestore."""
+    Returns the index of the last entry that enabled or disabled authentication. Raises the same errors as
+    `crash_recovery.recover`, CannotRestore, and UnknownEntry or CannotApply for an entry that this version cannot
+    apply.
+    """
     files, home = directory.files, directory.successor
     opened = open_log(directory, settings.segment_bytes, host.nonce)
     opened.wal.close()
@@ -152,10 +159,10 @@ def prepare(
 
 
 def _apply_all(environment: Environment, opened: OpenedLog) -> None:
-    """Uncommitted entries, too: one may have been acknowledged by a leader that is lost."""
+    """Applies all entries, including those not known to be committed, which a lost leader may have acknowledged."""
     entries = opened.entries
     while (index := environment.applied.index) < opened.last_index:
         at = index + 1 - entries[0].index
         job = environment.begin(entries[at : at + job_length(index + 1)])
-        job.run(1.0, lambda: 0.0)  # all of it: nobody waits for the loop's turn
+        job.run(1.0, lambda: 0.0)  # A stopped clock runs the whole job, which is fine outside the event loop.
         job.commit()

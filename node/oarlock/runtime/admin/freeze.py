@@ -1,7 +1,9 @@
-"""A member that takes part in nothing, for the recovery of a lost quorum (rule 37).
+"""Freezes and unfreezes a member for a quorum recovery. A frozen member does not vote, replicate or serve clients.
 
-Rules of this module: the latch is durable before the member says that it is frozen, and outlives every restart; what it
-answers about its log was read after all of its work had ended; only the request that holds the latch may end it.
+Invariants, from safety rule 37 (quorum recovery):
+* The freeze record is durable before the member reports that it is frozen, and it survives restarts.
+* The log summary that the member reports is read after all of its work has stopped.
+* Only the request that holds the freeze can unfreeze the member.
 """
 
 from __future__ import annotations
@@ -24,26 +26,31 @@ from oarlock.storage.identity import FreezeRecord
 
 
 class FreezeResult(NamedTuple):
-    before: bool  # by this very request
-    survivor: NodeId  # whose data was chosen to go on, by any request; "": nobody's
+    before: bool  # whether the same request had already frozen the member
+    survivor: NodeId  # the member whose data any request has chosen for the new cluster, or "" if there is none
     held: LogSummary
 
 
 async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
-    """Ends all of this member's work until `unfreeze`, or until its cluster is recovered. Another request takes the
-    latch over. Whether this one had it before; only then is it noted who the `survivor` shall be, which no later
-    request makes undone. Raises RequestError, for a member of another cluster in particular."""
+    """Stops all of this member's work until it is unfrozen or its cluster is recovered.
+
+    A request with a different ID takes over the freeze. Returns whether this request already held it. `survivor` is
+    recorded only in that case, and no later freeze request clears it. Raises RequestError, in particular if the member
+    belongs to a different cluster.
+    """
     async with node.admin.lifecycle:
         if node.stopping:
             raise stopping()
         identity = node.directory.identity
         if identity.cluster_id is None:
-            raise AdminConflict("idle", "this member belongs to no cluster: it has no vote", retryable=False)
+            raise AdminConflict(
+                "idle", "this member does not belong to a cluster, so there is nothing to freeze", retryable=False
+            )
         if identity.cluster_id != cluster_id:
             why = f"this member belongs to the cluster {identity.cluster_id}, not to {cluster_id}"
             raise RequestError("wrong_cluster", why, retryable=False)
         if node.participation.removed:
-            why = "its cluster has removed this member and goes on without it: it has no vote, and nothing to recover"
+            why = "this member was removed from its cluster, so it has no vote and cannot be used for a recovery"
             raise AdminConflict("removed", why, retryable=False)
         record = identity.frozen or FreezeRecord("")
         before = record.request_id == request_id
@@ -56,11 +63,14 @@ async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: 
 
 
 async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> FreezeResult:
-    """What this member holds, once it has read its log. Raises RequestError."""
+    """Waits until the frozen member has read its log, and returns the result of the freeze. Raises RequestError."""
     while True:
         record = node.directory.identity.frozen
         if node.stopping or record is None or record.request_id != request_id:
-            why = "this request froze the member, but the member is stopping or another request followed: ask again"
+            why = (
+                "this request froze the member, but the member is stopping or a later request changed the freeze;"
+                " send the request again"
+            )
             raise RequestError("not_frozen", why, outcome="unknown")
         if node.participation.log_summary is not None:
             return FreezeResult(before, record.survivor, node.participation.log_summary)
@@ -70,7 +80,7 @@ async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Freeze
 async def _latch(node: NodeState, record: FreezeRecord) -> None:
     try:
         await node.identity_writer.update(frozen=record)
-    except RequestError:  # a cluster may have lost its quorum to full disks
+    except RequestError:  # Full disks may be the reason why the cluster lost its quorum.
         with contextlib.suppress(OSError):
             await asyncio.to_thread(node.directory.ballast.release)
         await node.identity_writer.update(frozen=record)
@@ -79,7 +89,7 @@ async def _latch(node: NodeState, record: FreezeRecord) -> None:
 async def start_frozen(
     node: NodeState, with_space: Callable[[Callable[[], Awaitable[LogSummary]]], Awaitable[LogSummary]]
 ) -> None:
-    """What a frozen member does when it starts: it reads its log, and that is all."""
+    """Starts a frozen member, which only reads its log."""
     node.participation.disabled = FROZEN
 
     async def read() -> LogSummary:
@@ -99,15 +109,18 @@ async def start_frozen(
 
 
 async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
-    """Back to work, as what it was. Raises RequestError once its cluster was recovered here, and for a request that
-    does not hold the latch."""
+    """Returns a frozen member to its previous cluster.
+
+    Raises RequestError if this request has already recovered the cluster on this member, or if a different request
+    holds the freeze.
+    """
     async with node.admin.lifecycle:
         identity = node.directory.identity
         frozen, succession = identity.frozen, identity.succession
         if node.stopping:
             raise stopping()
         if succession is not None and succession.request_id == request_id:
-            why = f"it is too late: the cluster was recovered as {identity.cluster_id}"
+            why = f"it is too late to unfreeze this member, because the cluster was recovered as {identity.cluster_id}"
             raise RequestError("recovered", why, retryable=False)
         if frozen is None:
             return
@@ -116,11 +129,11 @@ async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
             raise RequestError("frozen_by_another", why, retryable=False)
         await stop_participating(node, life)
         try:
-            # The state is a cache: of one that was not marked as whole nobody knows (rule 21).
+            # The state file is only a cache, and without a clean stop it cannot be trusted (rule 21, state file reuse).
             await asyncio.to_thread(drop_states, node.directory)
             await node.identity_writer.update(frozen=None)
         except OSError as e:
-            raise disk_error("the member is still frozen", e) from e
+            raise disk_error("the member is still frozen because of a disk error", e) from e
         else:
             log.warning("member_unfrozen", request_id=request_id)
         finally:

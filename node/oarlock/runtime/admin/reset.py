@@ -1,8 +1,9 @@
-"""A member whose data nobody needs any more sets it aside and begins anew (design of the API).
+"""Resets a member: moves its data into a quarantine and restarts it as an Idle member with a new node ID.
 
-Rules of this module: it renames, and never deletes; what it sets aside says why (storage/quarantine.py); a member that
-its cluster still counts is refused; where the disk refuses in the middle, the process ends rather than go on with
-neither data nor a beginning.
+Invariants:
+* A reset renames the data and never deletes it. The quarantine records the reason (see storage/quarantine.py).
+* The reset is rejected if the cluster may still depend on the member.
+* If the disk fails partway through, the process exits instead of running with neither the old data nor a new identity.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from oarlock.storage.quarantine import QuarantineCause
 
 
 class Lifecycle(Protocol):
-    """Of the member's work: how it ends, and begins again."""
+    """The methods that stop and restart a member's work."""
 
     async def end_work(self) -> bool: ...
     def begin(self) -> None: ...
@@ -27,11 +28,15 @@ class Lifecycle(Protocol):
 async def reset(
     node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, recovered_as: str | None = None
 ) -> tuple[NodeId, str]:
-    """(new node id, quarantine). Sets this member's data aside, and starts as another incarnation, Idle.
+    """Quarantines this member's data and restarts it as a new, Idle incarnation.
 
-    RequestError for another id, and for one that is in the latest configuration this member knows or votes in the
-    committed one, unless it is out of order, another cluster's or removed; for a frozen one until somebody says as
-    which cluster its own was recovered. The same request gets the same answer.
+    Returns the new node ID and the name of the quarantine. Repeating a request returns the same result.
+
+    Raises RequestError in these cases:
+    * `node_id` is not this member's ID.
+    * The member is in the latest configuration that it knows, or is a voter in the committed configuration. This does
+      not apply to a member that is Corrupt, Stale or Removed.
+    * The member is frozen, and `recovered_as` does not name the cluster that replaced its own.
     """
     async with node.admin.lifecycle:
         for done in node.directory.identity.reset_requests:
@@ -45,45 +50,55 @@ async def reset(
 
 
 def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[QuarantineCause, str]:
-    """Where several are true, one that keeps the data comes first. Raises RequestError if its cluster may need it."""
+    """Returns the reason for the quarantine. Raises RequestError if the cluster may still need the data.
+
+    If several reasons apply, a reason that protects the quarantine from automatic deletion takes precedence.
+    """
     if node.participation.disabled is FROZEN:
         if recovered_as is None:
-            why = "this member is frozen: its data may be the last of its cluster. `oarlock cluster recover` resets it"
+            why = (
+                "this member is frozen, and it may hold the last copy of its cluster's data; finish the recovery with"
+                " `oarlock cluster recover`, which also resets this member"
+            )
             raise AdminConflict("frozen", why, retryable=False)
         if recovered_as == node.cluster_id:
             why = (
-                "this member is frozen, and still one of that very cluster: `oarlock cluster recover --cancel` wakes it"
+                "this member is frozen, but it already belongs to the cluster that the request names as recovered; run"
+                " `oarlock cluster recover --cancel` to unfreeze it"
             )
             raise AdminConflict("frozen", why, retryable=False)
-        return QuarantineCause.RECOVERED, f"its cluster lost its quorum, and was recovered as {recovered_as}"
+        return QuarantineCause.RECOVERED, f"its cluster lost its quorum and was recovered as {recovered_as}"
     if node.participation.disabled is not None and node.participation.disabled.state == "Corrupt":
         return QuarantineCause.CORRUPT, node.participation.disabled.why
     if node.participation.stale is not None:
         return QuarantineCause.STALE, node.participation.stale
     if node.participation.removed and node.participation.disabled is None:
-        return QuarantineCause.REMOVED, "its cluster removed this member"
+        return QuarantineCause.REMOVED, "this member was removed from its cluster"
     if node.participation.removed:
-        return QuarantineCause.NOT_A_MEMBER, "its cluster removed this member, and a newer version wrote its data"
-    if node.driver is None:  # and so nobody knows yet what configuration it is in
-        if (
-            node.participation.disabled is not None
-        ):  # its data is sound: only a newer version may say that it is not needed
+        return (
+            QuarantineCause.NOT_A_MEMBER,
+            "this member was removed from its cluster, and a newer version wrote its data",
+        )
+    if node.driver is None:  # Without a driver, the member's configuration is not known.
+        # An Outdated member's data is intact, and only a newer version can decide that it is not needed.
+        if node.participation.disabled is not None:
             raise node.participation.disabled.rejection
-        raise RequestError("replaying", "this member is still reading its log: try again shortly")
+        raise RequestError("replaying", "this member is still reading its log; try again shortly")
     if node.driver.participant(node.node_id) is not None:
         why = (
-            "this member is in the latest configuration it knows: remove it from the cluster first. If the cluster has"
-            " removed it, and nobody whom it knows is left to tell it, delete its data instead"
+            "this member is in the latest configuration that it knows; remove it from the cluster first. If it was"
+            " already removed, and none of the members that it knows is left to notify it, delete its data instead"
         )
         raise RequestError("still_a_member", why, retryable=False)
     committed = node.driver.core.committed_placed.configuration
     if any(voter.id == node.node_id for voter in (*committed.voters, *committed.outgoing)):
         why = (
-            "this member's removal is not known to be committed, so its cluster may need its vote: try again shortly."
-            " If the cluster has removed it, and nobody whom it knows is left to tell it, delete its data instead"
+            "this member's removal is not known to be committed, so its cluster may need its vote; try again shortly."
+            " If it was already removed, and none of the members that it knows is left to notify it, delete its data"
+            " instead"
         )
         raise RequestError("still_a_member", why, retry_after_seconds=1.0)
-    return QuarantineCause.NOT_A_MEMBER, "the latest configuration that this member knew does not have it"
+    return QuarantineCause.NOT_A_MEMBER, "this member was not in the latest configuration that it knew"
 
 
 async def _begin_anew(
@@ -91,20 +106,20 @@ async def _begin_anew(
 ) -> tuple[NodeId, str]:
     await stop_participating(node, life)
     before = node.directory.identity
-    async with node.identity_writer.lock:  # or a note that is being saved would bring the old id back
+    async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
         try:
             quarantine = await asyncio.to_thread(node.directory.quarantine, request_id, why, detail)
         except OSError as e:
-            refused = disk_error("the data could not be set aside", e)
+            refused = disk_error("the data could not be quarantined", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.message}; the next start goes on with it")
+                node.fatal(f"{refused.message}; the next start finishes or discards the partial reset")
                 raise refused from e
             verdict = (
                 node.participation.disabled
                 if node.participation.disabled is not None and node.participation.disabled.lasting
                 else None
             )
-            restart_participating(node, life, verdict)  # as what it was
+            restart_participating(node, life, verdict)  # The member keeps its previous identity.
             raise refused from e
     log.warning("member_reset", quarantine=quarantine.name, why=why, node_id=node.node_id)
     restart_participating(node, life)
@@ -112,16 +127,16 @@ async def _begin_anew(
 
 
 async def stop_participating(node: NodeState, life: Lifecycle) -> None:
-    """The end of its work, until `restart_participating`. Holding `life`."""
+    """Stops the member's work until `restart_participating` is called. The caller must hold `admin.lifecycle`."""
     await life.end_work()
     node.transport.drop_all()
     node.driver = None
 
 
 def restart_participating(node: NodeState, life: Lifecycle, broken: Disabled | None = None) -> None:
-    """With what the directory holds now."""
+    """Restarts the member from the current contents of its data directory."""
     node.participation.log_summary, node.participation.stale, node.admin.received_digest = None, None, ""
-    if node.participation.examined_id != node.node_id:  # The copied data is in a quarantine now.
+    if node.participation.examined_id != node.node_id:  # The copied data has been quarantined.
         node.participation.copied_from, node.participation.examined_id = None, node.node_id
     node.participation.disabled = broken if node.directory.identity.frozen is None else FROZEN
     node.auth.switched_at = node.directory.identity.access_at

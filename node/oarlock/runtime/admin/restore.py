@@ -1,7 +1,8 @@
-"""How an Idle member takes a backup, and begins a cluster with it (docs/rules.md, 16 and 35).
+"""Receives a backup on an Idle member, and bootstraps a new cluster from it.
 
-Rules of this module: none but an Idle member is touched; no more of the backup is in memory than a part; whatever
-breaks off leaves the member Idle, or in the new cluster, whole (runtime/startup/restore_staging.py says how).
+Only an Idle member is ever modified, and only one chunk of the backup is in memory at a time. After an interruption,
+the member is either still Idle or a complete member of the new cluster; startup/restore_staging.py explains how. See
+safety rules 16 (cluster ID binding) and 35 (revision jump).
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ POLL_SECONDS = 0.25
 
 
 class RestoreSource(NamedTuple):
-    """`digest`: hexadecimal SHA-256 of the file. See machine.restoring for the others."""
+    """The backup to restore. `digest` is the file's SHA-256 in hex. See `machine.restore` for the other fields."""
 
     digest: str
     prefix: str = ""
@@ -36,10 +37,12 @@ class RestoreSource(NamedTuple):
 
 
 async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
-    """Keeps the file for `bootstrap`, in the place of one that came before. Raises RequestError, and what `parts`
-    does."""
+    """Stores an uploaded backup for `restore_cluster`, replacing any previous upload.
+
+    Raises RequestError, and any error that `parts` raises.
+    """
     if node.admin.restoring.locked():
-        raise overloaded("this member is receiving or restoring a backup already: try again when that has ended")
+        raise overloaded("this member is already receiving or restoring a backup; try again when it has finished")
     async with node.admin.restoring:
         _check_idle(node)
         await _check_room(node, size_bytes)
@@ -48,7 +51,10 @@ async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: A
         try:
             found = await _write(node, parts)
             if found != (digest, size_bytes):
-                why = f"{found[1]} bytes came with the digest {found[0]}, not {size_bytes} with {digest}: send it again"
+                why = (
+                    f"received {found[1]} bytes with the digest {found[0]}, but expected {size_bytes} bytes with the"
+                    f" digest {digest}; upload the backup again"
+                )
                 raise RequestError("wrong_digest", why)
             await asyncio.to_thread(restore_staging.keep, node.directory)
             done, node.admin.received_digest = True, digest
@@ -61,7 +67,7 @@ async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: A
 
 
 async def discard_unused_backup(node: NodeState) -> None:
-    """Of a backup that is of no use any more, as the member belongs to a cluster. Raises OSError."""
+    """Deletes an uploaded backup that cannot be used because the member belongs to a cluster. Raises OSError."""
     if node.admin.received_digest and node.cluster_id is not None and not node.admin.restoring.locked():
         async with node.admin.restoring:
             node.admin.received_digest = ""
@@ -69,7 +75,7 @@ async def discard_unused_backup(node: NodeState) -> None:
 
 
 async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int]:
-    """(digest, size). Hashes and writes in a thread."""
+    """Hashes and writes the upload in a thread, and returns its digest and size."""
     files, digest, size = node.directory.files, hashlib.sha256(), 0
     handle = await asyncio.to_thread(restore_staging.begin, node.directory)
 
@@ -96,8 +102,11 @@ async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int
 async def restore_cluster(
     node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
 ) -> tuple[str, RestoreRecord]:
-    """Makes this Idle member the only voter of a new cluster that begins with the backup: its effective id, and what
-    was restored. The same request gets the same answer. Raises RequestError."""
+    """Makes this Idle member the only voter of a new cluster whose initial state is the backup.
+
+    Returns the effective cluster ID and a record of the restored data. Repeating a request returns the same result.
+    Raises RequestError.
+    """
     async with node.admin.restoring:
         if node.directory.identity.bootstrap is None:
             await _bootstrap(node, life, request_id, cluster_id, min_voters, backup)
@@ -106,14 +115,14 @@ async def restore_cluster(
         done = plan.restored if plan is not None else None
         if plan is None or done is None or identity.cluster_id is None:
             _check_idle(node)
-            raise RequestError("not_idle", "another request has changed this member meanwhile", retryable=False)
+            raise RequestError("not_idle", "another request changed this member during the restore", retryable=False)
         if (plan.request_id, plan.cluster_id, done.backup) != (request_id, cluster_id, tuple(backup)):
             why = "this member was bootstrapped by another request"
             raise RequestError("already_bootstrapped", why, retryable=False)
         while not plan.done and node.directory.identity.bootstrap == plan:
             if node.participation.disabled is not None or node.stopping:
                 refused = stopping() if node.participation.disabled is None else node.participation.disabled.rejection
-                refused.outcome = "unknown"  # the identity already names the new cluster
+                refused.outcome = "unknown"  # The identity file already names the new cluster.
                 raise refused
             with suppress(TimeoutError):
                 await asyncio.wait_for(node.changed.wait(), POLL_SECONDS)
@@ -123,10 +132,10 @@ async def restore_cluster(
 async def _bootstrap(
     node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
 ) -> None:
-    """Until the member's identity says so, and its new start has begun."""
+    """Prepares the restored state, stores the new cluster in the identity file, and begins the member's restart."""
     _check_idle(node)
     if node.admin.received_digest != backup.digest:
-        why = f"this member has no backup {backup.digest}: send it first, with PUT /admin/backups/{backup.digest}"
+        why = f"this member has no backup {backup.digest}; upload it first with PUT /admin/backups/{backup.digest}"
         raise RequestError("no_such_backup", why)
     identity, settings = node.directory.identity, node.settings
     me = Member(identity.node_id, settings.peer_url, settings.client_url)
@@ -147,10 +156,10 @@ async def _bootstrap(
         try:
             await driver.begin_log()
         except storage_errors.OutOfSpace:
-            raise RequestError("out_of_space", "the disk is full: there is no room for a log") from None
+            raise RequestError("out_of_space", "the log cannot be created because the disk is full") from None
         with node.auth.joining():
             if not await node.identity_writer.update(identity, **changes):
-                return  # a cluster has added this member meanwhile, or somebody has reset or bootstrapped it
+                return  # The member was added to a cluster, reset or bootstrapped in the meantime.
             await life.end_work()
             node.transport.drop_all()
             node.driver, node.auth.switched_at = None, made.access_at
@@ -159,7 +168,10 @@ async def _bootstrap(
 
 
 async def _prepare(node: NodeState, configuration: Configuration, backup: RestoreSource) -> RestoredState:
-    """Raises RequestError; where the backup itself is at fault, it can be used for another try."""
+    """Converts the uploaded backup into the new cluster's initial state. Raises RequestError.
+
+    If the error is caused by the backup itself, the upload is kept for another attempt. Otherwise it is deleted.
+    """
 
     def prepare() -> RestoredState:
         return restore_staging.prepare(
@@ -179,7 +191,7 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Restor
         node.admin.received_digest = ""
         await _discard(node)
         if isinstance(e, StateOutOfSpace):
-            why = f"there was no room for the restored state: {e}. Send the backup again when there is"
+            why = f"there is not enough space for the restored state: {e}. Free up space and upload the backup again"
             raise RequestError("out_of_space", why) from e
         if isinstance(e, OSError):
             raise disk_error("the backup could not be restored", e) from e
@@ -189,30 +201,31 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Restor
 
 
 def _check_idle(node: NodeState) -> None:
-    """Raises RequestError."""
+    """Raises RequestError unless the member is Idle and has finished starting."""
     if node.participation.disabled is not None:
         raise node.participation.disabled.rejection
     if node.cluster_id is not None:
-        why = f"this member belongs to cluster {node.cluster_id} already: only an Idle member takes a backup"
+        why = f"this member already belongs to cluster {node.cluster_id}; only an Idle member can restore a backup"
         raise RequestError("not_idle", why, retryable=False)
     if node.driver is None or node.driver.halted:
         raise _starting()
 
 
 def _starting() -> RequestError:
-    return RequestError("replaying", "this member is still starting: try again shortly")
+    return RequestError("replaying", "this member is still starting; try again shortly")
 
 
 async def _check_room(node: NodeState, size_bytes: int) -> None:
-    """The backup becomes a snapshot, beside which there is the working state. Raises RequestError."""
+    """Raises RequestError unless the backup fits on the disk twice: as a snapshot and as the state file."""
     need, free = 2 * size_bytes + node.settings.low_space_bytes, await asyncio.to_thread(node.directory.free_bytes)
     if free < need:
         why = (
-            f"restoring this backup takes {need} bytes on the member's disk, and {free} are free: give it a larger one"
+            f"restoring this backup needs {need} bytes on the member's disk, but only {free} bytes are free;"
+            " use a larger disk"
         )
         raise RequestError("out_of_space", why, retryable=False)
 
 
 async def _discard(node: NodeState) -> None:
-    with suppress(OSError):  # the next start does it
+    with suppress(OSError):  # If this fails, the next start deletes the files.
         await asyncio.to_thread(restore_staging.discard, node.directory)

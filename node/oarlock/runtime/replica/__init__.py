@@ -1,1 +1,1 @@
-"""The part of a member that does no I/O: it tracks proposals, reads and reports around the Raft core."""
+"""Implements the part of a member that does no I/O. It tracks proposals, reads and reports around the Raft core."""

@@ -1,7 +1,9 @@
-"""Writes that a follower hands to its leader, on both sides of the way.
+"""Tracks the writes that a follower forwards to the leader, on both the sending and the receiving side.
 
-Three rules: one hop, a member that does not lead gives back what is forwarded to it (rule 8); nothing that may have
-left is sent again, but what was given back; the answer goes out once, when the last of a forward's writes is decided.
+Invariants:
+* A forward takes one hop. A member that is not the leader returns it to the sender. See safety rule 8 (write outcomes).
+* A write that may have been sent is never sent again, unless the receiver returned it.
+* The leader sends one reply per forward, once the outcomes of all its writes are known.
 """
 
 from __future__ import annotations
@@ -18,36 +20,36 @@ from oarlock.raft.types import NodeId
 from oarlock.runtime.errors import RequestError, WriteInterrupted
 from oarlock.runtime.replica.types import Waiter
 
-COMMAND_OVERHEAD_BYTES = 128  # what a queued command costs beside its payload
+COMMAND_OVERHEAD_BYTES = 128  # the memory that a queued command uses in addition to its payload
 
 
 class PendingWrite(Struct):
-    """One write that has no answer yet."""
+    """A write whose outcome is not known yet."""
 
     command: Command
     waiter: Waiter
     grows: bool
     at: float
-    size: int  # what it costs in memory, about
-    asks: bool = False  # it is a question to the leader's memory, and stands in no log
+    size: int  # the approximate memory use
+    asks: bool = False  # whether this is a leader-only request, which is not written to the log
 
 
 class ProposedBatch(Struct):
-    """Commands in one entry (or one forward), in order, and where they went."""
+    """The commands of one log entry or one forward, in order, with the leader and term that they were submitted to."""
 
     term: int
     leader: NodeId
     pending: list[PendingWrite]
     size: int
     at: float
-    older: ProposedBatch | None = None  # an earlier proposal of ours at the same index, truncated but not yet decided
+    older: ProposedBatch | None = None  # an earlier local proposal at the same index, truncated but not yet decided
 
 
 class Forwards:
-    """What this member has forwarded and has no answer to. Whoever takes something out tells its waiters."""
+    """The forwards that are waiting for a reply. A caller that removes a forward must complete its waiters."""
 
     def __init__(self, first_number: int) -> None:
-        self.commands = 0  # that were ever sent
+        self.commands = 0  # the total number of commands sent
         self._next = first_number
         self._sent: dict[int, ProposedBatch] = {}  # oldest first
 
@@ -65,25 +67,28 @@ class Forwards:
         return Forward(sender, handed.leader, self._next, tuple(commands))
 
     def not_sent(self, message: Forward) -> ProposedBatch | None:
-        """It never left: its writes may be tried again."""
+        """Removes and returns a batch that was never sent, so that its writes can be retried."""
         handed = self._sent.pop(message.request, None)
         if handed is not None:
             self.commands -= len(handed.pending)
         return handed
 
     def answered(self, reply: ForwardReply) -> ProposedBatch | None:
-        """None: given up before, its waiters have been told `unknown`; or not from whom it was sent to."""
+        """Removes and returns the batch that `reply` belongs to.
+
+        Returns None if the batch has already failed with the outcome `unknown`, or was sent to a different member.
+        """
         handed = self._sent.get(reply.request)
         if handed is None or handed.leader != reply.sender:
             return None
         return self._sent.pop(reply.request)
 
     def broken(self, leader: NodeId) -> list[ProposedBatch]:
-        """All that were sent to `leader`."""
+        """Removes and returns all batches that were sent to `leader`."""
         return [self._sent.pop(r) for r in [r for r, handed in self._sent.items() if handed.leader == leader]]
 
     def overdue(self, before: float) -> list[ProposedBatch]:
-        """All that were sent before then."""
+        """Removes and returns all batches that were sent earlier than `before`."""
         found = []
         while self._sent:
             request, handed = next(iter(self._sent.items()))
@@ -111,13 +116,13 @@ class _Gathering:
 
 @dataclass(slots=True)
 class ForwardSlot:
-    """The waiter of one write of a forward that is served here."""
+    """The waiter for one write of a forward that this member received."""
 
     _gathering: _Gathering
     _position: int
 
     def fill(self, result: ForwardResult) -> ForwardReply | None:
-        """The whole answer, if this was the last one missing."""
+        """Records the write's result. Returns the complete reply if this was the last missing result."""
         gathering = self._gathering
         gathering.results[self._position] = result
         gathering.left -= 1
@@ -127,11 +132,11 @@ class ForwardSlot:
         return ForwardReply(gathering.server, gathering.sender, gathering.request, done)
 
 
-Own: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, whether it grows, whether it asks
+Own: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, `grows`, `asks`
 
 
 def unpack(message: Forward) -> list[Own]:
-    """The writes of a forward as this member's own."""
+    """Converts the writes of a forward into local commands, each with its own waiter."""
     count = len(message.commands)
     gathering = _Gathering(message.to, message.sender, message.request, count, [None] * count)
     return [
@@ -141,12 +146,12 @@ def unpack(message: Forward) -> list[Own]:
 
 
 def leader_requests_of(message: Forward) -> list[PendingWrite]:
-    """Each by itself, where they are not answered together."""
+    """Splits a forward into individual leader-only requests, for when they cannot be served together."""
     return [PendingWrite(command, slot, grows, 0.0, asks) for slot, command, grows, asks in unpack(message)]
 
 
 def to_wire(error: RequestError) -> ForwardResult:
-    """Members of earlier releases take the HTTP status from the message."""
+    """Encodes an error for a reply. It includes the HTTP status, which members of earlier releases rely on."""
     status = http_status(error.code, error.variant)
     return ForwardResult(ERROR, status, 0, b"", error.code, error.outcome, error.message, error.retryable)
 

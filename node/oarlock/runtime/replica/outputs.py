@@ -1,6 +1,7 @@
-"""What a replica has to say since it was last asked: results, refusals, reads that may go on, messages to peers.
+"""Collects a replica's output until the driver takes it: results, rejections, confirmed reads and messages to peers.
 
-A waiter comes back exactly once. Where it stands for a write that another member forwarded, the answer is a message.
+Each waiter is returned exactly once. If a waiter represents a write that another member forwarded, its outcome is sent
+to that member in a message.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _NOTHING_READY = Ready()
 
 class Outputs:
     def __init__(self) -> None:
-        self.refused: dict[str, int] = {}  # how often, by code
+        self.refused: dict[str, int] = {}  # the number of rejections, by error code
         self.outbox: list[PeerMessage] = []
         self.results: list[tuple[Waiter, Result]] = []
         self.rejections: list[tuple[Waiter, RequestError]] = []
@@ -46,11 +47,11 @@ class Outputs:
             self.rejections.append((waiter, refused))
 
     def read(self, waiters: Iterable[Waiter]) -> None:
-        """They may read the state now."""
+        """Marks these waiters as allowed to read the state."""
         self.readable += waiters
 
     def take(self) -> IterationWork:
-        """Only the answers. Messages to peers wait for the next turn."""
+        """Takes only the outcomes for local waiters. Messages to peers stay queued for the next iteration."""
         turn = IterationWork(_NOTHING_READY, [], self.results, self.rejections, self.readable)
         self.results, self.rejections, self.readable = [], [], []
         return turn

@@ -1,7 +1,8 @@
-"""What members report to their leader once a second: room on their disks, and a hash of their states.
+"""Sends and evaluates the reports in which followers give the leader their disk space status and state hashes.
 
-Rules of this module: only the leader compares states (rule 26), and tells what it found to those whom it concerns; what
-peers say is kept for the last `PEERS_REMEMBERED` of them (rule 33).
+Each follower reports once a second. Only the leader compares states, and it notifies the affected members of the
+result. Reports are kept only for the `PEERS_REMEMBERED` peers that reported most recently. See safety rules 26 (state
+hash comparison) and 33 (bounded resources).
 """
 
 from __future__ import annotations
@@ -30,22 +31,22 @@ T = TypeVar("T")
 
 class PeerReports:
     def __init__(self, core: Core, outputs: Outputs, report_seconds: float, now: float) -> None:
-        self.low_on_space = False  # this member's own disk
-        self.outgrown = False  # its machine has no addresses for a larger state
-        self.states = StateHashes()  # its own
-        self.origin = (0, "")  # of its own state: see Report
-        self.states_alike: bool | None = None  # False for good once there was an alarm; None: no leader says
+        self.low_on_space = False  # whether this member's disk is low on space
+        self.outgrown = False  # whether this member's host lacks the address space for a larger state
+        self.states = StateHashes()  # this member's state hashes
+        self.origin = (0, "")  # the origin of this member's state; see `Report`
+        self.states_alike: bool | None = None  # permanently False after an alarm; None if no leader reports a result
         self._core, self._outputs, self._report_seconds = core, outputs, report_seconds
         self._space: dict[NodeId, bool] = {}
         self._outgrown: dict[NodeId, bool] = {}
         self._states: dict[NodeId, StateHashes] = {}
         self._origins: dict[NodeId, tuple[int, str]] = {}
         self._heard_at: dict[NodeId, float] = {}
-        self._found = (0, DivergenceFinding())  # as leader of a term: whose state is another
+        self._found = (0, DivergenceFinding())  # the term and the result of this member's last comparison as leader
         self._ticked_at = self._reported_at = self._compared_at = now
 
     def tick(self, now: float) -> None:
-        """A follower reports when it is time."""
+        """On a follower, sends a report if one is due."""
         self._ticked_at = now
         core = self._core
         if core.role is Role.LEADER or not core.leader or now - self._reported_at < self._report_seconds:
@@ -55,10 +56,10 @@ class PeerReports:
         mine = (self.low_on_space, states.told(), states.since, self.outgrown)
         self._outputs.send(Report(core.node_id, core.leader, *mine, asks=True, origin=self.origin))
         if self.states_alike and now - self._compared_at > WITNESS_SECONDS:
-            self.states_alike = None  # an older version leads, which would not say either if there were an alarm
+            self.states_alike = None  # The leader runs an older version, which would not report an alarm either.
 
     def reported(self, report: Report, now: float) -> None:
-        """Raises StateDiverged where this leader's own state is wrong."""
+        """Records a peer's report. Raises StateDiverged if this member is the leader and its own state is wrong."""
         sender = report.sender
         remember(self._space, sender, report.low_on_space)
         remember(self._outgrown, sender, report.outgrown)
@@ -69,13 +70,16 @@ class PeerReports:
         self._tell_compared(report, now)
 
     def installed(self) -> None:
-        """A snapshot replaced the state: what was known of the state before says nothing of this one."""
+        """Drops this member's state hashes, which do not describe the state that a snapshot has installed."""
         self.states = StateHashes()
 
     # -- space ------------------------------------------------------------------------------------------------------
 
     def cluster_low_on_space(self) -> bool:
-        """Fewer than a majority of voters have room: a put could be committed by nobody (rule 5)."""
+        """Returns whether fewer than a majority of the voters have enough disk space to commit a put.
+
+        See safety rule 5 (disk failures and full disks).
+        """
         if not self.low_on_space and True not in self._space.values():
             return False
         me, voters = self._core.node_id, self._core.placed.configuration.voters
@@ -83,8 +87,11 @@ class PeerReports:
         return bool(low) and len(voters) - len(low) < majority(len(voters))
 
     def first_outgrown(self) -> NodeId:
-        """A voter that takes part and has no addresses for a larger state, or NOBODY. Puts wait for it: what others
-        apply it must apply, too, and addresses do not grow as a disk can (rule 5)."""
+        """Returns a participating voter that lacks the address space for a larger state, or NOBODY.
+
+        One such voter is enough to block puts. It must apply every entry that the others apply, and an address space
+        cannot be expanded as a disk can. See safety rule 5 (disk failures and full disks).
+        """
         if not self.outgrown and True not in self._outgrown.values():
             return NOBODY
         me, since = self._core.node_id, self._ticked_at - WITNESS_SECONDS
@@ -98,7 +105,7 @@ class PeerReports:
 
     @property
     def finding(self) -> DivergenceFinding:
-        """What this leader found out in its term; nothing of who is no member any more."""
+        """The result of this leader's last comparison in its current term, excluding members that have been removed."""
         term, found = self._found
         if self._core.role is not Role.LEADER or term != self._core.term:
             return DivergenceFinding()
@@ -111,13 +118,13 @@ class PeerReports:
 
     @property
     def of_other_origin(self) -> list[NodeId]:
-        """On the leader: whose state is another, and was when the class version in force began."""
+        """On the leader, the members whose state differs and already differed when the class version was activated."""
         version, state_hash = self.origin
         told = {peer: self._origins.get(peer, (0, "")) for peer in self.finding.differing}
         return [peer for peer, (theirs, found) in told.items() if theirs == version and found != state_hash]
 
     def _compare_states(self, now: float) -> None:
-        """Raises StateDiverged where a majority of the voters contradicts this leader."""
+        """Compares all reported hashes. Raises StateDiverged if a majority of the voters contradicts this leader."""
         core = self._core
         if core.role is not Role.LEADER:
             return
@@ -132,7 +139,10 @@ class PeerReports:
                 raise StateDiverged(index, self.states.at(index) or "", state_hash)
 
     def _tell_compared(self, report: Report, now: float) -> None:
-        """An alarm in any case; that there is none only to a member whose state this leader could compare."""
+        """Replies to a report with the result of the comparison.
+
+        An alarm is always reported. A match is reported only to a member whose state this leader could compare.
+        """
         core = self._core
         if core.role is not Role.LEADER:
             return
@@ -142,7 +152,7 @@ class PeerReports:
             return
         self._note_compared(alike, now)
         if report.asks:
-            known = self.states_alike is True  # False as well where an alarm is over
+            known = self.states_alike is True  # This stays False after an alarm has ended.
             self._outputs.send(Compared(core.node_id, report.sender, core.term, known))
 
     def compared(self, message: Compared, now: float) -> None:
@@ -154,18 +164,18 @@ class PeerReports:
         self.states_alike = alike and self.states_alike is not False
 
     def diverged(self, message: Diverged) -> None:
-        """Raises StateDiverged, but only for a state that this member had."""
+        """Raises StateDiverged if the leader's message contradicts a hash that this member has for the same index."""
         mine = self.states.at(message.index)
         if self._is_of_leader(message) and mine not in (None, message.state_hash):
             raise StateDiverged(message.index, mine or "", message.state_hash)
 
     def _is_of_leader(self, message: Compared | Diverged) -> bool:
-        """Only the word of this term's leader counts."""
+        """Returns whether the message comes from the leader of the current term."""
         return (message.sender, message.term) == (self._core.leader, self._core.term)
 
 
 def remember(table: dict[NodeId, T], peer: NodeId, value: T) -> None:
-    """The newest word of each peer, of those that spoke last."""
+    """Stores the latest value for `peer`. If the table is full, evicts the peer that was updated least recently."""
     table.pop(peer, None)
     table[peer] = value
     if len(table) > PEERS_REMEMBERED:

@@ -1,8 +1,12 @@
-"""Writes on their way: from a client's request to the log, to another leader, and back as an answer. Questions to the
-leader's memory go the same way, but to no log.
+"""Tracks each write from the client's request, through the log or a forward to the leader, to its result.
 
-Rules of this module: everything queued becomes one entry or one forward a turn (rule 32); a forward takes one hop, and
-what may have left is never sent again; a refusal says `not_applied` only where that is certain for ever (rule 8).
+Leader-only requests (`questions`), such as keepalives, take the same path but are never written to the log.
+
+Invariants:
+* In each iteration, the queued writes become one log entry or one forward. See safety rule 32 (entry batching).
+* A forward takes one hop. A write that may have been sent is never sent again, unless the receiver reports that it did
+  not propose the write.
+* A rejection has the outcome `not_applied` only if the write can never be applied. See safety rule 8 (write outcomes).
 """
 
 from __future__ import annotations
@@ -51,37 +55,40 @@ class Proposals:
         first_number: int,
         ask: Callable[[PendingWrite | Forward, float], None],
     ) -> None:
-        """`ask` takes a question that this member, as leader, has to answer."""
-        self.draining = False  # nothing more is taken
+        """`ask` receives the leader-only requests that this member must serve as the leader."""
+        self.draining = False  # New commands are rejected while this is set.
         self.in_flight_bytes = 0
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
         self._ask = ask
         self.queue: deque[PendingWrite] = deque()
         self.questions: deque[PendingWrite] = deque()
-        self._asks = False  # the questions have gathered long enough
-        self._asked_at = -NEVER  # when the last ones went
-        self._gathered = False  # the first in the queue has waited long enough for others
+        self._asks = False  # whether the batch of leader-only requests is due to be sent
+        self._asked_at = -NEVER  # when the previous batch of leader-only requests was sent
+        self._gathered = False  # whether the oldest queued write has waited long enough for a larger batch
         self._proposed: dict[int, ProposedBatch] = {}  # by index
         self._forwards = Forwards(first_number)
-        self._unreached: NodeId = NOBODY  # a leader that no stream leads to, or that leads no more: its writes wait
+        self._unreached: NodeId = NOBODY  # a leader that is unreachable or has stepped down; writes for it stay queued
 
     def submit(self, command: Command, waiter: Waiter, now: float, *, grows: bool = True, asks: bool = False) -> None:
-        """Queues a command for the next turn. `grows`: it may need disk space, so a full cluster refuses it.
+        """Queues a command for the next iteration.
 
-        Raises RequestError (`stopping`, `overloaded`) with nothing queued; every other end comes through the waiter.
+        `grows` means that the command may need disk space, so a full cluster rejects it. Raises RequestError
+        (`stopping` or `overloaded`) without queuing anything. Every other outcome is delivered to the waiter.
         """
         if self.draining:
             raise stopping()
         size = len(command.payload) + COMMAND_OVERHEAD_BYTES
         if self.in_flight_bytes + size > self._limits.in_flight_bytes + (self._limits.question_bytes if asks else 0):
-            raise overloaded(f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member: slow down")
+            raise overloaded(
+                f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member; retry at a lower rate"
+            )
         self.in_flight_bytes += size
         (self.questions if asks else self.queue).append(PendingWrite(command, waiter, grows, now, size, asks))
 
-    # -- what a turn does -------------------------------------------------------------------------------------------
+    # -- iterations -------------------------------------------------------------------------------------------------
 
     def flush(self, now: float, wall_ms: Callable[[], int]) -> None:
-        """Proposes what is queued, or forwards it to the leader. Without one it waits."""
+        """Proposes the queued commands, or forwards them to the leader. Without a leader, they stay queued."""
         self.see_gathered(now)
         if not self.has_leader:
             return
@@ -102,7 +109,7 @@ class Proposals:
 
     @property
     def has_leader(self) -> bool:
-        """Is there a leader that what is queued can go to now: this member, or one that a stream leads to?"""
+        """Whether a leader can take the queued commands now. It is either this member or a reachable peer."""
         core = self._core
         if core.role is Role.LEADER:
             return not core.transferring
@@ -110,13 +117,13 @@ class Proposals:
 
     @property
     def has_work(self) -> bool:
-        """Would `flush` do something now?"""
+        """Whether `flush` would do anything now."""
         ready = (self.questions and self._asks) or (self.queue and not self._gathers)
         return bool(ready) and self.has_leader
 
     @property
     def could_begin(self) -> bool:
-        """Enough is queued for a batch, and none of ours is under way: disks and followers have nothing to do."""
+        """Whether a batch should start immediately, because enough commands are queued and no proposal is in flight."""
         return not self._proposed and len(self.queue) >= self._limits.first_batch_commands
 
     @property
@@ -125,13 +132,16 @@ class Proposals:
 
     @property
     def gathered_at(self) -> float:
-        """When `flush` wants to be called for what is held back; never, if nothing is."""
+        """The time at which `flush` must be called for commands that are held for batching, or NEVER."""
         at = self.queue[0].at + self._limits.gather_seconds if self.queue and self._gathers else NEVER
         return at if self._asks else min(at, self.questions_at)
 
     @property
     def questions_at(self) -> float:
-        """When those that are there may go: the first after a pause at once, the others together."""
+        """The time at which the queued leader-only requests may be sent.
+
+        The first request after a pause is sent immediately, and the requests that follow it are batched.
+        """
         if not self.questions:
             return NEVER
         enough = len(self.questions) >= self._limits.gather_questions
@@ -142,32 +152,33 @@ class Proposals:
         return self._forwards.commands
 
     def proposal(self, index: int, term: int) -> tuple[int, float] | None:
-        """(commands, when proposed) of an entry of ours that waits to be applied; for metrics."""
+        """Returns the command count and proposal time of an unapplied entry that this member proposed, for metrics."""
         handed = self._proposed.get(index)
         return (len(handed.pending), handed.at) if handed is not None and handed.term == term else None
 
     def commit_wait_seconds(self, now: float) -> float:
-        """How long the oldest entry of ours that is not committed has waited for a majority; 0 if there is none."""
+        """Returns how long this member's oldest uncommitted proposal has waited for a majority, or 0 without one."""
         commit = self._core.commit_index
         return next((now - handed.at for index, handed in self._proposed.items() if index > commit), 0.0)
 
     def see_gathered(self, now: float) -> None:
-        """What is held back may go once its time has come."""
+        """Releases the commands that are held for batching, if their delay has passed."""
         self._gathered = bool(self.queue) and now >= self.queue[0].at + self._limits.gather_seconds
         self._asks = bool(self.questions) and now >= self.questions_at
 
     @property
     def _gathers(self) -> bool:
-        """Does this leader hold a few commands back, for a moment, while an entry of its own is under way?"""
+        """Whether this leader is briefly holding a small batch because one of its entries is in flight."""
         if not self._proposed or self._gathered:
             return False
         few = 0 < len(self.queue) < self._limits.gather_commands
         return few and self._core.role is Role.LEADER and not self._core.transferring
 
     def _next_batch(self, queue: deque[PendingWrite]) -> list[PendingWrite]:
-        """At most 512 commands and 1 MiB; one larger command goes alone."""
+        """Takes at most 512 commands and 1 MiB from the queue. A larger command forms a batch of its own."""
         limits = self._limits
-        if len(queue) <= limits.batch_commands and self.in_flight_bytes <= limits.batch_bytes:  # queued ones count too
+        # `in_flight_bytes` includes the queued commands, so it is an upper bound for their size.
+        if len(queue) <= limits.batch_commands and self.in_flight_bytes <= limits.batch_bytes:
             batch = list(queue)
             queue.clear()
             return batch
@@ -196,7 +207,11 @@ class Proposals:
         self._proposed[index] = handed
 
     def _admitted(self, batch: list[PendingWrite]) -> list[PendingWrite]:
-        """Drops what a leader must refuse: before `min_voters` everything, and without space what grows (rule 5)."""
+        """Rejects the commands that the leader must not propose, and returns the rest.
+
+        All commands are rejected until the cluster has reached `min_voters`. Commands that need space are rejected
+        while the cluster is low on space. See safety rule 5 (disk failures and full disks).
+        """
         missing = self._core.committed_placed.configuration.min_voters
         outgrown = self._reports.first_outgrown()
         if not missing and not outgrown and not self._reports.cluster_low_on_space():
@@ -204,7 +219,7 @@ class Proposals:
         kept = []
         for pending in batch:
             if missing:
-                why = f"the cluster is not complete yet: writes begin when {missing} voters have joined"
+                why = f"the cluster is still bootstrapping; it accepts writes once {missing} voters have joined"
                 self._refuse(pending, RequestError("awaiting_members", why, retry_after_seconds=1.0))
             elif pending.grows:
                 self._refuse(pending, out_of_space(outgrown))
@@ -223,16 +238,23 @@ class Proposals:
         self._outputs.send(self._forwards.send(core.node_id, handed))
 
     def _given_back(self, pending: PendingWrite) -> bool:
-        """Was it forwarded to this member, when it led? One hop (rule 8): whoever was asked for it tries the next."""
+        """Rejects a write that was forwarded to this member while it was the leader, and returns whether it did so.
+
+        A forward takes only one hop, so the member that received the write from the client tries the next leader. See
+        safety rule 8 (write outcomes).
+        """
         if not isinstance(pending.waiter, ForwardSlot):
             return False
         self._refuse(pending, leader_changed())
         return True
 
     def forwarded(self, message: Forward, now: float) -> None:
-        """One hop (rule 8): a member that does not lead refuses, it never forwards again."""
+        """Handles a forward from a peer. A member that is not the leader rejects it instead of forwarding it again.
+
+        See safety rule 8 (write outcomes).
+        """
         leads = self._core.role is Role.LEADER
-        if leads and message.commands and message.commands[0].asks:  # then all of them do
+        if leads and message.commands and message.commands[0].asks:  # A forward never mixes the two kinds of request.
             self._ask(message, now)
             return
         for slot, command, grows, asks in unpack(message):
@@ -245,7 +267,7 @@ class Proposals:
                 self._outputs.reject(slot, e)
 
     def answered(self, message: ForwardReply) -> None:
-        """The leader has answered for a forward of ours."""
+        """Handles the leader's reply to a forward from this member."""
         handed = self._forwards.answered(message)
         if handed is None:
             return
@@ -263,37 +285,40 @@ class Proposals:
                 self._outputs.reject(pending.waiter, refused)
         if unproposed:
             self._put_back(unproposed, message.sender)
-        why = "the leader answered for fewer writes than it was sent; this one may have been applied"
+        why = "the leader's response did not include a result for this write; it may have been applied"
         for pending in handed.pending[len(message.results) :]:
             self._outputs.reject(pending.waiter, unknown_outcome("forward_broken", why))
 
     def not_sent(self, message: Forward) -> None:
-        """The transport had no room or no stream for it. It never left, so it may be tried again later."""
+        """Requeues a forward that the transport had no buffer space or stream for. It is safe to send later."""
         handed = self._forwards.not_sent(message)
         if handed is not None:
             self._put_back(handed.pending, message.to)
 
     def _put_back(self, pending: list[PendingWrite], leader: NodeId) -> None:
-        """They were proposed by nobody. They go to another leader, or after the next tick to the same."""
-        queue = self.questions if pending[0].asks else self.queue  # they were forwarded together
+        """Requeues writes that were never proposed. They go to a new leader, or to the same leader after a tick."""
+        queue = self.questions if pending[0].asks else self.queue  # They were in one forward, so they are of one kind.
         queue.extendleft(reversed(pending))
         self._unreached = leader
 
     def reachable(self, peer: NodeId) -> None:
-        """A way to `peer` may have opened."""
+        """Records that `peer` may be reachable again."""
         if self._unreached == peer:
             self._unreached = NOBODY
 
     def unheard(self, peer: NodeId) -> None:
-        """The stream broke on which `peer` would answer: what it was sent is unknown, and never sent again (rule 8)."""
+        """Fails the writes that were forwarded to `peer`, because the stream that carries its replies broke.
+
+        Their outcome is unknown, and they are never sent again. See safety rule 8 (write outcomes).
+        """
         why = "the connection to the leader broke after the write was forwarded; it may have been applied"
         for handed in self._forwards.broken(peer):
             self._refuse_all(handed, unknown_outcome("forward_broken", why))
 
-    # -- their fate -------------------------------------------------------------------------------------------------
+    # -- outcomes ---------------------------------------------------------------------------------------------------
 
     def decided(self, entry: Entry, results: Sequence[Result]) -> None:
-        """`entry` is committed and applied, with a result for each of its commands."""
+        """Completes the writes proposed at the index of the applied `entry`. `results` has one result per command."""
         handed = self._proposed.pop(entry.index, None)
         while handed is not None:
             if handed.term == entry.term:
@@ -301,33 +326,36 @@ class Proposals:
                 for pending, result in zip(handed.pending, results, strict=True):
                     self._outputs.resolve(pending.waiter, result)
             else:
-                why = "another leader's entry took this write's place in the log: it was not applied, try again"
+                why = "this write was not applied, because another leader overwrote its log entry; try again"
                 self._refuse_all(handed, RequestError("superseded", why))
             handed = handed.older
 
     def installed(self, index: int) -> None:
-        """A snapshot up to `index` replaced the state. What it covers of our proposals can no longer be told."""
-        why = "a snapshot replaced the log before this write's fate was seen here; it may have been applied"
+        """Fails the proposals up to `index`, whose outcome cannot be determined after a snapshot replaced the state."""
+        why = "a snapshot replaced this member's log before the write's outcome was known; it may have been applied"
         for covered in [i for i in self._proposed if i <= index]:
             self._refuse_chain(self._proposed.pop(covered), unknown_outcome("snapshot_installed", why))
 
     def tick(self, now: float) -> None:
-        """Gives up what has waited too long."""
+        """Fails the requests that have timed out."""
         self.see_gathered(now)
         if not self.has_leader:
             for queue in (self.queue, self.questions):
                 while queue and now - queue[0].at > self._limits.leaderless_seconds:
                     self._refuse(queue.popleft(), no_leader())
-        self._unreached = NOBODY  # try again: the window may have had room since, or a stream
-        why = "the leader did not answer; it may have been applied"
+        self._unreached = NOBODY  # Try again, because the send window or a stream may have opened in the meantime.
+        why = "the leader did not respond in time; the write may have been applied"
         for handed in self._forwards.overdue(now - self._limits.undecided_seconds):
             self._refuse_all(handed, unknown_outcome("timeout", why))
         self._give_up_proposals(now)
 
     def _give_up_proposals(self, now: float) -> None:
-        """What is undecided for too long is unknown, and takes no more room here. While this member leads, its own
-        proposals wait: they are in its log, and what waits must hold back what comes."""
-        why = "this member lost its leadership before the write's fate was seen; it may have been applied"
+        """Fails old proposals with the outcome `unknown`, which releases their share of the in-flight limit.
+
+        Proposals of the current term do not time out while this member is the leader. They are still in its log, and
+        they must keep applying backpressure to new writes.
+        """
+        why = "this member lost its leadership before the write's outcome was known; it may have been applied"
         while self._proposed:
             index, first = next(iter(self._proposed.items()))
             leads = self._core.role is Role.LEADER and first.term == self._core.term
@@ -337,12 +365,12 @@ class Proposals:
             self._refuse_chain(first, unknown_outcome("leadership_lost", why))
 
     def stop(self) -> None:
-        """Every waiter gets its answer now: queued commands were never proposed, the rest is unknown."""
+        """Fails every waiter. Queued commands were never proposed, and the outcome of all others is unknown."""
         self.draining = True
         for queue in (self.queue, self.questions):
             while queue:
                 self._refuse(queue.popleft(), stopping())
-        why = "the member stopped before this write's fate was seen; it may have been applied"
+        why = "the member stopped before the write's outcome was known; it may have been applied"
         for first in (*self._proposed.values(), *self._forwards.drain()):
             self._refuse_chain(first, unknown_outcome("stopping", why))
         self._proposed.clear()
@@ -357,7 +385,7 @@ class Proposals:
             self._outputs.reject(pending.waiter, refused)
 
     def _refuse_chain(self, first: ProposedBatch, refused: RequestError) -> None:
-        """`first`, and what was proposed at its index before."""
+        """Rejects `first` and all earlier proposals at the same index."""
         handed: ProposedBatch | None = first
         while handed is not None:
             self._refuse_all(handed, refused)

@@ -1,7 +1,11 @@
-"""Linearizable reads on their way: queued for the next round, asked of the core, waiting for the machine (rule 9).
+"""Tracks linearizable reads. See safety rule 9 (linearizable reads).
 
-Three rules: all reads of one turn share one question to the core; a question that got no answer is asked again, because
-a read is safe to repeat; a leader that said no is not asked again before the next tick, so that nothing spins.
+A read is queued, then waits for the Raft core to confirm a read index, and then waits until that index is applied.
+
+Invariants:
+* All reads of one iteration share one read index request.
+* A request that gets no response is repeated, which is safe for reads.
+* A leader that rejected a request is not asked again before the next tick, which prevents a busy loop.
 """
 
 from __future__ import annotations
@@ -18,21 +22,24 @@ from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import RequestError, overloaded
 from oarlock.runtime.replica.forwarding import PendingWrite
 
-Group = list[tuple[Any, float]]  # (waiter, when it came)
-NO_ONE_YET = "\0"  # no member has this id
-RESERVED_QUESTIONS = 8192  # beyond the limit, so that reads that wait for the machine cannot crowd out keepalives
+Group = list[tuple[Any, float]]  # (waiter, arrival time)
+NO_ONE_YET = "\0"  # No member has this ID.
+RESERVED_QUESTIONS = 8192  # an extra allowance, so that reads waiting for entries to be applied cannot block keepalives
 
 
 class PendingLeaderRequest:
-    """A question to the leader's memory, which waits for a read round like a read (rule 29). The driver answers those
-    of a turn together. It does not wait here for the machine: `leader_state_requests.py` decides whether it has to."""
+    """A leader-only request that waits for a read round, as a read does. See safety rule 29 (lease timing).
+
+    The driver serves all such requests of an iteration together. They do not wait here for the read index to be
+    applied, because `leader_state_requests.py` decides whether that is necessary.
+    """
 
     __slots__ = ("_refuse", "asked")
 
     def __init__(
         self, asked: PendingWrite | Forward, reject: Callable[[PendingWrite | Forward, RequestError], None]
     ) -> None:
-        """`asked`: one of a client of this member, or all that another member has sent at once."""
+        """`asked` is one request from a local client, or all the requests that a peer forwarded in one message."""
         self.asked, self._refuse = asked, reject
 
     def done(self) -> bool:
@@ -44,14 +51,17 @@ class PendingLeaderRequest:
 
 class Reads:
     def __init__(self, core: Core, most: int, first_context: int = 0) -> None:
-        """`first_context`: no number that an earlier process of this member used, or an old answer, with an old index,
-        could be taken for a new one's."""
+        """Read index requests are numbered from `first_context`.
+
+        No earlier process of this member may have used these numbers. Otherwise a late response with an old index could
+        be matched to a new read.
+        """
         self._core = core
         self._most = most
         self.queued: deque[tuple[Any, float]] = deque()
-        self._asked: dict[int, tuple[Group, float, NodeId]] = {}  # with when, and the leader then
+        self._asked: dict[int, tuple[Group, float, NodeId]] = {}  # by context: (reads, time sent, leader at that time)
         self._refused_by: NodeId = NO_ONE_YET
-        self._waiting: list[tuple[int, int, Group]] = []  # heap by the index to be applied
+        self._waiting: list[tuple[int, int, Group]] = []  # a heap, ordered by the index that must be applied
         self._next_context = first_context
         self._count = 0
 
@@ -60,18 +70,18 @@ class Reads:
 
     @property
     def askable(self) -> bool:
-        """Would `ask` ask something now?"""
+        """Whether `ask` would send a request now."""
         return bool(self.queued) and self._core.leader not in (NOBODY, self._refused_by)
 
     def add(self, waiter: Any, now: float) -> None:
-        """Raises RequestError (`overloaded`) when too many wait already (rule 33)."""
+        """Queues a read. Raises RequestError (`overloaded`) if too many are waiting (rule 33, bounded resources)."""
         if self._count >= self._most + (RESERVED_QUESTIONS if waiter.__class__ is PendingLeaderRequest else 0):
-            raise overloaded("too many reads wait for confirmation at this member: slow down")
+            raise overloaded("too many reads are waiting for confirmation at this member; retry at a lower rate")
         self._count += 1
         self.queued.append((waiter, now))
 
     def ask(self, now: float) -> None:
-        """Puts everything queued into the next round; without a known leader it stays queued."""
+        """Adds all queued reads to the next read round. They stay queued if no leader is known."""
         if not self.askable:
             return
         self._next_context += 1
@@ -84,7 +94,10 @@ class Reads:
         self.queued.clear()
 
     def confirmed(self, context: int, index: int, applied_index: int) -> list[Any]:
-        """The core answered: those that may be read now; the rest waits for the machine, or is asked again (-1)."""
+        """Handles a read index from the Raft core, and returns the waiters that may read now.
+
+        The other reads wait until `index` is applied. If `index` is -1, the request was rejected and they are requeued.
+        """
         asked, _, leader = self._asked.pop(context, ([], 0.0, NO_ONE_YET))
         if index < 0:
             if leader == self._core.leader:
@@ -98,14 +111,17 @@ class Reads:
         return self._done(asked)
 
     def applied(self, applied_index: int) -> list[Any]:
-        """The machine has moved: those that may be read now."""
+        """Returns the waiters that may read now that `applied_index` is applied."""
         readable: list[Any] = []
         while self._waiting and self._waiting[0][0] <= applied_index:
             readable.extend(self._done(heapq.heappop(self._waiting)[2]))
         return readable
 
     def ask_again(self, now: float, patience_seconds: float) -> None:
-        """At a tick: what was asked too long ago goes back to the queue, oldest first; anybody may be asked again."""
+        """Requeues the reads that have waited too long for a read index, oldest first. Called at each tick.
+
+        A leader that rejected a request may be asked again after this call.
+        """
         self._refused_by = NO_ONE_YET
         for context, (asked, at, _) in reversed(list(self._asked.items())):
             if now - at > patience_seconds:
@@ -113,14 +129,14 @@ class Reads:
                 self.queued.extendleft(reversed(asked))
 
     def give_up(self, now: float, patience_seconds: float) -> list[Any]:
-        """Those in the queue that have waited for too long."""
+        """Removes and returns the queued waiters that have timed out."""
         late: Group = []
         while self.queued and now - self.queued[0][1] > patience_seconds:
             late.append(self.queued.popleft())
         return self._done(late)
 
     def drain(self) -> list[Any]:
-        """Everything, wherever it stands."""
+        """Removes and returns all waiters, at every stage."""
         everything: Group = list(self.queued)
         for asked, _, _ in self._asked.values():
             everything.extend(asked)

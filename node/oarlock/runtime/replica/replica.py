@@ -1,7 +1,8 @@
-"""A member without its input and output: commands, reads and peer messages in; what to write, send and apply out.
+"""Implements the logic of a member without any I/O.
 
-Two rules: nothing here waits, reads a clock or touches a file, so that the driver and the tests' clusters use the same
-class; a waiter is an opaque object that comes back exactly once, in `IterationWork.results`, `refusals` or `readable`.
+A `Replica` takes commands, reads and peer messages, and returns the data to write, send and apply. It never waits,
+reads a clock or accesses a file, so the driver and the test clusters can use the same class. A waiter is an opaque
+object that is returned exactly once, in `IterationWork.results`, `rejections` or `readable`.
 """
 
 from __future__ import annotations
@@ -30,17 +31,21 @@ _OURS = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState}
 
 class Replica:
     def __init__(self, core: Core, now: float, limits: ReplicaLimits | None = None, first_number: int = 0) -> None:
-        """`first_number`: forwards and reads count from here. No earlier process of this member may have used what
-        follows: a leader may still answer what that one asked, and the answer must not be taken for another's."""
+        """Forwards and reads are numbered from `first_number`.
+
+        No earlier process of this member may have used these numbers. A leader can still respond to a request of such a
+        process, and that response must not be matched to a new request.
+        """
         self.core = core
         self.limits = limits or ReplicaLimits()
         self.applied_index = core.applied_index
         self.cluster_version = 0
         self.speaks_version = 1
-        self.class_version = self.class_in_force = 0  # of a user's machine: this member's, and the cluster's
-        self.class_due = 0  # as leader: the version that every member runs, and that is not in force yet
-        self.class_rehearsed = 0  # the version to which the state could be migrated here, in a trial
-        self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # of a class version
+        # The versions of a user-defined state machine class that this member runs and that is active in the cluster.
+        self.class_version = self.class_in_force = 0
+        self.class_due = 0  # on the leader, the class version that every member runs but that is not active yet
+        self.class_rehearsed = 0  # the class version whose trial migration succeeded on this member
+        self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # encodes the entry for a class version
         self.peer_versions: dict[NodeId, tuple[int, int]] = {}  # cluster version, class version
         self.outputs = Outputs()
         self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
@@ -55,7 +60,10 @@ class Replica:
     # -- inputs -----------------------------------------------------------------------------------------------------
 
     def read(self, waiter: Waiter, now: float) -> None:
-        """Joins the next read round (rule 9): the waiter is readable when this member may answer it."""
+        """Adds a read to the next read round. See safety rule 9 (linearizable reads).
+
+        The waiter is returned in `readable` once this member may serve the read.
+        """
         self._reads.add(waiter, now)
 
     @property
@@ -63,9 +71,9 @@ class Replica:
         return len(self._reads)
 
     def receive(self, message: PeerMessage, now: float) -> None:
-        """Raises StateDiverged where the others show that this member's state is wrong."""
-        if message.__class__ not in _OURS:  # most of them, so this comes first
-            self.core.step(message, now)  # type: ignore[arg-type]  # what is not ours is Raft's
+        """Handles a peer message. Raises StateDiverged if the other members show that this member's state is wrong."""
+        if message.__class__ not in _OURS:  # Raft messages are the most common, so they are checked first.
+            self.core.step(message, now)  # type: ignore[arg-type]  # Every other message is a Raft message.
         elif isinstance(message, Forward):
             self.writes.forwarded(message, now)
         elif isinstance(message, ForwardReply):
@@ -76,10 +84,10 @@ class Replica:
             self.reports.compared(message, now)
         elif isinstance(message, Diverged):
             self.reports.diverged(message)
-        # TakeState is the driver's: see snapshots/state_repair.py
+        # The driver handles TakeState. See snapshots/state_repair.py.
 
     def not_sent(self, message: PeerMessage) -> None:
-        """The transport had no room or no stream for it. Raft repeats its own messages."""
+        """Handles a message that the transport had no buffer space or stream for. Raft retries its own messages."""
         if isinstance(message, Forward):
             self.writes.not_sent(message)
 
@@ -91,23 +99,29 @@ class Replica:
                 self.outputs.reject(waiter, e)
 
     def note_version(self, peer: NodeId, version: int, class_version: int = 0) -> None:
-        """The hello of `peer` says that it can speak up to `version` (rule 34), and runs that class version."""
+        """Records the highest cluster version that `peer` supports and the class version that it runs.
+
+        Both come from the peer's handshake. See safety rule 34 (mixed versions).
+        """
         remember(self.peer_versions, peer, (version, class_version))
         self.writes.reachable(peer)
 
     def connected(self, peer: NodeId, now: float) -> None:
-        """Both streams to `peer` are open."""
+        """Records that both streams to `peer` are open."""
         self.writes.reachable(peer)
         self.core.peer_connected(peer, now)
 
     def disconnected(self, peer: NodeId, now: float) -> None:
-        """A stream to `peer` broke."""
+        """Records that a stream to `peer` broke."""
         self.writes.unheard(peer)
         self.core.peer_disconnected(peer, now)
 
     def tick(self, now: float) -> bool:
-        """To be called at `deadline`. False: only the core has done something, which tells idle followers of each
-        commit."""
+        """Runs the timers. The driver calls this at `deadline`.
+
+        Returns False if the periodic checks were skipped because they ran recently. Such ticks are frequent, because
+        the Raft core uses its timer to notify idle followers of each commit.
+        """
         self.core.tick(now)
         if self.writes.queue or self.writes.questions:
             self.writes.see_gathered(now)
@@ -118,7 +132,7 @@ class Replica:
             self._give_up_reads(now, self.limits.leaderless_seconds, no_leader())
         self.writes.tick(now)
         self._reads.ask_again(now, self.core.options.election_timeout_seconds / 2)
-        refused = no_leader("the leader does not answer this member: try again, or another member")
+        refused = no_leader("the leader is not responding to this member; try again, or use another member")
         self._give_up_reads(now, self.limits.undecided_seconds, refused)
         if self.core.role is Role.LEADER:
             self._raise_versions(now)
@@ -130,13 +144,13 @@ class Replica:
             self.outputs.reject(waiter, refused)
 
     def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
-        """The machine has applied `entries`, with one sequence of results for each (empty where it is no batch)."""
+        """Records that `entries` were applied. `results` has one sequence per entry, empty for non-command entries."""
         for entry, entry_results in zip(entries, results, strict=True):
             self.writes.decided(entry, entry_results)
         self._moved(entries[-1].index)
 
     def installed(self, meta: SnapshotMeta) -> None:
-        """The machine now is the snapshot's."""
+        """Records that the state was replaced by a snapshot."""
         self.reports.installed()
         self.writes.installed(meta.index)
         self._moved(meta.index)
@@ -147,7 +161,7 @@ class Replica:
         self.outputs.read(self._reads.applied(applied_index))
 
     def stop(self) -> None:
-        """Every waiter gets its answer now."""
+        """Completes every waiter immediately."""
         self.writes.stop()
         for waiter in self._reads.drain():
             self.outputs.reject(waiter, stopping())
@@ -156,7 +170,7 @@ class Replica:
 
     @property
     def deadline(self) -> float:
-        """When `tick` wants to be called next, on the caller's monotonic clock."""
+        """The time at which `tick` must be called next, on the caller's monotonic clock."""
         waits = self.writes.in_flight_bytes or self._reads
         own = self._ticked_at + (self._short_pause if waits else self.limits.report_seconds)
         deadline = self.core.deadline
@@ -168,11 +182,11 @@ class Replica:
 
     @property
     def awaits_applying(self) -> bool:
-        """Does a client of this member wait for the machine?"""
+        """Whether a client of this member is waiting for entries to be applied."""
         return bool(self._reads) or self.writes.await_applying
 
     def has_work(self) -> bool:
-        """Is another turn due at once? True while a queue is longer than one turn takes."""
+        """Returns whether another iteration is due immediately, for example because a queue exceeded one batch."""
         outputs = self.outputs
         waits = outputs.outbox or outputs.results or outputs.rejections or outputs.readable
         queued = (self.writes.queue or self.writes.questions) and self.writes.has_work
@@ -180,7 +194,10 @@ class Replica:
         return bool(waits or queued or asks) or self.core.has_ready()
 
     def turn(self, now: float, wall_ms: Callable[[], int]) -> IterationWork:
-        """One turn: everything queued becomes one entry (rule 32) or one forward, and the core's effects come out."""
+        """Runs one iteration, and returns the work for the driver, including the effects of the Raft core.
+
+        The queued writes become one log entry or one forward. See safety rule 32 (entry batching).
+        """
         if self._reads.queued:
             self._reads.ask(now)
         if self.writes.queue or self.writes.questions:
@@ -193,7 +210,10 @@ class Replica:
     # -- versions ---------------------------------------------------------------------------------------------------
 
     def _raise_versions(self, now: float) -> None:
-        """Rule 34: the leader raises a version once the hello of every member allows it."""
+        """Raises the cluster version or the class version once every member has reported support in its handshake.
+
+        See safety rule 34 (mixed versions).
+        """
         core = self.core
         if not core.noop_committed:
             return
@@ -202,7 +222,7 @@ class Replica:
         mine = (self.speaks_version, self.class_version)
         versions = [mine if m == core.node_id else self.peer_versions.get(m, (0, 0)) for m in everyone]
         lowest, lowest_class = (min(column) for column in zip(*versions, strict=True)) if versions else (0, 0)
-        # A leader with a newer class than others does not know what theirs is: it waits for them, or another leads.
+        # A leader with a newer class cannot declare the older class. It waits for an upgrade or a leader change.
         self.class_due = lowest_class if self.class_in_force < lowest_class == self.class_version else 0
         if lowest > self.cluster_version:
             self._raise(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)
@@ -220,5 +240,5 @@ class Replica:
 
 
 def members_of(*groups: Iterable[Any]) -> list[NodeId]:
-    """The ids of all members in `groups`, each once, in order."""
+    """Returns the IDs of all members in `groups`, in order and without duplicates."""
     return list(dict.fromkeys(m.id for group in groups for m in group))

@@ -1,14 +1,15 @@
-"""Do members that have applied the same entries hold the same state? (rule 26)
+"""Checks that members that have applied the same entries have the same state.
 
-Rules of this module:
-* Pure functions and small tables. Followers report what they have to the leader, and only the leader compares.
-* A state that was copied is no second opinion: a snapshot of a wrong state makes its receiver wrong as well. So a voter
-  is a witness against another member only if it has applied the log itself since both told the same hash, or from the
-  log's first entry on.
-* Nobody is judged without a majority of the voters, two of them at least, who are all witnesses, say the same and were
-  heard lately; where there is none, there is an alarm, and nothing else.
-* Members apply in jobs of their own making, so that few indices are ends of jobs on all of them. The multiples of
-  CHECKPOINT_ENTRIES are (the applier ends a job there), and so is the last index of a cluster at rest.
+This module implements safety rule 26 (state hash comparison) with pure functions and small tables. Followers report
+their state hashes to the leader, and only the leader compares them.
+
+* A copied state is not independent evidence, because a member that installs a snapshot inherits any error in it. A
+  voter therefore counts as a witness against another member only if it has applied the log itself, either from the
+  first entry or since an index at which both reported the same hash.
+* A member's state is declared wrong only if a majority of the voters, and at least two, are witnesses that agree with
+  each other and have reported recently. Without such a majority, a mismatch only raises an alarm.
+* Each member batches entries into apply jobs independently, so few indices have a hash on every member. The multiples
+  of CHECKPOINT_ENTRIES do, because the applier always ends a job there, and so does the last index of an idle cluster.
 """
 
 from __future__ import annotations
@@ -22,34 +23,36 @@ from oarlock.raft.quorum import majority
 from oarlock.raft.types import Configuration, NodeId
 
 CHECKPOINT_ENTRIES = 256
-CHECKPOINTS_KEPT = 64  # a follower that is further behind than these cannot be compared yet
-CHECKPOINTS_TOLD = 32  # in a report; one a second tells of up to 8192 entries a second without a gap
-RECENT_KEPT = 64  # ends of jobs: where a few entries a second are written, checkpoints are minutes apart
+CHECKPOINTS_KEPT = 64  # A follower that lags by more than this many checkpoints cannot be compared yet.
+CHECKPOINTS_TOLD = 32  # per report; one report a second covers up to 8192 entries a second without a gap
+RECENT_KEPT = 64  # hashes at the ends of jobs, needed because checkpoints are minutes apart at low write rates
 RECENT_TOLD = 16
-STATES_TAKEN = 64  # of a report, whatever it says (rule 33)
-WITNESS_SECONDS = 10.0  # who has told nothing for so long may be gone: a quorum must remain without the odd one
+STATES_TAKEN = 64  # the most hashes that are accepted from one report; see safety rule 33 (bounded resources)
+# A member that has not reported for this long may be down. It is not a witness, because a quorum must remain after the
+# outlier is disabled.
+WITNESS_SECONDS = 10.0
 
 
 def job_length(first: int) -> int:
-    """How many entries a job that begins at index `first` may have, to end at a checkpoint at the latest."""
+    """Returns the most entries that a job starting at index `first` may have without crossing a checkpoint."""
     return CHECKPOINT_ENTRIES - (first - 1) % CHECKPOINT_ENTRIES
 
 
 class StateHashes:
-    """A member's state hashes, since it began to apply the log by itself: at its start, or at a snapshot it installed.
+    """A member's state hashes since it started, or since it last installed a snapshot.
 
-    Those at the last checkpoints are kept, and those at the last ends of jobs. A leader has such a table of each peer,
-    too, from its reports.
+    The table keeps the hashes at the latest checkpoints and at the ends of the latest jobs. The leader also builds such
+    a table for each peer from the peer's reports.
     """
 
     def __init__(self, since: int | None = None) -> None:
-        """`since`: the index of the state that this member began with; None: of the first that is noted."""
+        """`since` is the index of the member's initial state. If it is None, the first recorded index is used."""
         self.since = since
         self._checkpoints: dict[int, str] = {}
         self._recent: dict[int, str] = {}
 
     def note(self, index: int, state_hash: str) -> None:
-        """The state at `index`. Indices rise; one that is known stays."""
+        """Records the hash at `index`. Indices must not decrease, and an existing hash is not overwritten."""
         if self.since is None:
             self.since = index
         table, kept = (
@@ -60,40 +63,44 @@ class StateHashes:
             del table[next(iter(table))]
 
     def at(self, index: int) -> str | None:
-        """None where it is not known (any more)."""
+        """Returns the hash at `index`, or None if it was never recorded or has been evicted."""
         return self._checkpoints.get(index) or self._recent.get(index)
 
     @property
     def known(self) -> dict[int, str]:
-        """Recent ones first, checkpoints after them."""
+        """All hashes by index, with the recent hashes before the checkpoints."""
         return self._recent | self._checkpoints
 
     def told(self) -> tuple[tuple[int, str], ...]:
-        """For a report: of each kind the last, oldest first."""
+        """Returns the hashes for a report: the latest checkpoints and then the latest jobs, each oldest first."""
         checkpoints, recent = [*self._checkpoints.items()], [*self._recent.items()]
         return (*checkpoints[-CHECKPOINTS_TOLD:], *recent[-RECENT_TOLD:])
 
 
 def heard(before: StateHashes | None, since: int | None, told: Sequence[tuple[int, str]]) -> StateHashes:
-    """What is known of a peer after its report. What it told before it began anew says nothing of the state it has."""
+    """Returns a peer's table, updated with its report.
+
+    If the peer has restarted or installed a snapshot, its earlier hashes are dropped, because they do not describe its
+    current state.
+    """
     same = before is not None and before.since == since
     if before is None or not same or any(before.at(index) not in (None, state_hash) for index, state_hash in told):
-        before = StateHashes(since)  # another life, also where that began at the same place
+        before = StateHashes(since)  # A changed hash reveals a restart, even if it started from the same index.
     for index, state_hash in told[-STATES_TAKEN:]:
         before.note(index, state_hash)
     return before
 
 
 class Outlier(NamedTuple):
-    """What a member that is not of the majority's mind should have had."""
+    """The hash that a member should have had, according to the majority that contradicts it."""
 
-    at: int  # an index
+    at: int  # the log index
     state_hash: str
 
 
 class DivergenceFinding(NamedTuple):
-    differing: Mapping[NodeId, int] = {}  # whose state is not the leader's, and the last index where that was seen
-    odd: Mapping[NodeId, Outlier] = {}  # who is wrong, as far as a majority of the voters shows; the leader may be
+    differing: Mapping[NodeId, int] = {}  # members whose state differs from the leader's, with the last such index
+    odd: Mapping[NodeId, Outlier] = {}  # members that a majority of the voters contradicts, possibly the leader
 
 
 def compare(
@@ -104,9 +111,12 @@ def compare(
     configuration: Configuration,
     before: Mapping[NodeId, int],
 ) -> DivergenceFinding:
-    """What the tables of the members of `configuration` show. Only those who are `present`, heard lately, are
-    witnesses. In a joint configuration nobody is judged: it ends soon. `before` is who differed at the last look, and
-    where: that stays while no later index shows more, and the member has not begun anew."""
+    """Compares the state hashes of the members of `configuration`.
+
+    Only members that are `present`, meaning that they reported recently, can be witnesses. No member is declared wrong
+    in a joint configuration, which is short-lived. `before` is the previous value of `differing`. Such a mismatch is
+    kept until another index can be compared, or until the table of either member is reset.
+    """
     mine = own.known
     members = (m.id for m in (*configuration.voters, *configuration.learners) if m.id in reports and m.id != leader)
     known = {peer: reports[peer].known for peer in members}
@@ -135,7 +145,10 @@ def compare(
 
 
 def _contradicted(table: Mapping[int, str], witnesses: Iterable[StateHashes], needed: int) -> Outlier | None:
-    """By `needed` witnesses who say the same, at the last checkpoint where that is so, or else at the last index."""
+    """Returns the hash on which `needed` witnesses agree against `table`, or None if there is no such hash.
+
+    The latest such checkpoint is preferred. If there is none, the latest such index is used.
+    """
     seen = [(states.known, _alike_at(states, table)) for states in witnesses]
     for index in sorted(table, key=lambda i: (i % CHECKPOINT_ENTRIES == 0, i), reverse=True):
         said = Counter(t[index] for t, alike in seen if alike < index and t.get(index, table[index]) != table[index])
@@ -146,7 +159,7 @@ def _contradicted(table: Mapping[int, str], witnesses: Iterable[StateHashes], ne
 
 
 def _alike_at(witness: StateHashes, table: Mapping[int, str]) -> float:
-    """The first index from which on this witness can have seen a state like `table`'s go astray; infinite for none."""
+    """Returns the index after which the witness is independent evidence against `table`, or infinity if it never is."""
     if witness.since == 0:
         return -1
     return min((i for i, state_hash in witness.known.items() if table.get(i) == state_hash), default=math.inf)

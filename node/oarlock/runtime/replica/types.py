@@ -1,4 +1,4 @@
-"""Values that pass between the Member and whoever drives it."""
+"""Defines the values that pass between a `Replica` and its driver."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from oarlock.raft.effects import Ready
 from oarlock.runtime.errors import RequestError
 
 Waiter: TypeAlias = Any
-"""Whatever the driver wants back: a future, a number in a test."""
+"""An opaque object that the replica returns to the driver with a request's outcome: a future, or a number in a test."""
 
 
 class ResultWaiter(Protocol):
-    """What a client's write waits in: a future, or what stands for one."""
+    """Receives the outcome of a client's write. It is a future, or an object with the same methods."""
 
     def done(self) -> bool: ...
     def set_result(self, result: Result, /) -> None: ...
@@ -25,7 +25,7 @@ class ResultWaiter(Protocol):
 
 
 class ReadWaiter(Protocol):
-    """What a client's read waits in, until this member may answer it."""
+    """Is notified when this member may serve a client's read."""
 
     def done(self) -> bool: ...
     def set_result(self, applied_index: int, /) -> None: ...
@@ -34,26 +34,31 @@ class ReadWaiter(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ReplicaLimits:
-    """Bounds of one member (rules 32 and 33)."""
+    """The limits of one member. See safety rules 32 (entry batching) and 33 (bounded resources)."""
 
     batch_commands: int = 512
-    first_batch_commands: int = 16  # with nothing under way a turn is taken for so many, while more are still read
-    gather_commands: int = 32  # while an entry is under way, fewer than these wait for one another ...
-    gather_seconds: float = 0.002  # ... for so long: an entry costs three disks and three machines as much as ten puts
-    gather_questions: int = 256  # to the leader's memory: so many go at once, ...
-    question_seconds: float = 0.05  # ... or what came so long after the last: a message and a round cost more than they
+    # With no entry in flight, this many commands start an iteration immediately, while more are still being read.
+    first_batch_commands: int = 16
+    # While an entry is in flight, a batch of fewer than `gather_commands` waits up to `gather_seconds` for more
+    # commands. On three hosts and their disks, the overhead of one entry equals the cost of ten puts.
+    gather_commands: int = 32
+    gather_seconds: float = 0.002
+    # Leader-only requests are sent when `gather_questions` are queued, or `question_seconds` after the previous batch,
+    # because a message and a read round cost more than the requests themselves.
+    gather_questions: int = 256
+    question_seconds: float = 0.05
     batch_bytes: int = 1 << 20
     in_flight_bytes: int = 64 << 20
-    question_bytes: int = 4 << 20  # in addition, so that writes that wait for the machine cannot crowd out keepalives
+    question_bytes: int = 4 << 20  # an extra allowance, so that writes waiting to be applied cannot block keepalives
     waiting_reads: int = 65_536
-    chores_seconds: float = 0.05  # between two looks at what has waited too long, at least
-    report_seconds: float = 1.0  # how often a follower tells its leader about its disk
-    leaderless_seconds: float = 3.0  # a read or write waits so long for a leader: most elections pass unseen
-    undecided_seconds: float = 30.0  # a read or write is not waited for any longer
+    chores_seconds: float = 0.05  # the minimum interval between checks for requests that have timed out
+    report_seconds: float = 1.0  # how often a follower reports its disk space and state hashes to the leader
+    leaderless_seconds: float = 3.0  # how long a request waits for a leader, which hides most elections from clients
+    undecided_seconds: float = 30.0  # how long a read or write waits for its outcome
 
 
 class IterationWork(Struct):
-    """What one turn of the loop has to do. `ready` is the core's; everything else is the runtime's own."""
+    """The work of one driver iteration. `ready` comes from the Raft core, and the other fields from the runtime."""
 
     ready: Ready
     messages: list[PeerMessage] = []

@@ -1,7 +1,8 @@
-"""Compresses the older snapshot in the background (rule 19). It is read only if the newest is damaged.
+"""Compresses the older snapshot in the background. That snapshot is read only if the newest snapshot is damaged.
 
-Two rules: it gives way to everything, and what fails costs nothing but the saving; the room that it saves does not
-count as free, because a full disk needs that room for its next snapshot (rule 5).
+Compression yields to all other snapshot work, and a failure only means that no space is saved. The saved space does not
+count as free, because a full disk needs it for the next snapshot. See safety rules 5 (disk failures and full disks) and
+19 (snapshot retention).
 """
 
 from __future__ import annotations
@@ -18,12 +19,17 @@ from oarlock.storage.compressed import STEP_BYTES
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.snapshots import SnapshotStore
 
-SINCE_VERSION = 2  # of the cluster: before that, a member may go back to one that cannot read the file (rule 34)
+# Before this cluster version, a member may be rolled back to a release that cannot read compressed snapshots. See
+# safety rule 34 (mixed versions).
+SINCE_VERSION = 2
 
 
 class Compressor:
-    """`in_thread` runs a function in the snapshots' thread. `is_spare`: does nobody need that snapshot's plain file?
-    `doubt` hears of one that does not match its digest."""
+    """Compresses one snapshot at a time.
+
+    `in_thread` runs a function in the snapshot thread. `is_spare` returns whether a snapshot's uncompressed file is
+    not needed. `doubt` is called for a snapshot that does not match its digest.
+    """
 
     def __init__(
         self,
@@ -34,11 +40,11 @@ class Compressor:
     ) -> None:
         self._store, self._in_thread, self._is_spare, self._doubt = store, in_thread, is_spare, doubt
         self.task: asyncio.Task[None] | None = None
-        self._failed: SnapshotMeta | None = None  # it is not tried again
-        self._saved: dict[str, int] = {}  # bytes, by the digest of each compressed snapshot
+        self._failed: SnapshotMeta | None = None  # a snapshot whose compression failed and is not retried
+        self._saved: dict[str, int] = {}  # the bytes saved, by the digest of each compressed snapshot
 
     def look(self, metas: list[SnapshotMeta]) -> None:
-        """At the start, and in the thread whenever snapshots came or went."""
+        """Recomputes the savings. Called at startup, and in the snapshot thread when snapshots are added or deleted."""
         self._saved = self._savings(metas)
 
     def _savings(self, metas: list[SnapshotMeta]) -> dict[str, int]:
@@ -50,11 +56,11 @@ class Compressor:
         return sum(self._saved.values())
 
     def has(self, meta: SnapshotMeta) -> bool:
-        """Is it compressed? Then a state can be made of it, but nobody is sent it."""
+        """Returns whether the snapshot is compressed. If so, it can rebuild the local state, but it is never served."""
         return meta.digest in self._saved
 
     def begin(self, meta: SnapshotMeta) -> None:
-        """Unless that is done or under way."""
+        """Starts to compress the snapshot, unless it is already compressed or a compression is in progress."""
         if self.task is None and meta != self._failed and not self.has(meta) and self._is_spare(meta):
             self.task = asyncio.get_running_loop().create_task(self._compress(meta))
 
@@ -73,11 +79,11 @@ class Compressor:
                 await self._in_thread(work.finish)
                 log.info("snapshot_compressed", index=meta.index)
         except Corrupt:
-            self._doubt(meta)  # if that has no time for it now, the next try finds the damage again
+            self._doubt(meta)  # If this check is skipped because of its rate limit, the next attempt requests it again.
         except Exception as e:
-            if self._is_spare(meta):  # else it was deleted meanwhile
+            if self._is_spare(meta):  # Otherwise the snapshot was deleted in the meantime.
                 self._failed = meta
                 log.warning("snapshot_not_compressed", index=meta.index, why=str(e))
-        with suppress(Exception):  # what is left goes with its snapshot
+        with suppress(Exception):  # Any leftover files are deleted together with the snapshot.
             await self._in_thread(end)
         self.task = None

@@ -1,7 +1,8 @@
-"""A state that was just copied from a snapshot goes to the disk at a pace.
+"""Writes a state file that was just copied from a snapshot to disk at a limited rate.
 
-The kernel would write all of it at once, half a minute later, and every sync of the log would wait behind it. Nothing
-becomes durable here, and nothing depends on it (rule 21).
+Otherwise the kernel would write the whole file in one burst about 30 seconds later, and every sync of the log would
+wait behind it. This module does not make the file durable, and correctness does not depend on it. See safety rule 21
+(state file reuse).
 """
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ from pathlib import Path
 
 from oarlock.storage.filesystem import FileSystem
 
-BYTES_PER_SECOND = 64 << 20  # a disk writes so much without the log noticing
+BYTES_PER_SECOND = 64 << 20  # a rate that a disk can sustain without delaying writes to the log
 STEP_BYTES = 4 << 20
 
 
 async def write_back(path: Path, size_bytes: int, files: FileSystem) -> None:
-    """Raises nothing. It ends early if the file is replaced, or the machine refuses a thread."""
+    """Writes the file to disk in steps. Stops early, without raising, if the file is replaced or no thread starts."""
     with suppress(OSError, RuntimeError):
         for step in range(size_bytes // STEP_BYTES):
             await asyncio.sleep(STEP_BYTES / BYTES_PER_SECOND)

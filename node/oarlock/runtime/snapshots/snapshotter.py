@@ -1,7 +1,12 @@
-"""Taking snapshots, fetching a leader's, and letting go of the log behind them (rules 6, 18-20).
+"""Takes snapshots, fetches snapshots from the leader, and releases the log entries that they cover.
 
-Three rules: a snapshot is published only when everything it covers is durable in this member's log; what is served to
-a peer is pinned, with the log after it, until that stands still for a minute; the loop never waits for a file.
+See safety rules 6 (segment deletion), 18 (snapshot installation), 19 (snapshot retention) and 20 (snapshot scheduling).
+
+Invariants:
+* A snapshot is published only when every entry that it covers is durable in this member's log.
+* A snapshot that is being sent to a peer is pinned, together with the log after it, until the transfer has made no
+  progress for a minute.
+* The event loop never blocks on file I/O.
 """
 
 from __future__ import annotations
@@ -30,15 +35,15 @@ from oarlock.runtime.startup.crash_recovery import copy_snapshot
 from oarlock.storage.snapshots import SETTLING_BYTES, IncrementalSync, SnapshotStore
 from oarlock.storage.wal import Wal
 
-PIN_SECONDS = 60.0  # without progress (rule 19)
-PIN_CAP_BYTES = 1 << 30  # of log held back for slow peers; beyond it they start again from a newer snapshot
-MAX_READERS = 4  # clients that copy a snapshot at a time: each may keep a file on the disk that is deleted already
-SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # of a step, at least
-DURABLE_SECONDS = 30.0  # how long a finished copy waits for the log to catch up with it
-RETRY_SECONDS = 10.0  # after a failure
-BALLAST_ROUNDS = 2  # of housekeeping: if a sweep has no room for longer, the ballast was not enough
+PIN_SECONDS = 60.0  # A pin expires after this long without progress. See safety rule 19 (snapshot retention).
+PIN_CAP_BYTES = 1 << 30  # the most log that is kept for slow peers; beyond it, they restart from a newer snapshot
+MAX_READERS = 4  # the limit on concurrent client downloads, each of which can keep a deleted file on the disk
+SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # the minimum duration of one step of an incremental sync
+DURABLE_SECONDS = 30.0  # how long a finished copy waits for the log to become durable up to the copy's index
+RETRY_SECONDS = 10.0  # the delay after a failure
+BALLAST_ROUNDS = 2  # If a sweep lacks space for more housekeeping rounds than this, the ballast was not enough.
 TRAILING_STEP_ENTRIES = 64
-ENTRY_OVERHEAD_BYTES = 64  # what an entry costs in memory beside its data
+ENTRY_OVERHEAD_BYTES = 64  # the memory that an entry uses in addition to its data
 
 
 T = TypeVar("T")
@@ -46,11 +51,11 @@ Ts = TypeVarTuple("Ts")
 
 
 class LogBytes(NamedTuple):
-    """Of the log on the disk."""
+    """The sizes of parts of the log on disk."""
 
-    since: int  # of entries after the newest snapshot (rule 20)
-    before: int  # in segments that go as soon as no older snapshot needs them
-    after: int  # in those that go with the next snapshot
+    since: int  # the entries after the newest snapshot
+    before: int  # the segments that can be deleted as soon as no older snapshot needs them
+    after: int  # the additional segments that the next snapshot would cover
 
 
 @dataclass(slots=True)
@@ -60,13 +65,17 @@ class _Pin:
 
 
 def due(wal_bytes: int, entries: int, last: SnapshotMeta | None, min_bytes: int, max_entries: int) -> bool:
-    """Rule 20: more log than max(`min_bytes`, a quarter of the last snapshot), or `max_entries` since it."""
+    """Returns whether a snapshot is due under safety rule 20 (snapshot scheduling).
+
+    It is due if the log since the last snapshot exceeds both `min_bytes` and a quarter of that snapshot's size, or has
+    at least `max_entries` entries.
+    """
     quarter = last.size_bytes // 4 if last is not None else 0
     return entries > 0 and (wal_bytes > max(min_bytes, quarter) or entries >= max_entries)
 
 
 class SnapshotterOwner(Protocol):
-    """What a Snapshotter needs of the owner that it belongs to."""
+    """The part of the driver that Snapshotter uses."""
 
     settings: NodeSettings
     host: Host
@@ -90,9 +99,9 @@ class Snapshotter:
         self._owner = owner
         self._store = store
         self.newest = newest
-        self._metas = store.metas()  # what is published; read by the loop, replaced when one is
-        self.failure: str | None = None  # why the last try failed
-        self.held = False  # none is taken: the state is about to be replaced
+        self._metas = store.metas()  # the published snapshots; the event loop reads this list, and changes replace it
+        self.failure: str | None = None  # why the last attempt failed
+        self.held = False  # No snapshot is taken while this is set, because the state is about to be replaced.
         self.readers = 0
         self._pins: dict[tuple[NodeId, str], _Pin] = {}
         self._taking: asyncio.Task[SnapshotMeta] | None = None
@@ -102,17 +111,20 @@ class Snapshotter:
         self.compressor = Compressor(store, self._in_thread, self._is_spare, self.doubt)
         self.compressor.look(self._metas)
         self._not_before = self._check_not_before = 0.0
-        self._hurried = 0  # callers who wait for one
-        self._blocked_rounds = 0  # in which a sweep had no room
-        self.damaged = len(store.damaged())  # that were set aside, and are kept for a look
+        self._hurried = 0  # the number of callers that are waiting for a snapshot
+        self._blocked_rounds = 0  # consecutive housekeeping rounds in which the sweep of old revisions lacked space
+        self.damaged = len(store.damaged())  # the number of damaged snapshots that are kept for inspection
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="snapshot")
-        self._files_lock = asyncio.Lock()  # one of: publish a taken one, publish a fetched one, swap
+        self._files_lock = asyncio.Lock()  # serializes publishing, verifying, deleting and opening snapshots
 
     # -- taking -----------------------------------------------------------------------------------------------------
 
     def keep_house(self, log: LogBytes, free_bytes: int, *, accepts_puts: bool) -> None:
-        """Takes a snapshot if one is due (rule 20), or if a disk that is short of space gains by it; lets go of the
-        older ones where that one needs their room. Never of the newest."""
+        """Takes a snapshot if one is due, or if it would free space on a disk that is short of space.
+
+        Older snapshots are deleted if the next snapshot needs their space. The newest snapshot is never deleted. See
+        safety rule 20 (snapshot scheduling).
+        """
         owner, settings, newest = self._owner, self._owner.settings, self.newest
         pages = owner.environment.pages()
         if self._taking is not None or self._checking is not None or owner.host.monotonic() < self._not_before:
@@ -121,12 +133,12 @@ class Snapshotter:
         if pages.sweeping and not accepts_puts:
             if self._blocked_rounds > BALLAST_ROUNDS and len(self._metas) > 1 and not self._pins:
                 self._checking = asyncio.get_running_loop().create_task(self._keep_newest_alone(and_take=False))
-            return  # a smaller one is to be had in a moment, and there is only one at an index
+            return  # A snapshot will be smaller after the sweep, and only one snapshot can be taken per index.
         entries = owner.environment.applied.index - (newest.index if newest is not None else 0)
         is_due = due(log.since, entries, newest, settings.snapshot_wal_bytes, settings.snapshot_entries)
         if entries > 0 and newest is not None and self.compressor.has(newest):
-            is_due = True  # peers and backups need a plain one
-            if self.damaged and free_bytes < pages.copy + SLACK_BYTES:  # the damaged one has its room
+            is_due = True  # Peers and backups need an uncompressed snapshot.
+            if self.damaged and free_bytes < pages.copy + SLACK_BYTES:  # The damaged snapshot occupies the space.
                 self._checking = asyncio.get_running_loop().create_task(self._keep_newest_alone(and_take=True))
                 return
         older = 0 if newest is None or self._pins else log.before + sum(m.size_bytes for m in self._metas[:-1])
@@ -145,17 +157,17 @@ class Snapshotter:
                     self.compressor.begin(oldest)
 
     def _is_spare(self, meta: SnapshotMeta) -> bool:
-        """Is it kept only in case that the newest is damaged, and not about to be deleted?"""
+        """Returns whether the snapshot is kept only as a fallback for the newest, and is not about to be deleted."""
         is_older = meta in self._metas and self.newest is not None and meta.index < self.newest.index
         return is_older and not self._pins and self._taking is None and self._fetching is None
 
     async def _keep_newest_alone(self, *, and_take: bool) -> None:
-        """It is read whole first: there is no other then, should it be damaged."""
+        """Deletes all snapshots except the newest, which is verified first because it will have no fallback."""
         newest = self.newest
         try:
             if newest is not None and await self._holds(newest):
                 async with self._files_lock:
-                    if self._metas and _same(self._metas[-1], newest):  # none that is fetched, and not yet installed
+                    if self._metas and _same(self._metas[-1], newest):  # No fetched snapshot awaits installation.
                         gone = await self._in_thread(self._prune_to_newest)
                         log.warning(
                             "old_snapshots_deleted", indices=[m.index for m in gone], why="the disk is low on space"
@@ -170,22 +182,22 @@ class Snapshotter:
             self._checking = None
 
     def pause(self, seconds: float) -> None:
-        """None is taken for so long but on request."""
+        """Suspends automatic snapshots for `seconds`. Snapshots can still be requested."""
         self._not_before = max(self._not_before, self._owner.host.monotonic() + seconds)
 
     async def take(self) -> SnapshotMeta:
-        """One with all that is applied now. Raises RequestError if it fails."""
+        """Returns a snapshot that includes every entry applied so far. Raises RequestError if that fails."""
         applied = self._owner.environment.applied.index
         self._hurried += 1
         try:
             meta = await self._taken()
-            # One was under way, of an older state. The next one is not.
+            # If the snapshot was already in progress, it may be of an older state. A second snapshot cannot be.
             return meta if meta.index >= applied else await self._taken()
         finally:
             self._hurried -= 1
 
     async def _taken(self) -> SnapshotMeta:
-        """The one that is under way, or another."""
+        """Waits for the snapshot in progress, or takes a new snapshot unless the newest is up to date."""
         newest = self.newest
         if self._taking is None and newest is not None and newest.index == self._owner.environment.applied.index:
             return newest
@@ -202,7 +214,7 @@ class Snapshotter:
             raise RequestError("snapshot_failed", f"the snapshot failed: {e}") from e
 
     def begin(self) -> None:
-        """Takes one in the background, unless there is one of the present state."""
+        """Takes a snapshot in the background, unless the newest snapshot is up to date."""
         newest = self.newest
         if newest is None or newest.index < self._owner.environment.applied.index:
             self._start().add_done_callback(_retrieve)
@@ -221,7 +233,7 @@ class Snapshotter:
         began = owner.host.work_clock()
         try:
             if self.held:
-                raise overloaded("this member is taking the leader's state: try again later")
+                raise overloaded("this member is replacing its state with the leader's; try again later")
             path = await self._in_thread(self._fresh_copy_path)
             await self._check_room(path)
             content = await self._copy_state(path)
@@ -240,7 +252,7 @@ class Snapshotter:
             )
             async with self._files_lock:
                 if self.newest is not None and meta.index <= self.newest.index:
-                    return self.newest  # one was installed meanwhile
+                    return self.newest  # A snapshot was installed in the meantime.
                 meta = self.newest = await self._in_thread(self._publish, path, meta)
         except Exception as e:
             self.failure = str(e)
@@ -259,14 +271,14 @@ class Snapshotter:
         return meta
 
     async def _check_room(self, path: Path) -> None:
-        """A copy that cannot fit would take the last page from the log and the machine before it fails."""
+        """Rejects a copy that cannot fit, which would use up the space of the log and the state before it failed."""
         need = self._owner.environment.pages().copy
         free = await self._in_thread(self._owner.host.files.free_bytes, path.parent)
         if free < need:
-            raise RequestError("out_of_space", f"a snapshot takes {need} bytes, and {free} are free")
+            raise RequestError("out_of_space", f"a snapshot needs {need} bytes, but only {free} bytes are free")
 
     async def _copy_state(self, path: Path) -> StateContent:
-        """Of the state that is there when the thread gets to it: a snapshot may be installed until then."""
+        """Copies the current state. Retries if a snapshot installation replaces it before the thread starts to copy."""
         while True:
             environment = self._owner.environment
             try:
@@ -276,7 +288,10 @@ class Snapshotter:
                     raise
 
     async def _settle(self, path: Path) -> tuple[str, int]:
-        """Digest and size of a fresh copy, which goes to the disk meanwhile: slowly, as long as nobody waits for it."""
+        """Writes a new copy to disk at a limited rate, and returns its digest and size.
+
+        The rate is doubled while a caller is waiting for the snapshot.
+        """
         settling = IncrementalSync(path, self._owner.host.files)
         now = self._owner.host.monotonic
         while True:
@@ -286,7 +301,11 @@ class Snapshotter:
             await asyncio.sleep(next_at - now())
 
     async def _until_durable(self, index: int) -> None:
-        """A leader applies on its followers' quorum, perhaps before its own write is durable (rules 6 and 21)."""
+        """Waits until the local log is durable up to `index`.
+
+        A leader can apply an entry that a quorum of followers has stored before its own write is durable. See safety
+        rules 6 (segment deletion) and 21 (state file reuse).
+        """
         end = self._owner.host.monotonic() + DURABLE_SECONDS
         while self._owner.core.durable_index < index:
             if self._owner.host.monotonic() > end:
@@ -294,8 +313,11 @@ class Snapshotter:
             await asyncio.sleep(0.01)
 
     def doubt(self, meta: SnapshotMeta) -> None:
-        """It seems damaged. If its file has rotted since it was published, nobody can be helped with it: it is set
-        aside, and another is taken. The file is read whole, so this is done now and then only."""
+        """Verifies, in the background, a snapshot that appears to be damaged.
+
+        A file that was corrupted after it was published is useless to peers, so it is marked as damaged and a new
+        snapshot is taken. Verification reads the whole file, so it is rate-limited.
+        """
         if self._checking is None and self._owner.host.monotonic() >= self._check_not_before:
             self._checking = asyncio.get_running_loop().create_task(self._check(meta))
 
@@ -310,13 +332,13 @@ class Snapshotter:
             self._check_not_before = self._owner.host.monotonic() + RETRY_SECONDS
 
     async def _holds(self, meta: SnapshotMeta) -> bool:
-        """Is it published here, and still sound? Reads all of it; what has rotted is set aside."""
+        """Returns whether the snapshot is published here and intact. Reads the whole file, and marks it if damaged."""
         async with self._files_lock:
             if not any(_same(m, meta) for m in self._metas):
                 return False
             if await self._in_thread(self._store.verify, meta):
                 return True
-            log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="it is set aside")
+            log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
             await self._in_thread(self._set_aside, meta)
             if self.newest is not None and _same(self.newest, meta):
                 self.newest = self._metas[-1] if self._metas else None
@@ -325,13 +347,13 @@ class Snapshotter:
     # -- fetching ---------------------------------------------------------------------------------------------------
 
     def fetch(self, source: NodeId, meta: SnapshotMeta, transfer: Callable[[Path], Awaitable[None]]) -> None:
-        """Begins to fetch what a leader offers; one at a time, and the newest offer wins."""
+        """Starts to fetch a snapshot that the leader offered, and cancels any fetch that is in progress."""
         if self._fetching is not None:
             self._fetching.cancel()
         self._fetching = asyncio.get_running_loop().create_task(self._fetch(source, meta, transfer))
 
     async def _fetch(self, source: NodeId, meta: SnapshotMeta, transfer: Callable[[Path], Awaitable[None]]) -> None:
-        """`transfer` resumes what an earlier try left at the path, and verifies the digest."""
+        """Fetches and publishes a snapshot. `transfer` resumes a partial download, and verifies the digest."""
         owner, store = self._owner, self._store
         try:
             log.info("snapshot_fetch_started", source=source, index=meta.index, bytes=meta.size_bytes)
@@ -342,7 +364,7 @@ class Snapshotter:
                     await self._in_thread(self._publish, path, meta)
         except Exception as e:
             owner.metrics.snapshot_failures += 1
-            self.failure = f"fetching from {source}: {e}"
+            self.failure = f"fetching the snapshot from {source} failed: {e}"
             owner.snapshot_refused(meta, self.failure)
             return
         finally:
@@ -351,7 +373,7 @@ class Snapshotter:
         owner.snapshot_fetched(meta)
 
     async def copy_to(self, meta: SnapshotMeta, path: Path) -> None:
-        """Makes a state's file of it, while no snapshot is published; from here on it is the newest."""
+        """Creates a state file from the snapshot and makes it the newest. Nothing is published during the copy."""
         async with self._files_lock:
             await self._in_thread(copy_snapshot, self._store, meta, path)
             self.write_back(path, meta)
@@ -359,33 +381,36 @@ class Snapshotter:
                 self.newest = meta
 
     def write_back(self, path: Path, meta: SnapshotMeta) -> None:
-        """The state's file at `path` was just copied from that snapshot."""
+        """Starts the rate-limited write-back of the state file at `path`, which was just copied from `meta`."""
         if self._writing_back is not None:
             self._writing_back.cancel()
         work = write_back(path, meta.size_bytes, self._owner.host.files)
         self._writing_back = asyncio.get_running_loop().create_task(work)
 
-    # -- serving and letting go -------------------------------------------------------------------------------------
+    # -- serving and releasing --------------------------------------------------------------------------------------
 
     def file_for(self, digest: str) -> Path | None:
-        """The finished file with this digest, for a peer."""
+        """Returns the uncompressed snapshot file with this digest for a peer to download, or None."""
         for meta in self._metas:
             if meta.digest == digest and not self.compressor.has(meta):
                 return self._store.path(meta)
         return None
 
     def served(self, peer: NodeId, digest: str) -> None:
-        """A range went to `peer`: the transfer makes progress, and holds its snapshot and the log after it."""
+        """Records that a byte range was sent to `peer`, which pins the snapshot and the log after it."""
         for meta in self._metas:
             if meta.digest == digest:
                 self._pin(peer, meta)
 
     def is_serving(self, peer: NodeId) -> bool:
-        """Has `peer` fetched part of one lately?"""
+        """Returns whether `peer` has recently fetched part of a snapshot."""
         return any(to == peer for to, _ in self._pins)
 
     async def finished(self, *, fresh: bool) -> SnapshotMeta:
-        """The newest finished snapshot; one is taken first if there is none, or `fresh`. Raises RequestError."""
+        """Returns the newest finished snapshot. Raises RequestError.
+
+        A snapshot is taken first if there is no uncompressed snapshot or if `fresh` is set.
+        """
         if fresh or self.newest is None or self.compressor.has(self.newest):
             await self.take()
         return self._finished()
@@ -399,17 +424,21 @@ class Snapshotter:
     async def opened_newest(
         self, *, fresh: bool, inspect: Callable[[Path], None] | None = None
     ) -> AsyncIterator[tuple[SnapshotMeta, BinaryIO]]:
-        """The same, open while the body runs.
+        """Opens the snapshot that `finished` returns, for the duration of the `async with` block.
 
-        Nothing is pinned: whoever has a file open reads it to its end, though it is deleted meanwhile, and no log.
-        `inspect` is called in a thread with the file's path, at a time when the file cannot be deleted.
-        Raises RequestError also if MAX_READERS read already (rule 33)."""
+        Nothing is pinned, because an open file stays readable after it is deleted, and the reader does not need the
+        log. `inspect` is called in a thread with the file's path, at a time when the file cannot be deleted.
+
+        Also raises RequestError if there are already MAX_READERS readers. See safety rule 33 (bounded resources).
+        """
         if self.readers >= MAX_READERS:
-            raise overloaded(f"{MAX_READERS} clients are copying snapshots from this member: try again later")
+            raise overloaded(
+                f"{MAX_READERS} clients are already downloading snapshots from this member; try again later"
+            )
         self.readers += 1
         try:
             await self.finished(fresh=fresh)
-            async with self._files_lock:  # or it could be deleted before it is open
+            async with self._files_lock:  # The lock prevents the file from being deleted before it is open.
                 meta = self._finished()
                 if inspect is not None:
                     await self._in_thread(inspect, self._store.path(meta))
@@ -418,7 +447,7 @@ class Snapshotter:
                 except OSError as e:
                     if not out_of_space(e):
                         raise
-                    raise overloaded(f"this member cannot open the snapshot now ({e}): try again later") from e
+                    raise overloaded(f"this member cannot open the snapshot now ({e}); try again later") from e
             try:
                 yield meta, file
             finally:
@@ -427,22 +456,29 @@ class Snapshotter:
             self.readers -= 1
 
     def expire_pins(self, wal_bytes: int) -> None:
-        """Transfers that stand still, or hold too much log back, must begin again from a newer snapshot."""
+        """Unpins transfers that have stalled or retain too much log. They must restart from a newer snapshot."""
         now = self._owner.host.monotonic()
         for key, pin in list(self._pins.items()):
             if now - pin.at > PIN_SECONDS or wal_bytes > PIN_CAP_BYTES:
                 self._unpin(key)
 
     def oldest_pin(self, otherwise: int) -> int:
-        """The smallest index that a transfer will continue from in the log, `otherwise` at most."""
+        """Returns the lowest index of any pinned snapshot, or `otherwise` if that is lower."""
         return min([otherwise, *(pin.meta.index for pin in self._pins.values())])
 
     def keep_from(self) -> int:
-        """The log up to this index may go from the disk: it is before every snapshot that is kept (rule 19)."""
+        """Returns the index up to which the log may be deleted from disk, which is that of the oldest kept snapshot.
+
+        See safety rule 19 (snapshot retention).
+        """
         return self.oldest_pin(min((m.index for m in self._metas), default=0))
 
     def let_go(self) -> asyncio.Future[int] | None:
-        """Cuts the log that nothing needs, in memory and on the disk (rules 6 and 19); what is done once it is."""
+        """Releases the log entries that are not needed, in memory and on disk.
+
+        Returns a future for the deletion on disk, or None if there is nothing to delete. See safety rules 6 (segment
+        deletion) and 19 (snapshot retention).
+        """
         owner, newest = self._owner, self.newest
         if newest is None or owner.halted:
             return None
@@ -468,26 +504,29 @@ class Snapshotter:
             self._store.unpin(pin.meta)
 
     def _fresh_copy_path(self) -> Path:
-        """In the thread: a copy begins anew, whatever an interrupted one left."""
+        """Returns the staging path after deleting any interrupted copy. Runs in the snapshot thread."""
         nowhere = PlacedConfiguration(0, 0, Configuration())
         path = self._store.staging(SnapshotMeta(0, 0, 0, nowhere, 0, 0, ""))
         path.unlink(missing_ok=True)
         return path
 
     def _publish(self, path: Path, meta: SnapshotMeta) -> SnapshotMeta:
-        """In the thread. What is published at that place from now on: a sound one that was there stays."""
+        """Publishes a snapshot and returns its metadata. Runs in the snapshot thread.
+
+        If an intact snapshot with the same index and term exists, that snapshot is kept and returned instead.
+        """
         published = self._store.publish(path, meta)
         self._look()
         return published
 
     def _prune_to_newest(self) -> list[SnapshotMeta]:
-        """In the thread."""
+        """Deletes the older snapshots and returns their metadata. Runs in the snapshot thread."""
         gone = self._store.prune(kept=1)
         self._look()
         return gone
 
     def _set_aside(self, meta: SnapshotMeta) -> None:
-        """In the thread."""
+        """Marks a snapshot as damaged. Runs in the snapshot thread."""
         self._store.set_aside(meta)
         self._look()
 
@@ -510,7 +549,10 @@ class Snapshotter:
 
 
 def trailing_index(core: Core, index: int, trailing_bytes: int) -> int:
-    """How far the log in memory may be cut: `trailing_bytes` behind `index` stay for peers that are slightly slow."""
+    """Returns the index up to which the in-memory log may be compacted.
+
+    The `trailing_bytes` of entries up to `index` are kept for peers that lag slightly.
+    """
     left, at = trailing_bytes, index
     while at >= core.first_index and left > 0:
         for entry in reversed(core.entries(max(core.first_index, at - TRAILING_STEP_ENTRIES), at)):
@@ -526,7 +568,7 @@ def _same(one: SnapshotMeta, other: SnapshotMeta) -> bool:
 
 
 def _retrieve(task: asyncio.Task[SnapshotMeta]) -> None:
-    """A failure has been logged and counted where it happened."""
+    """Retrieves the task's exception so that asyncio does not report it. `_take` has already logged and counted it."""
     if not task.cancelled():
         task.exception()
 

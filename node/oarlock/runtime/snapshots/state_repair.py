@@ -1,11 +1,15 @@
-"""A member whose state a mistake in a user's machine has let differ takes the leader's, once another class is in force.
+"""Repairs a member whose state diverged because of a bug in a user-defined state machine.
+
+Once a new version of the state machine class is active, a member that started that version with a different state than
+the leader replaces its state with the leader's.
 
     leader                                     member
-      | <-- Report: what its state began with -- |
-      | --- TakeState(snapshot) ---------------> |  fetches it as any other;
-      |                                          |  it and what the log has after it become the state
+      | <-- Report(hash of the initial state) -- |
+      | --- TakeState(snapshot) ---------------> |  fetches the snapshot as usual, and rebuilds
+      |                                          |  its state from it and the later log entries
 
-Rules of this module: the member's log is right and stays, with its votes; readers see one state or the other, whole.
+The member's log is correct, so the log and the member's votes are kept. Readers see either the complete old state or
+the complete new state.
 """
 
 from __future__ import annotations
@@ -23,11 +27,11 @@ from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 
-PAUSE_SECONDS = 10.0  # between two offers: a member may be busy with something else
+PAUSE_SECONDS = 10.0  # the delay between two offers, because a member may be too busy to accept the first
 
 
 class StateRepairOwner(Protocol):
-    """What a StateRepair needs of the driver that it belongs to."""
+    """The part of the driver that StateRepair uses."""
 
     host: Host
     replica: Replica
@@ -43,20 +47,20 @@ class StateRepairOwner(Protocol):
 class StateRepair:
     def __init__(self, owner: StateRepairOwner) -> None:
         self._owner = owner
-        self._wanted: SnapshotMeta | None = None  # what this member takes
+        self._wanted: SnapshotMeta | None = None  # the snapshot that will replace this member's state
         self._is_here = False
-        self._offered_from: int | None = None  # as leader: a snapshot from this index on will do
+        self._offered_from: int | None = None  # on the leader, the lowest index that an offered snapshot may have
         self._not_before = 0.0
 
     def offer(self) -> None:
-        """As leader, once a second."""
+        """On the leader, offers a snapshot to the members that need a repair. Called once a second."""
         owner, core = self._owner, self._owner.replica.core
         astray = owner.replica.reports.of_other_origin if core.role is Role.LEADER else []
         peers = [peer for peer in astray if not owner.snapshots.is_serving(peer)]
         now, newest = owner.host.monotonic(), owner.snapshots.newest
         if not peers or now < self._not_before:
             self._offered_from = None
-        elif self._offered_from is None:  # an entry more, or a cluster at rest would have no snapshot that is later
+        elif self._offered_from is None:  # Without a new entry, an idle cluster could not produce a newer snapshot.
             with suppress(Busy):
                 self._offered_from, _ = core.propose(core.node_id.encode(), now, EntryKind.NOOP)
                 owner.wake()
@@ -69,7 +73,7 @@ class StateRepair:
             owner.snapshots.begin()
 
     def offered(self, message: TakeState) -> None:
-        """Only a later snapshot than one's own will do, as the next start begins with the latest."""
+        """Handles an offer. Only a snapshot newer than the local ones is accepted, because startup uses the newest."""
         owner, snapshots, core = self._owner, self._owner.snapshots, self._owner.replica.core
         newest, meta = snapshots.newest, message.meta
         is_later = newest is None or newest.index < meta.index
@@ -79,10 +83,10 @@ class StateRepair:
             self._wanted, snapshots.held = meta, True
             owner.fetch(message.sender, meta)
         elif newest is not None and newest.index == meta.index:
-            snapshots.pause(2 * PAUSE_SECONDS)  # or the next offer, an entry later, would find as late a one again
+            snapshots.pause(2 * PAUSE_SECONDS)  # Otherwise a local snapshot could also match the next offer's index.
 
     def fetched(self, meta: SnapshotMeta) -> bool:
-        """False: it is none that was fetched for this."""
+        """Handles a fetched snapshot. Returns False if it was not fetched for a repair."""
         if meta != self._wanted:
             return False
         self._is_here = True
@@ -90,7 +94,7 @@ class StateRepair:
         return True
 
     def applied(self) -> None:
-        """The state may go once it has come as far as the snapshot."""
+        """Replaces the state once its applied index has reached the index of the fetched snapshot."""
         owner, meta = self._owner, self._wanted
         if not self._is_here or meta is None or owner.environment.applied.index < meta.index:
             return
@@ -98,9 +102,9 @@ class StateRepair:
         if owner.replica.core.first_index <= meta.index + 1:
             owner.replace_state(meta)
         else:
-            self.over()  # what follows it is in the log no longer: the leader will offer a later one
+            self.over()  # The entries after the snapshot have been compacted. The leader will offer a newer snapshot.
 
     def over(self) -> None:
-        """The member has another state now, or the snapshot could not be fetched."""
+        """Ends the repair, because the state was replaced or the snapshot could not be fetched or used."""
         self._wanted, self._is_here = None, False
         self._owner.snapshots.held = False

@@ -1,7 +1,11 @@
-"""From a data directory to a member's state: what a start trusts, and what it rebuilds (rules 2-4, 18, 21).
+"""Recovers a member's log, snapshot and state from its data directory at startup.
 
-Two rules: only the snapshot and the log are the truth, the working state is a cache; everything returned is durable.
-All of it blocks, and runs in a thread while the loop answers probes.
+Only the snapshot and the log are authoritative. The state file is a cache, which is reused after a clean stop and
+rebuilt otherwise. The recovered log and snapshot are durable. All functions block, so they run in a thread while the
+event loop responds to probes.
+
+See safety rules 2 (torn tail or corruption), 3 (no silent truncation), 4 (rewrite after recovery), 18 (snapshot
+installation) and 21 (state file reuse).
 """
 
 from __future__ import annotations
@@ -45,20 +49,20 @@ class StartupState:
     reused_state: bool
 
     def close(self) -> None:
-        """For a start that was broken off."""
+        """Closes the state and the log after an aborted startup."""
         self.environment.close()
         self.wal.close()
 
 
 class OpenedLog(NamedTuple):
-    """Log and snapshots, as far as they are the truth: the sound snapshot that the log continues, and what follows."""
+    """The authoritative data: the intact snapshot that the log continues from, and the entries after it."""
 
     wal: Wal
     log: LogRecovered
     store: SnapshotStore
     snapshot: SnapshotMeta | None
     entries: tuple[Entry, ...]
-    begins_restored: bool = False  # nothing in the log says yet that it goes on after the snapshot
+    begins_restored: bool = False  # The snapshot is a restored backup, and the log has no marker for it yet.
 
     @property
     def base_index(self) -> int:
@@ -70,7 +74,7 @@ class OpenedLog(NamedTuple):
 
 
 def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce) -> OpenedLog:
-    """Raises as `recover` does."""
+    """Opens the log and the snapshots. Raises the same errors as `recover`."""
     files = directory.files
     store = SnapshotStore(directory.snapshots, files)
     store.discard_partial()
@@ -79,14 +83,14 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
         wal, log = Wal.open(directory.wal, files, segment_bytes=segment_bytes, new_nonce=new_nonce)
     except storage_errors.OutOfSpace:
         if not directory.stopped_cleanly:
-            drop_states(directory)  # it would not be believed, and nobody else may make room for the log
+            drop_states(directory)  # The state would be rebuilt anyway, and nothing else can free space for the log.
         raise
     try:
         if directory.identity.cluster_id is not None and not wal.begun:
-            raise Corrupt("this member belongs to a cluster, and its log is gone")  # its votes, too
+            raise Corrupt("this member belongs to a cluster, but its log is missing")  # Its votes are lost too.
         snapshot = _base(store, log.marker, log.entries)
         if begins_restored and snapshot is None:
-            raise Corrupt("the backup that this member's cluster begins with is damaged: restore it again")
+            raise Corrupt("the backup that this cluster is being restored from is damaged; repeat the restore")
     except BaseException:
         wal.close()
         raise
@@ -97,8 +101,11 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
 def recover(
     directory: DataDirectory, machine: StateMachine, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce
 ) -> StartupState:
-    """Opens log, snapshots and state. Raises storage.errors.Corrupt where the log or every snapshot is damaged,
-    or the log gone; StateOutOfSpace (of the storage, or the machine) and OSError where nothing is wrong with them."""
+    """Opens the log, the snapshots and the state.
+
+    Raises Corrupt if the log is damaged or missing, or if every snapshot is damaged. Raises OutOfSpace, StateOutOfSpace
+    or OSError for failures that do not indicate damaged data.
+    """
     opened = open_log(directory, segment_bytes, new_nonce)
     wal, log, store, snapshot, entries, _ = opened
     base_index, last_index = opened.base_index, opened.last_index
@@ -108,38 +115,38 @@ def recover(
         unless_whole.callback(environment.close)
         commit = min(max(log.hard_state.commit, base_index, environment.applied.index), last_index)
         term, vote = log.hard_state.term, log.hard_state.vote
-        if snapshot is not None and snapshot.term > term:  # it came before its leader's term was written
+        if snapshot is not None and snapshot.term > term:  # The snapshot arrived before its leader's term was written.
             term, vote = snapshot.term, NOBODY
         hard_state = HardState(term, vote, commit)
         if snapshot is not None and (opened.begins_restored or not _connected(snapshot, log)):
-            # Published, and the process ended before the marker was durable. Without it what is appended next would
-            # leave a gap in the log, or stand behind entries that the snapshot contradicts.
+            # The snapshot was published, but the process exited before its marker was durable. Without the marker, the
+            # next append would leave a gap in the log, or follow entries that conflict with the snapshot.
             wal.append([Frame(hard_state, (), snapshot)])
         unless_whole.pop_all()
     return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
 
 
 def _base(store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entry, ...]) -> SnapshotMeta | None:
-    """The newest sound snapshot that the log continues; an older one if the newest is damaged (two are kept)."""
+    """Returns the newest intact snapshot that the log continues from. Two are kept, in case the newest is damaged."""
     for meta in reversed(store.metas()):
         if not store.verify(meta):
-            log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="it is set aside")
+            log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
             store.set_aside(meta)
             continue
         if marker is not None and meta.index < marker.index:
-            break  # the log restarts after a later one: this cannot be continued
+            break  # The log restarts after a later snapshot, so it cannot continue from this snapshot.
         if entries and entries[0].index > meta.index + 1:
             break
         return meta
     if marker is not None or (entries and entries[0].index > 1):
         needed = marker.index if marker is not None else entries[0].index - 1
-        what = ", ".join(store.damaged()) or "none fits"
-        raise Corrupt(f"the log begins after index {needed} and no sound snapshot reaches it ({what})")
+        what = ", ".join(store.damaged()) or "no snapshot is recent enough"
+        raise Corrupt(f"the log starts after index {needed}, but no intact snapshot covers that index ({what})")
     return None
 
 
 def entries_after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-    """The log after the snapshot; nothing of it if the log disagrees with what the snapshot says of its index."""
+    """Returns the entries after the snapshot, or none if the log has a different term at the snapshot's index."""
     if snapshot is None:
         return entries
     for entry in entries:
@@ -149,14 +156,14 @@ def entries_after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> 
 
 
 def _connected(snapshot: SnapshotMeta, log: LogRecovered) -> bool:
-    """Does the log on the disk go on from the snapshot as it is?"""
+    """Returns whether the log on disk continues from the snapshot without needing a new marker."""
     if log.marker is not None and log.marker.index == snapshot.index:
         return True
     if not log.entries:
         return log.marker is None
     offset = snapshot.index - log.entries[0].index
     if offset < 0:
-        return True  # it begins right after it
+        return True  # The log starts directly after the snapshot.
     return offset < len(log.entries) and log.entries[offset].term == snapshot.term
 
 
@@ -172,19 +179,22 @@ def _open_state(
         drop_states(directory, but=current)
         return Environment.open(current, machine), True
     fresh = next_state(directory)
-    drop_states(directory)  # first: the copy may need their space
+    drop_states(directory)  # This comes first, because the copy may need the space.
     if snapshot is not None:
         copy_snapshot(store, snapshot, fresh)
     return Environment.open(fresh, machine), False
 
 
 def _fit_for_reuse(directory: DataDirectory, state: Path) -> bool:
-    """Is it whole (rule 21)? And it never shrinks: one that fills half of its map gives room back as a copy."""
+    """Returns whether the state file was closed cleanly and is small enough to keep. See rule 21 (state file reuse).
+
+    A state file never shrinks, so a file that fills more than half of its memory map is rebuilt to reclaim space.
+    """
     return directory.stopped_cleanly and state.stat().st_size <= map_bytes() // 2
 
 
 def _vouched_for(path: Path, snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> bool:
-    """Rule 21: is the state at a place that the recovered log or the snapshot has, too?"""
+    """Returns whether the state's applied index and term match the log or the snapshot (rule 21, state file reuse)."""
     applied = Environment.peek(path)
     if applied is None:
         return False
@@ -198,8 +208,11 @@ def _vouched_for(path: Path, snapshot: SnapshotMeta | None, entries: tuple[Entry
 
 
 def sync_state(directory: DataDirectory) -> None:
-    """Before a clean stop: makes the newest state durable, which the next start may reuse, and that it is the newest: a
-    power loss could bring one back that it has replaced. Raises OSError; it must not be tried again."""
+    """Syncs the newest state file before a clean stop, so that the next start can reuse it.
+
+    The directory is synced too, because a power loss could otherwise bring back a state file that was replaced. Raises
+    OSError, after which the sync must not be retried.
+    """
     path, files = newest_state(directory), directory.files
     assert path is not None, "a state is in use"
     handle = files.open(path)
@@ -215,13 +228,16 @@ def newest_state(directory: DataDirectory) -> Path | None:
 
 
 def next_state(directory: DataDirectory) -> Path:
-    """The path after the newest: a new state never replaces the file that readers may hold (rule 18)."""
+    """Returns the path for the next state file.
+
+    A new state never overwrites a file that readers may have open. See safety rule 18 (snapshot installation).
+    """
     directory.state.mkdir(mode=0o700, exist_ok=True)
     return directory.state / f"state-{max(map(_number, _states(directory)), default=0) + 1}.mdb"
 
 
 def drop_states(directory: DataDirectory, but: Path | None = None) -> None:
-    """Deletes all states, or all `but` one, and what copies left behind."""
+    """Deletes all state files except `but`, and any leftovers of interrupted copies."""
     if not directory.state.is_dir():
         return
     for path in directory.state.iterdir():
@@ -240,7 +256,7 @@ def _number(path: Path) -> int:
 
 
 def copy_snapshot(store: SnapshotStore, meta: SnapshotMeta, destination: Path) -> None:
-    """Makes a state's file of a snapshot that was verified. Raises as `copy_state`."""
+    """Creates a state file from a verified snapshot. Raises the same errors as `copy_state`."""
     if store.is_compressed(meta):
         with _copy_of(store.path(meta), destination) as file:
             file.writelines(store.decompress(meta))
@@ -249,10 +265,10 @@ def copy_snapshot(store: SnapshotStore, meta: SnapshotMeta, destination: Path) -
 
 
 def copy_state(source: Path, destination: Path) -> None:
-    """Copies in the kernel: a reflink where the file system has it. Where it cannot, plainly; the GIL is free
-    meanwhile either way. Not synced.
+    """Copies a file without syncing it.
 
-    Raises StateOutOfSpace (nothing is left of the copy), OSError.
+    The kernel does the copy, as a reflink if the file system supports it. The fallback is an ordinary read and write
+    loop. Both methods release the GIL. Raises StateOutOfSpace or OSError, and leaves no partial copy behind.
     """
     with _copy_of(source, destination) as dst, source.open("rb") as src:
         size = os.fstat(src.fileno()).st_size
@@ -261,12 +277,12 @@ def copy_state(source: Path, destination: Path) -> None:
             dst.seek(0)
             shutil.copyfileobj(src, dst, PLAIN_CHUNK_BYTES)
             if dst.tell() != size:
-                raise OSError(f"{source} has {size} bytes, and {dst.tell()} were copied")
+                raise OSError(f"{source} has {size} bytes, but {dst.tell()} bytes were copied")
 
 
 @contextlib.contextmanager
 def _copy_of(source: Path, destination: Path) -> Iterator[BinaryIO]:
-    """A file that gets its name when it is whole."""
+    """Opens a temporary file, and renames it to `destination` once it is complete."""
     partial = destination.with_suffix(".partial")
     try:
         with partial.open("wb") as file:
@@ -275,5 +291,5 @@ def _copy_of(source: Path, destination: Path) -> Iterator[BinaryIO]:
     except OSError as error:
         partial.unlink(missing_ok=True)
         if out_of_space(error):
-            raise StateOutOfSpace(f"no room for a copy of {source}: {error}") from error
+            raise StateOutOfSpace(f"not enough space to copy {source}: {error}") from error
         raise

@@ -1,4 +1,7 @@
-"""Which scope a data directory belongs to, and how a copy presents its configuration (rule 38). Pure."""
+"""Determines which scope a data directory belongs to, and which URLs a copy reports in its configuration.
+
+The functions are pure. See safety rule 38 (copy isolation).
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,10 @@ def foreign_origin(
 ) -> str | None:
     """Returns the origin of the data if it is not this member's scope, and None otherwise.
 
-    `configurations` are those that may be active, oldest first. They only matter for a directory without a stored
-    scope: a release wrote it, or rewrote its identity file during a rollback, or its cluster had no scope. The origin
-    of a directory that had no scope is its member's previous address.
+    `configurations` are the configurations that may be active, oldest first. They only matter for a directory without
+    a stored scope. That is the case if an earlier release wrote the directory or rewrote its identity file during a
+    rollback, or if its cluster had no scope. The origin of a directory that had no scope is its member's previous
+    address.
     """
     if identity.cluster_id is None:
         return None
@@ -49,7 +53,7 @@ def stored_member(node_id: NodeId, configurations: Sequence[PlacedConfiguration]
 
 
 def previous_url(node_id: NodeId, settings: NodeSettings, configurations: Sequence[PlacedConfiguration]) -> str | None:
-    """Returns the peer URL that the configuration has for this member, if the member now runs at a different one."""
+    """Returns this member's peer URL from the configuration, if the member is running at a different address."""
     own = stored_member(node_id, configurations)
     moved = own is not None and address_of(own.peer_url) != address_of(settings.peer_url)
     return own.peer_url if own is not None and moved else None
@@ -59,7 +63,7 @@ def without_original_urls(placed: PlacedConfiguration, node_id: NodeId, settings
     """Returns the configuration with the URLs that its members have in the copy.
 
     Commands, clients and the operator follow the URLs that a member reports, and so do their older releases. A copy
-    that never reports the original's URLs cannot lead any of them there.
+    that never reports the original's URLs cannot direct any of them to the original.
     """
 
     def moved(member: Member) -> Member:

@@ -1,6 +1,7 @@
-"""What the log of a frozen or copied member holds, read while nothing of the member is at work (rules 37 and 38).
+"""Summarizes the log of a frozen or copied member, while the member is not running its driver.
 
-What `read_log_summary` returns is durable, and nobody changes it afterwards. `peek_log_summary` writes nothing.
+`read_log_summary` describes data that is durable and does not change afterward. `peek_log_summary` writes nothing. See
+safety rules 37 (quorum recovery) and 38 (copy isolation).
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ class LogSummary:
     last_index: int = 0
     commit_index: int = 0  # as far as this member knows
     configurations: tuple[PlacedConfiguration, ...] = ()
-    """The last that is committed as far as this member knows, and all after it: any of them may be in force."""
-    committed_index: int = 0  # of the first of them; 0: it is not known to be committed
+    """The last configuration that this member knows to be committed, and all later ones. Any of them may be active."""
+    committed_index: int = 0  # the index of the first of `configurations`, or 0 if it is not known to be committed
     failure: str | None = None  # why the log cannot be read
-    outdated: bool = False  # a newer version can read it
+    outdated: bool = False  # whether a newer version is needed to read the log
 
 
 def read_log_summary(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes]) -> LogSummary:
-    """Raises as `recovery.recover` does."""
+    """Recovers the log and summarizes it. Raises the same errors as `crash_recovery.recover`."""
     opened = open_log(directory, segment_bytes, new_nonce)
     opened.wal.close()
     return summarize_log(opened.snapshot, opened.log.hard_state, opened.entries)
@@ -54,7 +55,7 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
     try:
         found = scan(directory.wal, files) if files.exists(directory.wal) else None
         if found is None or not found.segments:
-            raise Corrupt("this member belongs to a cluster, and its log is gone")
+            raise Corrupt("this member belongs to a cluster, but its log is missing")
     except (Corrupt, NewerFormat) as e:
         broken = disabled_by(e)
         salvaged = _salvaged(directory, snapshot)
@@ -74,7 +75,7 @@ def _salvaged(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[
 
 
 def summarize_log(snapshot: SnapshotMeta | None, hard_state: HardState, entries: Sequence[Entry]) -> LogSummary:
-    """`entries` are those after the snapshot."""
+    """Builds the summary from a snapshot and the `entries` that follow it."""
     base_index = snapshot.index if snapshot is not None else 0
     last_index = entries[-1].index if entries else base_index
     commit = min(max(hard_state.commit, base_index), last_index)

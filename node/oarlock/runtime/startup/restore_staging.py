@@ -1,13 +1,14 @@
-"""What a backup is on its way into a new cluster: files below the data directory.
+"""Stages a backup in the data directory while it is being restored into a new cluster.
 
-    restore/partial/state.mdb     the backup as it comes
-    restore/received/state.mdb    all of it, as its digest says
-    restore/ready/state.mdb       the new cluster's first state,
-    restore/meta                  and what it covers, as a snapshot's meta
+    restore/partial/state.mdb     the backup while it is being uploaded
+    restore/received/state.mdb    the complete backup, with a verified digest
+    restore/ready/state.mdb       the initial state of the new cluster
+    restore/meta                  the snapshot metadata of that state
 
-Rule of this module: the member's identity decides. As long as that names no cluster, the next start throws all of this
-away, and the member is Idle as before. Once it does, `ready` is durable, and the next start makes it the member's first
-snapshot. There is no other way into the new cluster than a start: so one after a crash is the usual one.
+The identity file decides whether the restore has happened. While it has no cluster ID, the next start deletes all of
+these files and the member stays Idle. `ready` is durable before the cluster ID is stored, and the next start publishes
+it as the member's first snapshot. A restored cluster always begins with such a start, so recovering from a crash takes
+the same code path as a normal restore.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _HOME, _PARTIAL, _RECEIVED, _READY = "restore", "partial", "received", "ready"
 
 
 def begin(directory: DataDirectory) -> int:
-    """The handle of a new file for a backup; one that was received before goes. Raises OSError."""
+    """Deletes any previously uploaded backup, and returns the handle of a new file for an upload. Raises OSError."""
     files, home = directory.files, directory.path / _HOME
     discard(directory)
     files.mkdir(home)
@@ -33,13 +34,13 @@ def begin(directory: DataDirectory) -> int:
 
 
 def keep(directory: DataDirectory) -> None:
-    """The backup is whole. Raises OSError."""
+    """Marks the uploaded backup as complete. Raises OSError."""
     home = directory.path / _HOME
     directory.files.rename(home / _PARTIAL, home / _RECEIVED)
 
 
 def discard(directory: DataDirectory) -> None:
-    """Raises OSError."""
+    """Deletes all staged files. Raises OSError."""
     if directory.files.exists(directory.path / _HOME):
         remove_tree(directory.files, directory.path / _HOME)
 
@@ -53,8 +54,10 @@ def prepare(
     keep_tokens: bool,
     prefix: bytes,
 ) -> RestoredState:
-    """Makes the backup that was received the first state of a new cluster, durably. Raises what `restore` does; where
-    the backup is at fault, it is as it was."""
+    """Durably converts the uploaded backup into the initial state of a new cluster.
+
+    Raises the same errors as `restore`. If the error is caused by the backup itself, the file is left unchanged.
+    """
     files, home = directory.files, directory.path / _HOME
     path = home / _RECEIVED / STATE_FILE
     restored = restore(path, machine, configuration, wall_seconds=wall_seconds, keep_tokens=keep_tokens, prefix=prefix)
@@ -86,8 +89,11 @@ def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
 
 
 def settle(directory: DataDirectory, store: SnapshotStore) -> bool:
-    """At each start, before the snapshots are read. True: this one begins the new cluster, with its only snapshot.
-    Raises Corrupt, OutOfSpace of the storage, WalFailed, OSError."""
+    """Publishes a pending restored state and deletes the staged files. Every start calls this before reading snapshots.
+
+    Returns True if this start begins a restored cluster, whose only snapshot is the restored state. Raises Corrupt,
+    OutOfSpace, WalFailed or OSError.
+    """
     files, home = directory.files, directory.path / _HOME
     plan = directory.identity.bootstrap
     begins = plan is not None and plan.restored is not None and not plan.done
