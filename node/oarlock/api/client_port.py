@@ -1,5 +1,7 @@
-"""The client port (2379): the keys as a plain ASGI application, the rest and the documentation as FastAPI's
-(`client_routes`). What is asked for often never reaches the framework.
+"""Serves the client port (2379).
+
+A raw ASGI application serves the frequent requests, which are those for the key-value store or for a user's state
+machine. FastAPI serves the remaining routes and the documentation (see `client_routes`).
 """
 
 from __future__ import annotations
@@ -21,11 +23,11 @@ from oarlock.service.auth import Caller
 from oarlock.typed import TypedMachine
 
 FOR_EVERYBODY = ("/v1/status", "/v1/cluster")
-"""Of the framework's routes, those that no administrator's token is needed for."""
+"""The FastAPI routes that accept any valid token. The other ones require an administrator's token."""
 
 
 class ClientApp:
-    """Everything on the client port."""
+    """Dispatches each request on the client port to the raw ASGI application or to FastAPI."""
 
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         machine = node.machine
@@ -51,7 +53,8 @@ class ClientApp:
         return self.knows_caller(scope)
 
     def knows_caller(self, scope: Scope) -> bool:
-        """An unknown token takes the ASGI path, which can wait until this member has applied its creation."""
+        """Returns False if authentication is enabled and the token is missing or unknown. Such a request takes the
+        ASGI path, which can wait until this member has applied the creation of the token."""
         if not self._node.auth.state.on:
             return True
         for name, value in scope["headers"]:
@@ -70,7 +73,7 @@ class ClientApp:
 
 
 class RequireCaller:
-    """In front of the framework's routes. What is not below /v1/ is the documentation, which is everybody's."""
+    """Authenticates requests for the FastAPI routes. Paths outside /v1/ serve the documentation and need no token."""
 
     def __init__(self, app: App, raw_app: RawApp) -> None:
         self._app, self._raw_app = app, raw_app

@@ -1,5 +1,6 @@
-"""What FastAPI serves on the client port: status, snapshots, tokens, and the documentation of all routes, the plain
-ones included (`openapi.py`).
+"""Defines the FastAPI routes of the client port: status, snapshots, tokens and the API documentation.
+
+The documentation also covers the raw ASGI routes, which `openapi.py` describes.
 """
 
 from __future__ import annotations
@@ -15,22 +16,28 @@ from starlette.requests import Request
 
 from oarlock.api.admin.snapshot_download import OCTETS, snapshot_headers, snapshot_response
 from oarlock.api.admin.status import client_status_response, cluster_response
-from oarlock.api.admin.tokens import TokenAdmin, add_token_routes, client_caller
+from oarlock.api.admin.tokens import TOKEN_TAGS, TokenAdmin, add_token_routes, client_caller
 from oarlock.api.framework.app_factory import json_response, known_parameters, make_app
 from oarlock.api.http.base_app import CALLER_KEY
 from oarlock.api.http.errors import ApiError, Headers
 from oarlock.api.http.limits import Limits
-from oarlock.api.openapi import add_kv_paths, add_machine_paths
+from oarlock.api.openapi import KV_TAGS, MACHINE_TAGS, add_kv_paths, add_machine_paths
 from oarlock.runtime.node import Node
 from oarlock.service.auth import ANONYMOUS
 from oarlock.typed import TypedMachine
 from oarlock.wire.client_models import ClientStatusResponse, ClusterResponse
 
 DESCRIPTION = (
-    "A durable, linearizable key-value store. Every error is a problem (RFC 9457) whose `outcome` is truthful."
+    "A durable, linearizable key-value store. Any member can serve any request. Errors are returned as problem details"
+    " (RFC 9457), whose `outcome` is `not_applied` if the request will never take effect, and `unknown` if it may."
 )
+TAGS = {
+    "Status": "Inspect the state of a member and the membership of its cluster.",
+    "Snapshots": "Download a snapshot as a backup. With authentication, this requires an administrator's token.",
+    **TOKEN_TAGS,
+}
 
-Fresh = Annotated[bool, Query(description="Take one first, unless the last one is as new as the state")]
+Fresh = Annotated[bool, Query(description="Take a new snapshot first, unless the latest snapshot is up to date.")]
 
 no_parameters = Depends(known_parameters())
 fresh_only = Depends(known_parameters("fresh"))
@@ -39,7 +46,7 @@ fresh_only = Depends(known_parameters("fresh"))
 def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> FastAPI:
     typed = node.machine if isinstance(node.machine, TypedMachine) else None
     title, description = (typed.name, inspect.getdoc(typed.cls) or "") if typed else ("Oarlock", DESCRIPTION)
-    app = make_app(title, description, docs=True)
+    app = make_app(title, description, (MACHINE_TAGS if typed else KV_TAGS) | TAGS, docs=True)
     add_token_routes(app, TokenAdmin(node, limits), "/v1", client_caller, lambda: _as_text(common()))
 
     async def elsewhere(path: str = "") -> Response:
@@ -48,39 +55,80 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
     for path in ("/v1/kv", "/v1/kv/{path:path}") if typed else ("/v1/commands/{path:path}", "/v1/queries/{path:path}"):
         app.add_api_route(path, elsewhere, methods=["GET", "PUT", "POST", "DELETE"], include_in_schema=False)
 
-    @app.head("/v1/status", response_class=Response, dependencies=[no_parameters])
-    @app.get("/v1/status", response_model=ClientStatusResponse, dependencies=[no_parameters])
+    @app.head(
+        "/v1/status",
+        tags=["Status"],
+        summary="Get the headers of the member's status",
+        description="Returns the headers of `GET /v1/status`, which include the revision, the term and the leader.",
+        response_class=Response,
+        dependencies=[no_parameters],
+    )
+    @app.get(
+        "/v1/status",
+        tags=["Status"],
+        summary="Get the member's status",
+        response_model=ClientStatusResponse,
+        dependencies=[no_parameters],
+    )
     async def status() -> Response:
-        """What this member is and how far it has come. Local: it asks nobody."""
+        """Returns the member's state, Raft role, term, log indexes and revision, without contacting other members."""
         return json_response(client_status_response(node.status()), _as_text(common()))
 
-    @app.head("/v1/cluster", response_class=Response, dependencies=[no_parameters])
-    @app.get("/v1/cluster", response_model=ClusterResponse, dependencies=[no_parameters])
+    @app.head(
+        "/v1/cluster",
+        tags=["Status"],
+        summary="Get the headers of the member list",
+        description="Returns the headers of `GET /v1/cluster`, which include the revision, the term and the leader.",
+        response_class=Response,
+        dependencies=[no_parameters],
+    )
+    @app.get(
+        "/v1/cluster",
+        tags=["Status"],
+        summary="List the cluster's members",
+        response_model=ClusterResponse,
+        dependencies=[no_parameters],
+    )
     async def cluster() -> Response:
-        """Who takes part and who leads, as this member knows it."""
+        """Returns the voters and learners with their URLs, and the leader, as currently known to this member."""
         return json_response(cluster_response(node.status()), _as_text(common()))
 
     @app.get(
         "/v1/snapshot",
+        tags=["Snapshots"],
+        summary="Download a snapshot",
         response_class=Response,
         dependencies=[fresh_only],
-        responses={200: {"content": {"application/octet-stream": {}}, "description": "The file"}},
+        responses={200: {"content": {"application/octet-stream": {}}, "description": "The snapshot file."}},
     )
     async def snapshot(request: Request, fresh: Fresh = False) -> Response:
-        """The last finished snapshot as a file: a consistent backup. `Repr-Digest` is its SHA-256."""
+        """Returns the latest completed snapshot as a file, which is a consistent backup. The `Repr-Digest` header
+        contains the SHA-256 digest of the file."""
         caller = request.scope.get(CALLER_KEY) or ANONYMOUS
         return await snapshot_response(node, limits, caller, _as_text(common()), fresh=fresh)
 
-    @app.head("/v1/snapshot", response_class=Response, dependencies=[fresh_only])
+    @app.head(
+        "/v1/snapshot",
+        tags=["Snapshots"],
+        summary="Get the metadata of a snapshot",
+        response_class=Response,
+        dependencies=[fresh_only],
+    )
     async def snapshot_head(fresh: Fresh = False) -> Response:
-        """The headers of a GET: size, digest and place in the log. Opens no file."""
+        """Returns the size, digest, log index and term of the latest snapshot as headers, without opening the file."""
         headers = snapshot_headers(await node.finished_snapshot(fresh=fresh))
         return Response(None, 200, _as_text(common()) | headers, OCTETS)
 
     def openapi() -> dict[str, Any]:
         if app.openapi_schema is None:
-            schema = get_openapi(title=app.title, version=app.version, description=app.description, routes=app.routes)
-            schema["servers"] = [{"url": "./"}]  # relative to this document, which may be behind a path prefix
+            schema = get_openapi(
+                title=app.title,
+                version=app.version,
+                description=app.description,
+                routes=app.routes,
+                tags=app.openapi_tags,
+            )
+            schema["servers"] = [{"url": "./"}]  # The URL is relative, because a proxy may add a path prefix.
             schema["security"] = [{}, {"token": []}]
             schema.setdefault("components", {})["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
             app.openapi_schema = add_machine_paths(schema, typed.cls) if typed else add_kv_paths(schema)
@@ -91,10 +139,16 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
 
 
 def other_machine(name: str) -> str:
-    """Why a call is not there."""
+    """Returns the error message for a route of a different state machine. `name` is empty for the key-value store."""
     if name:
-        return f"this cluster runs the machine {name}, not the key-value store: see /docs for its commands and queries"
-    return "this cluster runs the key-value store: commands and queries are those of a machine (--machine MODULE:CLASS)"
+        return (
+            f"this cluster runs the state machine {name}, not the key-value store;"
+            " see /docs for its commands and queries"
+        )
+    return (
+        "this cluster runs the key-value store;"
+        " commands and queries are available only with a custom state machine (--machine MODULE:CLASS)"
+    )
 
 
 def _as_text(headers: Headers) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The OpenAPI description of the routes without a framework, merged into FastAPI's."""
+"""Describes the raw ASGI routes in OpenAPI, and merges them into the description that FastAPI generates."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import msgspec
 from pydantic.json_schema import models_json_schema
 
+from oarlock.api.framework.app_factory import PROBLEM, PROBLEM_DESCRIPTION
 from oarlock.api.kv.elections import CampaignBody, ProclaimBody
 from oarlock.api.kv.keys import CompactBody
 from oarlock.api.kv.leases import GrantBody
@@ -22,17 +23,41 @@ REF = "#/components/schemas/{model}"
 
 Schema = dict[str, Any]
 
+KV_TAGS = {
+    "Keys": "Read, write, list and delete keys. Every change increases the revision of the store.",
+    "Transactions": "Run several operations in one request, either atomically or as an independent batch.",
+    "Watches": "Receive changes to keys as a stream.",
+    "Leases": "Delete keys automatically when a client stops sending keepalives.",
+    "Locks": "Coordinate clients with distributed locks and fencing tokens.",
+    "Elections": "Elect a leader among clients. These elections are independent of the cluster's own Raft elections.",
+}
+MACHINE_TAGS = {
+    "Commands": "Change the state machine. Commands are replicated through the Raft log and applied on every member.",
+    "Queries": "Read the state machine without changing it. Queries are linearizable by default.",
+}
+
 
 def add_kv_paths(schema: Schema) -> Schema:
-    """`schema` with the key routes and their models. In place, and returned."""
+    """Adds the routes and models of the key-value store to `schema`, and returns it."""
     models = [(model, "serialization") for model in (PutResponse, KeyResponse, ListResponse, CountResponse, Problem)]
     _, definitions = models_json_schema(models, ref_template=REF)  # type: ignore[arg-type]  # the literal mode
     schema.setdefault("components", {}).setdefault("schemas", {}).update(definitions["$defs"])
     schema["paths"]["/v1/kv/{key}"] = {"parameters": [_KEY], **_key_operations()}
     listing = _list_operation()
-    head = {"summary": "A list's headers", "operationId": "head_list", "parameters": listing["parameters"]}
-    head["responses"] = _responses(r200={"description": "It can be read; `Link` names the next page"})
-    put = {**_key_operations()["put"], "summary": "Write a binary key", "operationId": "put_binary_key"}
+    head = {
+        **listing,
+        "summary": "Get the headers of a key list",
+        "description": "Returns the same headers as a GET request for the list, except `Content-Length`.",
+        "operationId": "head_list",
+        "responses": _responses(r200={"description": "The list can be read. `Link` refers to the next page, if any."}),
+    }
+    put = {
+        **_key_operations()["put"],
+        "summary": "Write a binary key",
+        "description": "Works like `PUT /v1/kv/{key}`, but takes the key as base64 in `key_b64`. Use this form for keys"
+        " that are binary, or that contain path segments such as `.` and `..`.",
+        "operationId": "put_binary_key",
+    }
     put["parameters"] = [{**one, "required": True} if one is _KEY_B64 else one for one in put["parameters"]]
     schema["paths"]["/v1/kv"] = {"get": listing, "put": put, "head": head, "delete": _DELETE_BELOW}
     bodies = [call.body for call in CALLS if call.body is not None]
@@ -44,9 +69,14 @@ def add_kv_paths(schema: Schema) -> Schema:
 
 
 class RouteDescription(NamedTuple):
+    """The documentation of one operation. `answer` is the status on success, and `returns` describes that response."""
+
     method: str
     path: str
+    tag: str
     summary: str
+    description: str
+    returns: str
     body: type | None = None
     parameters: tuple[Schema, ...] = ()
     answer: str = "200"
@@ -54,15 +84,26 @@ class RouteDescription(NamedTuple):
 
 def _operation(call: RouteDescription) -> Schema:
     names = [part[1:-1] for part in call.path.split("/") if part.startswith("{")]
-    path = [{"name": name, "in": "path", "required": True, "schema": {"type": "string"}} for name in names]
+    path = [
+        {
+            "name": name,
+            "in": "path",
+            "required": True,
+            "schema": {"type": "string"},
+            "description": _PATH_PARAMETERS[name],
+        }
+        for name in names
+    ]
     operation: Schema = {
+        "tags": [call.tag],
         "summary": call.summary,
+        "description": call.description,
         "operationId": f"{call.method}_{call.path[4:].replace('/', '_').replace('{', '').replace('}', '')}",
         "parameters": [*path, *call.parameters],
-        "responses": _responses(**{f"r{call.answer}": {"description": call.summary}}),
+        "responses": _responses(**{f"r{call.answer}": {"description": call.returns}}),
     }
     if call.parameters is _WAITING:
-        operation["responses"]["202"] = {"description": "The request is still queued after the heartbeat interval"}
+        operation["responses"]["202"] = {"description": "The request is still queued after the heartbeat interval."}
     if call.body is not None:
         content = {"application/json": {"schema": {"$ref": REF.format(model=call.body.__name__)}}}
         operation["requestBody"] = {"content": content}
@@ -70,7 +111,7 @@ def _operation(call: RouteDescription) -> Schema:
 
 
 def add_machine_paths(schema: Schema, machine: type[Machine]) -> Schema:
-    """`schema` with the commands and queries of a user's machine, and their types. In place, and returned."""
+    """Adds the commands and queries of a user's state machine, with their types, to `schema`, and returns it."""
     calls = [*machine._commands.values(), *machine._queries.values()]
     types = [kind for call in calls for kind in (call.arguments, call.returns)]
     schemas, models = msgspec.json.schema_components(types, ref_template="#/components/schemas/{name}")
@@ -80,16 +121,20 @@ def add_machine_paths(schema: Schema, machine: type[Machine]) -> Schema:
         arguments, returns = schemas[2 * position], schemas[2 * position + 1]
         result = {"type": "object", "properties": {"result": returns, "revision": {"type": "integer"}}}
         text = inspect.getdoc(call.function) or ""
+        is_command = call.name in machine._commands
+        tag, kind = ("Commands", "command") if is_command else ("Queries", "query")
+        usage = f"Runs the {kind} `{call.name}`, and returns its result and the revision of the state machine."
         operation: Schema = {
-            "summary": text.partition("\n")[0] or call.name,
-            "description": text,
+            "tags": [tag],
+            "summary": text.partition("\n")[0] or f"Run the {kind} {call.name}",
+            "description": f"{text}\n\n{usage}" if text else usage,
             "operationId": call.name,
             "responses": _responses(
-                r200={"description": "Its result", "content": {"application/json": {"schema": result}}}
+                r200={"description": f"The result of the {kind}.", "content": {"application/json": {"schema": result}}}
             ),
         }
         body = {"requestBody": {"content": {"application/json": {"schema": arguments}}}}
-        if call.name in machine._commands:
+        if is_command:
             schema["paths"][f"/v1/commands/{call.name}"] = {"post": {**operation, **body, "parameters": [_IDEMPOTENCY]}}
             continue
         reads = [_CONSISTENCY, _MIN_REVISION]
@@ -98,7 +143,13 @@ def add_machine_paths(schema: Schema, machine: type[Machine]) -> Schema:
         parameters = [{"name": n, "in": "query", "required": n in wanted, "schema": kind} for n, kind in fields.items()]
         schema["paths"][f"/v1/queries/{call.name}"] = {
             "get": {**operation, "parameters": [*parameters, *reads]},
-            "post": {**operation, **body, "operationId": f"post_{call.name}", "parameters": reads},
+            "post": {
+                **operation,
+                **body,
+                "description": f"{operation['description']} With POST, the arguments are sent as JSON in the body.",
+                "operationId": f"post_{call.name}",
+                "parameters": reads,
+            },
         }
     return schema
 
@@ -120,25 +171,43 @@ _KEY = {
     "in": "path",
     "required": True,
     "schema": {"type": "string", "minLength": 1},
-    "description": "Up to 1,536 bytes, percent-encoded; slashes may stand as they are. For binary keys leave it out"
-    " and give `key_b64`.",
+    "description": "The key, which can have up to 1,536 bytes. It must be percent-encoded, except for slashes. For a"
+    " binary key, omit the key from the path and use `key_b64`.",
 }
-_KEY_B64 = _query("key_b64", {"type": "string"}, "The key as base64, instead of the path's")
-_REDIRECT = _query("redirect", {"type": "boolean"}, "307 to the leader instead of forwarding")
+_PATH_PARAMETERS = {
+    "lease": "The lease ID, as returned when the lease was granted.",
+    "name": "The name of the lock or election. Encode a slash as `%2F`.",
+}
+_KEY_B64 = _query("key_b64", {"type": "string"}, "The key in base64. Use it instead of a key in the path.")
+_REDIRECT = _query(
+    "redirect",
+    {"type": "boolean"},
+    "On a follower, return a 307 redirect to the leader instead of serving the request.",
+)
 _CONSISTENCY = _query(
     "consistency",
     {"type": "string", "enum": ["linearizable", "stale"], "default": "linearizable"},
-    "`stale` is answered from this member's own state, however old that is",
+    "A `linearizable` read sees every write that was acknowledged before it started. A `stale` read uses this member's"
+    " local state, which may be out of date.",
 )
-_REVISION = _query("revision", {"type": "integer", "minimum": 1}, "Read the store as it was at this revision")
+_REVISION = _query("revision", {"type": "integer", "minimum": 1}, "Read the store as it was at this revision.")
 _MIN_REVISION = _query(
-    "min_revision", {"type": "integer", "minimum": 1}, "Wait until this member has this revision: read your own writes"
+    "min_revision",
+    {"type": "integer", "minimum": 1},
+    "Wait until this member has applied this revision. This lets a stale read see your own writes.",
 )
-_IF_MATCH = _header("If-Match", 'Only if the key is at this revision: `"42"`; else 412')
-_IDEMPOTENCY = _header("Idempotency-Key", "A retry with the same key returns the first result; kept for five minutes")
-_TOKEN = _header("If-Match", 'The token, in quotes: `"42"`')
-_FENCE = _header("Oarlock-Fence", "`name;token` of a lock: apply it only while that holder holds it, else 412")
-_PROBLEM = {"description": "A problem", "content": {"application/problem+json": _json("Problem")["application/json"]}}
+_IF_MATCH = _header("If-Match", 'Return 412 unless the key has this ETag, which is a revision such as `"42"`.')
+_IDEMPOTENCY = _header(
+    "Idempotency-Key",
+    "A unique key, ideally a UUIDv7, that makes the request safe to retry. For five minutes, a retry with the same key"
+    " returns the result of the first attempt.",
+)
+_TOKEN = _header("If-Match", 'The fencing token, in quotes, such as `"42"`.')
+_FENCE = _header(
+    "Oarlock-Fence",
+    "A lock's name and fencing token, as `NAME;TOKEN`. The write fails with 412 unless that token holds the lock.",
+)
+_PROBLEM = {"description": PROBLEM_DESCRIPTION, "content": {PROBLEM: _json("Problem")["application/json"]}}
 
 
 def _responses(**named: Schema) -> Schema:
@@ -146,113 +215,302 @@ def _responses(**named: Schema) -> Schema:
 
 
 _DELETE_BELOW: Schema = {
-    "summary": "Delete all keys below a prefix, at one revision",
+    "tags": ["Keys"],
+    "summary": "Delete keys by prefix",
+    "description": "Atomically deletes all keys that start with `prefix`. An empty prefix requires `all=true`.",
     "operationId": "delete_prefix",
     "parameters": [
-        _query("prefix", {"type": "string"}, "Keys that begin with it"),
-        _query("all", {"type": "boolean"}, "Without a prefix: really every key"),
+        _query("prefix", {"type": "string"}, "Delete the keys that start with this prefix."),
+        _query("all", {"type": "boolean"}, "Confirm that every key should be deleted if the prefix is empty."),
         _IDEMPOTENCY,
         _FENCE,
     ],
-    "responses": _responses(r200={"description": "How many there were, and the revision"}),
+    "responses": _responses(r200={"description": "The number of deleted keys, and the revision."}),
 }
 _HEARTBEAT = _header(
-    "Oarlock-Heartbeat", "The longest time in seconds, from 1 to 60, for which the member stays silent"
+    "Oarlock-Heartbeat",
+    "The longest time, from 1 to 60 seconds, for which the member may send nothing. After this time, a stream sends a"
+    " progress message, and a waiting request returns 202.",
 )
 _WAITING = (
     _IDEMPOTENCY,
     _HEARTBEAT,
-    _header("Oarlock-Queue-Entry", "`TOKEN;LEASE` from a 202 response, to continue waiting in the same queue position"),
+    _header("Oarlock-Queue-Entry", "`TOKEN;LEASE` from a 202 response, to keep the same position in the queue."),
 )
 _WATCH = (
-    _query("key", {"type": "string"}, "A key"),
-    _query("prefix", {"type": "string"}, "Or all keys below it; an empty one is all"),
-    _query("key_b64", {"type": "string"}, "Or a key that is no text, in base64"),
-    _query("prefix_b64", {"type": "string"}, "Or a prefix that is no text"),
-    _query("from", {"type": "integer", "minimum": 1}, "Begin at this revision; without it, at the next"),
-    _query("prev", {"type": "boolean"}, "With what was there before"),
-    _query("events", {"type": "string", "enum": ["put", "delete"]}, "Only these"),
-    _header("Last-Event-ID", "Go on after this event; it counts more than `from`"),
-    _header("Accept", "`application/x-ndjson` for a line each; else server-sent events"),
+    _query("key", {"type": "string"}, "The key to watch."),
+    _query("prefix", {"type": "string"}, "Watch all keys with this prefix. An empty prefix watches every key."),
+    _query("key_b64", {"type": "string"}, "The key to watch, in base64."),
+    _query("prefix_b64", {"type": "string"}, "The prefix to watch, in base64."),
+    _query("from", {"type": "integer", "minimum": 1}, "The first revision to send. The default is the next revision."),
+    _query("prev", {"type": "boolean"}, "Include the previous state of the key in each event, as `prev`."),
+    _query("events", {"type": "string", "enum": ["put", "delete"]}, "Send only events of this type."),
+    _header("Last-Event-ID", "Resume after the event with this ID. This header takes precedence over `from`."),
+    _header("Accept", "Use `application/x-ndjson` for one JSON message per line. The default is server-sent events."),
     _HEARTBEAT,
 )
 
 CALLS = (
-    RouteDescription("post", "/v1/leases", "Make a lease", GrantBody, (_IDEMPOTENCY,), "201"),
-    RouteDescription("get", "/v1/leases", "All leases", None, (_CONSISTENCY,)),
-    RouteDescription("get", "/v1/leases/{lease}", "A lease: what is left of it, and its keys"),
     RouteDescription(
-        "delete", "/v1/leases/{lease}", "End a lease, and delete its keys at one revision", None, (), "204"
+        "post",
+        "/v1/leases",
+        tag="Leases",
+        summary="Grant a lease",
+        description="Creates a lease and returns its ID. The lease expires after `ttl_seconds` unless it is renewed"
+        " with keepalives. Keys that are attached to the lease are then deleted.",
+        returns="The lease's ID and time to live.",
+        body=GrantBody,
+        parameters=(_IDEMPOTENCY,),
+        answer="201",
     ),
-    RouteDescription("post", "/v1/leases/{lease}/keepalive", "Begin its time again"),
-    RouteDescription("post", "/v1/txn", "Compare, then write and read, at one revision", Body, (_IDEMPOTENCY, _FENCE)),
     RouteDescription(
-        "post", "/v1/batch", "Many writes in one request, each by itself", BatchBody, (_IDEMPOTENCY, _FENCE)
+        "get",
+        "/v1/leases",
+        tag="Leases",
+        summary="List leases",
+        description="Returns up to 1,000 leases. While `more` is true, the URL in `next` continues the list. With"
+        " authentication, this requires an administrator's token.",
+        returns="A page of leases.",
+        parameters=(_CONSISTENCY,),
     ),
-    RouteDescription("post", "/v1/compact", "Forget history below a revision", CompactBody),
-    RouteDescription("get", "/v1/watch", "Every change, as a stream", None, _WATCH),
-    RouteDescription("post", "/v1/locks/{name}", "Take a lock, or wait for it", LockBody, _WAITING, "201"),
-    RouteDescription("get", "/v1/locks/{name}", "Who holds a lock, and who waits for it", None, (_CONSISTENCY,)),
-    RouteDescription("delete", "/v1/locks/{name}", "Release a lock", None, (_TOKEN,), "204"),
-    RouteDescription("post", "/v1/locks/{name}/keepalive", "Begin the time of a lock again", TokenBody),
-    RouteDescription("post", "/v1/elections/{name}", "Lead, or wait for it", CampaignBody, _WAITING, "201"),
-    RouteDescription("get", "/v1/elections/{name}", "Who leads, and what it says", None, (_CONSISTENCY,)),
-    RouteDescription("put", "/v1/elections/{name}", "Say something else as the leader", ProclaimBody, (_TOKEN,)),
-    RouteDescription("delete", "/v1/elections/{name}", "Lead no more", None, (_TOKEN,), "204"),
     RouteDescription(
-        "get", "/v1/elections/{name}/observe", "Who leads, and whoever leads next, as a stream", None, (_HEARTBEAT,)
+        "get",
+        "/v1/leases/{lease}",
+        tag="Leases",
+        summary="Get a lease",
+        description="Returns the lease's time to live, its remaining time, and up to 1,000 of its keys.",
+        returns="The lease and its keys.",
+    ),
+    RouteDescription(
+        "delete",
+        "/v1/leases/{lease}",
+        tag="Leases",
+        summary="Revoke a lease",
+        description="Revokes the lease, and atomically deletes all of its keys.",
+        returns="The lease was revoked.",
+        answer="204",
+    ),
+    RouteDescription(
+        "post",
+        "/v1/leases/{lease}/keepalive",
+        tag="Leases",
+        summary="Renew a lease",
+        description="Resets the lease's remaining time to its full time to live. Returns 404 if the lease has expired"
+        " or was revoked.",
+        returns="The lease was renewed.",
+    ),
+    RouteDescription(
+        "post",
+        "/v1/txn",
+        tag="Transactions",
+        summary="Run a transaction",
+        description="Evaluates the comparisons in `if`, and then atomically runs the operations in either `then` or"
+        " `else`. All writes have the same revision, and each key can be written only once.",
+        returns="Whether the comparisons succeeded, and the result of each operation.",
+        body=Body,
+        parameters=(_IDEMPOTENCY, _FENCE),
+    ),
+    RouteDescription(
+        "post",
+        "/v1/batch",
+        tag="Transactions",
+        summary="Run a batch of writes",
+        description="Runs up to 1,000 puts and deletes in one request. A batch is not atomic: each operation succeeds"
+        " or fails independently.",
+        returns="A result or an error for each operation, in the order of the request.",
+        body=BatchBody,
+        parameters=(_IDEMPOTENCY, _FENCE),
+    ),
+    RouteDescription(
+        "post",
+        "/v1/compact",
+        tag="Keys",
+        summary="Compact the history",
+        description="Discards the history before `revision`. Reads and watches of earlier revisions then return 410."
+        " With authentication, this requires an administrator's token.",
+        returns="The new compaction revision.",
+        body=CompactBody,
+    ),
+    RouteDescription(
+        "get",
+        "/v1/watch",
+        tag="Watches",
+        summary="Watch a key or prefix",
+        description="Streams changes in order, with one message for each revision, and periodic progress messages."
+        " Specify exactly one of `key`, `prefix`, `key_b64` and `prefix_b64`. Returns 410 if the start"
+        " revision has been compacted.",
+        returns="A stream of changes.",
+        parameters=_WATCH,
+    ),
+    RouteDescription(
+        "post",
+        "/v1/locks/{name}",
+        tag="Locks",
+        summary="Acquire a lock",
+        description="Acquires the lock and returns a fencing token, which increases with each holder. If the lock is"
+        " held, the request waits in a first-in, first-out queue for up to `wait_seconds`, and then"
+        " returns 409.",
+        returns="The lock was acquired. The body contains the fencing token and the lease ID.",
+        body=LockBody,
+        parameters=_WAITING,
+        answer="201",
+    ),
+    RouteDescription(
+        "get",
+        "/v1/locks/{name}",
+        tag="Locks",
+        summary="Get the holder and queue of a lock",
+        description="Returns the current holder of the lock, or null if the lock is free, and the clients that are"
+        " waiting for it.",
+        returns="The holder and the queue.",
+        parameters=(_CONSISTENCY,),
+    ),
+    RouteDescription(
+        "delete",
+        "/v1/locks/{name}",
+        tag="Locks",
+        summary="Release a lock",
+        description="Releases the lock, so that the next client in the queue can acquire it. Returns 412 if the token"
+        " in `If-Match` does not belong to the holder.",
+        returns="The lock was released.",
+        parameters=(_TOKEN,),
+        answer="204",
+    ),
+    RouteDescription(
+        "post",
+        "/v1/locks/{name}/keepalive",
+        tag="Locks",
+        summary="Renew a lock",
+        description="Renews the lease of the lock's holder. Returns 412 if the lock has been lost.",
+        returns="The lock was renewed.",
+        body=TokenBody,
+    ),
+    RouteDescription(
+        "post",
+        "/v1/elections/{name}",
+        tag="Elections",
+        summary="Campaign in an election",
+        description="Makes the client the leader of the election, and publishes its `value`. If there is already a"
+        " leader, the request waits in a queue for up to `wait_seconds`, and then returns 409. To remain"
+        " the leader, renew the returned lease.",
+        returns="The client is the leader. The body contains the fencing token and the lease ID.",
+        body=CampaignBody,
+        parameters=_WAITING,
+        answer="201",
+    ),
+    RouteDescription(
+        "get",
+        "/v1/elections/{name}",
+        tag="Elections",
+        summary="Get the leader of an election",
+        description="Returns the value, fencing token and lease ID of the election's leader, or 404 if it has no"
+        " leader.",
+        returns="The current leader.",
+        parameters=(_CONSISTENCY,),
+    ),
+    RouteDescription(
+        "put",
+        "/v1/elections/{name}",
+        tag="Elections",
+        summary="Update the leader's value",
+        description="Publishes a new value without giving up leadership. Returns 412 if the token in `If-Match` does"
+        " not belong to the leader.",
+        returns="The value was updated.",
+        body=ProclaimBody,
+        parameters=(_TOKEN,),
+    ),
+    RouteDescription(
+        "delete",
+        "/v1/elections/{name}",
+        tag="Elections",
+        summary="Resign from an election",
+        description="Gives up leadership, so that the next candidate can become the leader. Returns 412 if the token"
+        " in `If-Match` does not belong to the leader.",
+        returns="The leader has resigned.",
+        parameters=(_TOKEN,),
+        answer="204",
+    ),
+    RouteDescription(
+        "get",
+        "/v1/elections/{name}/observe",
+        tag="Elections",
+        summary="Observe an election",
+        description="Streams the current leader and every later change, in the same formats as a watch. A slow client"
+        " may miss intermediate leaders, but always receives the latest one.",
+        returns="A stream of leader changes.",
+        parameters=(_HEARTBEAT,),
     ),
 )
 
 
 def _key_operations() -> Schema:
-    etag = {"ETag": {"schema": {"type": "string"}, "description": "The key's mod_revision in quotes"}}
+    etag = {"ETag": {"schema": {"type": "string"}, "description": "The key's `mod_revision`, in quotes."}}
     octets = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
-    found = {"description": "The value", "headers": etag, "content": {**octets, **_json("KeyResponse")}}
+    found = {"description": "The key's value.", "headers": etag, "content": {**octets, **_json("KeyResponse")}}
     written = {"headers": etag, "content": _json("PutResponse")}
-    none_match = _header("If-None-Match", "`*`: create the key, do not replace it; else 412")
-    unchanged = _header("If-None-Match", "ETags the caller has; 304 if the key is at one of them")
+    none_match = _header("If-None-Match", "With `*`, only create the key, and return 412 if it already exists.")
+    unchanged = _header("If-None-Match", "Return 304 if the key's current ETag is one of these ETags.")
     wait = _query(
-        "wait_revision", {"type": "integer", "minimum": 0}, "Answer once the key has changed after it; else 304"
+        "wait_revision",
+        {"type": "integer", "minimum": 0},
+        "Wait until the key has changed after this revision, and return 304 if it does not change in time. With 0, wait"
+        " until the key exists.",
     )
-    wait_seconds = _query("wait_seconds", {"type": "integer", "maximum": 300}, "For so long; 30 by default")
+    wait_seconds = _query(
+        "wait_seconds",
+        {"type": "integer", "maximum": 300},
+        "How long `wait_revision` waits. The default is 30 seconds.",
+    )
     reads = [_KEY_B64, _CONSISTENCY, _REVISION, _MIN_REVISION, wait, wait_seconds, _REDIRECT, unchanged, _IF_MATCH]
-    lease = _query("lease", {"type": "string"}, "The key ends with this lease")
-    ttl = _query("ttl_seconds", {"type": "number", "minimum": 1}, "The key ends after so many seconds")
+    lease = _query("lease", {"type": "string"}, "Attach the key to this lease, so that it is deleted with the lease.")
+    ttl = _query(
+        "ttl_seconds", {"type": "number", "minimum": 1}, "Attach the key to a new lease with this time to live."
+    )
     return {
         "put": {
+            "tags": ["Keys"],
             "summary": "Write a key",
+            "description": "Creates or replaces a key. The request body is stored unchanged as the value, and can be up"
+            " to 1.5 MiB. Use `If-Match` for a compare-and-swap, and `If-None-Match: *` to only create the key.",
             "operationId": "put_key",
             "parameters": [_KEY_B64, _REDIRECT, lease, ttl, _IF_MATCH, none_match, _IDEMPOTENCY, _FENCE],
             "requestBody": {"required": True, "content": octets},
             "responses": _responses(
-                r200={"description": "Replaced", **written}, r201={"description": "Created", **written}
+                r200={"description": "The key was replaced.", **written},
+                r201={"description": "The key was created.", **written},
             ),
         },
         "get": {
+            "tags": ["Keys"],
             "summary": "Read a key",
+            "description": "Returns the value as raw bytes, or 404 if the key does not exist. With `Accept:"
+            " application/json`, returns a JSON object that also contains the key's revisions and version.",
             "operationId": "get_key",
             "parameters": reads,
-            "responses": _responses(r200=found, r304={"description": "Not modified"}),
+            "responses": _responses(r200=found, r304={"description": "The key has not changed."}),
         },
         "head": {
-            "summary": "A key's headers",
+            "tags": ["Keys"],
+            "summary": "Get the metadata of a key",
+            "description": "Returns the same headers as a GET request for the key, without the value.",
             "operationId": "head_key",
             "parameters": reads,
-            "responses": _responses(r200={"description": "It exists", "headers": etag}),
+            "responses": _responses(r200={"description": "The key exists.", "headers": etag}),
         },
         "delete": {
+            "tags": ["Keys"],
             "summary": "Delete a key",
+            "description": "Deletes one key. Returns 404 if the key does not exist, unless `idempotent` is true.",
             "operationId": "delete_key",
             "parameters": [
                 _KEY_B64,
                 _REDIRECT,
-                _query("idempotent", {"type": "boolean"}, "204 also if there is no such key"),
+                _query("idempotent", {"type": "boolean"}, "Return 204 even if the key does not exist."),
                 _IF_MATCH,
                 _IDEMPOTENCY,
                 _FENCE,
             ],
-            "responses": _responses(r204={"description": "Deleted"}),
+            "responses": _responses(r204={"description": "The key was deleted."}),
         },
     }
 
@@ -262,22 +520,27 @@ def _list_operation() -> Schema:
     page = {"application/json": {"schema": either}}
     lines = {"application/x-ndjson": {"schema": {"$ref": REF.format(model="KeyResponse")}}}
     return {
-        "summary": "List keys by prefix",
+        "tags": ["Keys"],
+        "summary": "List keys",
+        "description": "Returns one page of keys in byte order. While `more` is true, the URL in `next` and in the"
+        " `Link` header continues the list at the same revision. With `Accept: application/x-ndjson`, the response"
+        " streams all keys, one per line.",
         "operationId": "list_keys",
         "parameters": [
-            _query("prefix", {"type": "string"}, "Keys that begin with it; without it, all"),
-            _query("limit", {"type": "integer", "minimum": 1, "maximum": 1000}, "Keys on a page; 1,000 by default"),
-            _query("after", {"type": "string"}, "Begin after this key"),
-            _query("keys_only", {"type": "boolean"}, "Leave the values out"),
-            _query("count_only", {"type": "boolean"}, "Only how many there are"),
+            _query("prefix", {"type": "string"}, "List only keys with this prefix. The default is all keys."),
+            _query(
+                "limit",
+                {"type": "integer", "minimum": 1, "maximum": 1000},
+                "The maximum number of keys to return. For a page, the default is 1,000.",
+            ),
+            _query("after", {"type": "string"}, "Start the list after this key."),
+            _query("keys_only", {"type": "boolean"}, "Omit the values."),
+            _query("count_only", {"type": "boolean"}, "Return only the number of matching keys."),
             _REVISION,
             _MIN_REVISION,
             _CONSISTENCY,
         ],
         "responses": _responses(
-            r200={
-                "description": "A page, or with `Accept: application/x-ndjson` all, a line each",
-                "content": page | lines,
-            }
+            r200={"description": "A page of keys, a stream of keys, or the number of keys.", "content": page | lines}
         ),
     }

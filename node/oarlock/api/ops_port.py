@@ -1,8 +1,11 @@
-"""The ops port (2381): probes and metrics. No probe has side effects or asks anybody else.
+"""Serves the health probes and the metrics on the metrics port (2381).
 
-* startup: the ports are open and the identity is loaded. Replaying does not count.
-* ready: a voter that takes part in the cluster, or has lost sight of it (its clients still get honest answers).
-* live: this answer itself is the proof, the event loop turns.
+No probe has side effects or contacts another member.
+
+* The startup probe succeeds once the ports are open and the identity is loaded. It does not wait for the log replay.
+* The readiness probe succeeds for a voter that participates in the cluster. It also succeeds for an isolated voter,
+  because that member still serves stale reads and returns accurate errors.
+* The liveness probe always succeeds, because any response proves that the event loop is running.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from oarlock.api.prometheus import CONTENT_TYPE, Exposition
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import state_of
 
-READY_SECONDS = 0.25  # how long an answer of the ready probe is kept
+READY_SECONDS = 0.25  # How long the result of the readiness probe is cached.
 
 _TEXT = (b"content-type", b"text/plain; charset=utf-8")
 
@@ -36,7 +39,7 @@ class OpsApp:
         route = f"GET {path}"
         if scope["method"] not in ("GET", "HEAD"):
             allow = [(b"allow", b"GET, HEAD")]
-            error = ApiError("method_not_allowed", "this port answers GET and HEAD", headers=allow)
+            error = ApiError("method_not_allowed", "this port supports only GET and HEAD", headers=allow)
             await respond_problem(send, error, [])
             self._counts.add(OTHER, 405, perf_counter() - started)
             return
@@ -50,7 +53,7 @@ class OpsApp:
             status, body = self._readiness(started)
             headers.append(_TEXT)
         else:
-            why = "this port has /healthz/startup, /healthz/ready, /healthz/live and /metrics"
+            why = "this port serves only /healthz/startup, /healthz/ready, /healthz/live and /metrics"
             await respond_problem(send, ApiError("no_such_route", why), [])
             self._counts.add(OTHER, 404, perf_counter() - started)
             return

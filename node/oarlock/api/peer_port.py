@@ -1,7 +1,7 @@
-"""The peer port (2380): streams between members, and the contract with the operator.
+"""Serves the peer port (2380), which carries the Raft streams between members and the admin API.
 
-* Every request carries the cluster's token, `/raft/*` included; without it 401 and nothing happens.
-* What is asked for every few seconds does without the framework.
+* Every request, including those for `/raft/*`, must carry the cluster token. Otherwise it gets 401 and has no effect.
+* `GET /admin/status` is polled every few seconds, so it is served without FastAPI.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ STATUS: Final = "/admin/status"
 
 
 class PeerApp:
-    """Everything on the peer port: `/raft/*` goes to the transport, most of the rest to the admin application."""
+    """Dispatches requests on the peer port: `/raft/*` to the transport, and most others to the admin application."""
 
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts, *, certified: bool = False) -> None:
-        """`certified`: members have to show a certificate of theirs."""
+        """If `certified` is True, a peer must present its own certificate to use `/raft/*`."""
 
         def admin() -> App:
             from oarlock.api.admin.routes import admin_app
@@ -56,7 +56,7 @@ class PeerApp:
 
 
 class _Status:
-    """`GET /admin/status`: in every state, everything about this member."""
+    """Serves `GET /admin/status`, which returns the member's full status and is available in every state."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -72,8 +72,8 @@ class _Status:
 
 
 class RequireCertificate:
-    """Whoever speaks as a member shows the certificate of the host that its hello names. One that the same authority
-    has issued to a client does not do."""
+    """Requires a peer to present a certificate for the host in its handshake. A certificate that the same CA issued to
+    a client is therefore not sufficient."""
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -83,10 +83,10 @@ class RequireCertificate:
         try:
             host = split_url(decode_handshake(dict(scope["headers"]).get(HEADER_NAME.encode(), b"")).peer_url)[1]
         except BadHandshake:
-            host = ""  # which is refused for that, further on
+            host = ""  # The transport rejects the invalid handshake.
         if host and not is_for(shown, host):
             names = ", ".join(shown) or "no name"
-            why = f"a member at {host} must show a certificate for {host}: this certificate is for {names}"
+            why = f"a member at {host} must present a certificate for {host}, but this certificate is for {names}"
             log.warning("certificate_refused", member=host, shown=shown)
             await respond_problem(send, ApiError("wrong_certificate", why), [(b"connection", b"close")])
             return
@@ -99,7 +99,7 @@ class _Split:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["path"].startswith("/raft/"):
-            scope[UNTIL_CLOSED] = True  # a member that dies closes, and must be missed at once
+            scope[UNTIL_CLOSED] = True  # A crashed peer closes its connection, which must be detected immediately.
             scope[DIRECT_KEY] = scope[SCOPE_KEY].write if SCOPE_KEY in scope else None
             await self._raft(scope, receive, send)
         elif scope["path"].startswith(BACKUPS) and scope["method"] == "PUT":

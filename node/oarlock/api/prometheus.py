@@ -1,6 +1,7 @@
-"""`/metrics`: the member's plain counters in Prometheus' text format, made when it is scraped and never before.
+"""Renders a member's metrics for `/metrics` in the Prometheus text format.
 
-Names and meanings are fixed: dashboards and alerts of others hang on them. A metric is only ever added.
+The member maintains simple counters, which are converted only during a scrape. Metrics may be added, but their names
+and meanings never change, because users' dashboards and alerts depend on them.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from oarlock.wire.admin_models import Role, State
 CONTENT_TYPE = CONTENT_TYPE_LATEST.encode()
 
 NEVER = float("nan")
-"""An age where there has been no contact yet: not zero, which would look like health."""
+"""The contact age before the first contact. Zero would make the member look healthy."""
 
 
 class Exposition:
@@ -46,7 +47,7 @@ class MemberCollector(Collector):
         self._counts = counts
 
     def describe(self) -> list[Metric]:
-        """Nothing to compare names with: this is the registry's only collector of ours."""
+        """Returns no metrics, which skips the registry's name check. Oarlock registers no other collector."""
         return []
 
     def collect(self) -> Iterator[Metric]:
@@ -59,7 +60,7 @@ class MemberCollector(Collector):
         yield from _peers(self._node)
         if isinstance(self._node.machine, TypedMachine):
             yield from _commands(self._node.machine)
-        text = "Lines of the member's log that were lost: nobody read them, or a disk was full"
+        text = "Log lines that were dropped because the log output was not being read or a disk was full"
         yield _counter("oarlock_log_lines_dropped", text, stdio.dropped_lines())
 
 
@@ -84,31 +85,34 @@ def _one_hot(name: str, text: str, label: str, values: list[str], current: str) 
 
 def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
     counters = node.metrics
-    info = GaugeMetricFamily("oarlock_build_info", "Always 1", labels=["version", "node_id"])
+    text = "Always 1. The labels contain the member's version and node ID"
+    info = GaugeMetricFamily("oarlock_build_info", text, labels=["version", "node_id"])
     info.add_metric([__version__, status.node_id], 1.0)
     yield info
-    yield _one_hot("oarlock_member_state", "1 for the member's state", "state", [s.value for s in State], status.state)
-    yield _gauge("oarlock_member_ready", "1 if the ready probe succeeds", float(status.ready))
-    text = "Node ids for which a second process or a member of another scope was rejected in the last five minutes"
+    text = "1 for the member's current state, 0 for the other states"
+    yield _one_hot("oarlock_member_state", text, "state", [s.value for s in State], status.state)
+    yield _gauge("oarlock_member_ready", "1 if the readiness probe succeeds", float(status.ready))
+    text = "Node IDs for which a duplicate process or a member of another scope was rejected in the last five minutes"
     yield _gauge("oarlock_peer_duplicates", text, len(status.duplicates))
-    yield _gauge("oarlock_raft_term", "The member's term", status.term)
-    yield _one_hot("oarlock_raft_role", "1 for the member's role", "role", [r.value for r in Role], status.role)
+    yield _gauge("oarlock_raft_term", "The member's current Raft term", status.term)
+    text = "1 for the member's current Raft role, 0 for the other roles"
+    yield _one_hot("oarlock_raft_role", text, "role", [r.value for r in Role], status.role)
     core = node.driver.core if node.driver is not None else None
     changes, started, won = (core.leader_changes, core.elections_started, core.elections_won) if core else (0, 0, 0)
-    yield _counter("oarlock_raft_leader_changes", "Changes of the leader this member knows", changes)
+    yield _counter("oarlock_raft_leader_changes", "Leader changes that this member has observed", changes)
     yield _counter("oarlock_raft_elections_started", "Elections in which this member was a candidate", started)
     yield _counter("oarlock_raft_elections_won", "Elections this member won", won)
-    text = "From the loss of the leader until another was known"
+    text = "Time from the loss of the leader, or from startup, until a leader was known"
     yield _histogram("oarlock_raft_election_duration_seconds", text, counters.election_duration)
-    yield _gauge("oarlock_raft_commit_index", "The highest index known to be committed", status.commit_index)
-    yield _gauge("oarlock_raft_applied_index", "The highest index applied", status.applied_index)
-    yield _gauge("oarlock_raft_last_index", "The last index of the log", status.last_index)
+    yield _gauge("oarlock_raft_commit_index", "The highest log index known to be committed", status.commit_index)
+    yield _gauge("oarlock_raft_applied_index", "The highest log index that has been applied", status.applied_index)
+    yield _gauge("oarlock_raft_last_index", "The index of the last log entry", status.last_index)
     lag = status.last_index - status.commit_index
     yield _gauge("oarlock_raft_commit_lag_entries", "Entries in the log that are not committed", max(0, lag))
     lag = status.commit_index - status.applied_index
     yield _gauge("oarlock_raft_apply_lag_entries", "Committed entries that are not applied", max(0, lag))
     match = GaugeMetricFamily(
-        "oarlock_raft_peer_match_lag_entries", "On the leader: entries that a peer lacks", labels=["peer"]
+        "oarlock_raft_peer_match_lag_entries", "On the leader: log entries that a peer is missing", labels=["peer"]
     )
     age = GaugeMetricFamily(
         "oarlock_raft_peer_contact_age_seconds", "On the leader: time since a peer's last message", labels=["peer"]
@@ -121,42 +125,44 @@ def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
     yield age
     yield from _quorum(node, status)
     diverged = sum(progress.diverged for progress in status.peers.values())
-    yield _gauge("oarlock_raft_diverged_peers", "On the leader: peers that applied the log to another state", diverged)
-    text = "Time since this member heard from a leader, or since its start; 0 on the leader"
+    text = "On the leader: peers whose state has diverged from the leader's state"
+    yield _gauge("oarlock_raft_diverged_peers", text, diverged)
+    text = "Time since the last message from a leader, or since startup if there was none; 0 on the leader"
     yield _gauge("oarlock_raft_leader_contact_age_seconds", text, _leader_contact_age(node, status))
     yield _histogram(
         "oarlock_raft_commit_latency_seconds", "Time from proposal to commit, on the leader", counters.commit_latency
     )
-    text = "Messages that no correct peer sends"
+    text = "Messages received from peers that violate the Raft protocol"
     seen = core.remote_errors if core else {}
     yield _reasons("oarlock_raft_remote_errors", text, "kind", dict.fromkeys(REMOTE_ERRORS, 0) | seen)
-    yield _gauge("oarlock_store_revision", "The store's revision", status.revision)
-    yield _counter("oarlock_commands_proposed", "Commands proposed here as leader", counters.commands_proposed)
+    yield _gauge("oarlock_store_revision", "The current revision of the store", status.revision)
+    text = "Commands that this member proposed and committed as the leader"
+    yield _counter("oarlock_commands_proposed", text, counters.commands_proposed)
     yield _counter("oarlock_commands_forwarded", "Commands forwarded to the leader", counters.commands_forwarded)
     waiting = node.driver.replica.writes.in_flight_bytes if node.driver is not None else 0
     if node.credentials is not None:
-        text = "Unix time at which the member's certificate ends"
+        text = "Unix time at which the member's certificate expires"
         yield _gauge("oarlock_certificate_expires_timestamp_seconds", text, node.credentials.shown.until.timestamp())
-    yield _gauge("oarlock_access_rights", "1 if clients need a token", float(node.auth.state.on))
-    yield _gauge("oarlock_tokens", "Tokens of clients", len(node.auth.state.tokens))
-    yield _gauge("oarlock_commands_in_flight_bytes", "Bytes of writes that have no result yet, with overhead", waiting)
-    yield _counter("oarlock_commands_refused", "Commands refused, not applied", counters.commands_refused)
-    yield _counter("oarlock_reads", "Linearizable reads asked of this member", counters.reads)
+    yield _gauge("oarlock_access_rights", "1 if authentication is enabled", float(node.auth.state.on))
+    yield _gauge("oarlock_tokens", "Number of client tokens", len(node.auth.state.tokens))
+    yield _gauge("oarlock_commands_in_flight_bytes", "Bytes of writes that await a result, including overhead", waiting)
+    yield _counter("oarlock_commands_refused", "Commands that were rejected and not applied", counters.commands_refused)
+    yield _counter("oarlock_reads", "Linearizable reads that this member has received", counters.reads)
     waiting = node.driver.replica.waiting_reads if node.driver is not None else 0
-    yield _gauge("oarlock_reads_waiting", "Linearizable reads that are not answered yet", waiting)
+    yield _gauge("oarlock_reads_waiting", "Linearizable reads that are waiting for a response", waiting)
     records = node.driver.environment.idempotency_records if node.driver is not None else 0
-    yield _gauge("oarlock_idempotency_records", "Idempotency keys that are remembered", records)
-    yield _histogram("oarlock_apply_seconds", "One batch applied", counters.apply_seconds)
+    yield _gauge("oarlock_idempotency_records", "Number of stored idempotency keys", records)
+    yield _histogram("oarlock_apply_seconds", "Time to apply one batch of log entries", counters.apply_seconds)
 
 
 def _quorum(node: Node, status: NodeStatus) -> Iterator[Metric]:
-    """What the leader alone can tell, so that it is known of a member that nobody can scrape any more."""
+    """Yields the leader's view of the quorum, which also covers members that can no longer be scraped."""
     answers = GaugeMetricFamily(
-        "oarlock_raft_peer_in_contact", "On the leader: 1 if a member answers it, else 0", labels=["peer"]
+        "oarlock_raft_peer_in_contact", "On the leader: 1 if the peer responds, otherwise 0", labels=["peer"]
     )
-    voters = GaugeMetricFamily("oarlock_raft_voters", "On the leader: voters of the cluster")
+    voters = GaugeMetricFamily("oarlock_raft_voters", "On the leader: number of voters in the cluster")
     tolerance = GaugeMetricFamily(
-        "oarlock_raft_failure_tolerance", "On the leader: voters that may still fail before there is no quorum"
+        "oarlock_raft_failure_tolerance", "On the leader: how many more voters can fail without losing the quorum"
     )
     waited = 0.0
     if node.driver is not None and status.role == Role.LEADER and status.placed is not None:
@@ -167,12 +173,12 @@ def _quorum(node: Node, status: NodeStatus) -> Iterator[Metric]:
         tolerance.add_metric([], core.failure_tolerance)
         waited = node.driver.replica.writes.commit_wait_seconds(node.driver.now())
     yield from (answers, voters, tolerance)
-    text = "On the leader: how long the oldest write that is not committed has waited"
+    text = "On the leader: how long the oldest uncommitted write has been waiting"
     yield _gauge("oarlock_raft_commit_wait_seconds", text, waited)
 
 
 def _leader_contact_age(node: Node, status: NodeStatus) -> float:
-    """Never NaN once the member works: an alert on a member that has found no leader at all must fire."""
+    """Returns NaN only before Raft has started, so that an alert also fires if a leader has never been found."""
     if status.leader_contact_age_seconds is not None:
         return status.leader_contact_age_seconds
     return node.host.monotonic() - node.driver.since if node.driver is not None else NEVER
@@ -181,35 +187,35 @@ def _leader_contact_age(node: Node, status: NodeStatus) -> float:
 def _storage(node: Node, status: NodeStatus) -> Iterator[Metric]:
     counters = node.metrics
     storage = status.storage
-    yield _histogram("oarlock_wal_fsync_seconds", "One write to the log with its sync", counters.wal_fsync)
+    yield _histogram("oarlock_wal_fsync_seconds", "Time to write to the log and sync it to disk", counters.wal_fsync)
     yield _gauge("oarlock_wal_bytes", "Size of the log on disk", storage.wal_bytes)
     yield _counter("oarlock_wal_written_bytes", "Bytes written to the log", counters.wal_bytes_written)
     waiting = node.driver.core.unwritten_bytes if node.driver is not None else 0
     yield _gauge(
-        "oarlock_wal_waiting_bytes", "Bytes of entries that are being written to the log, with overhead", waiting
+        "oarlock_wal_waiting_bytes", "Bytes of entries waiting to be written to the log, including overhead", waiting
     )
     yield _gauge(
         "oarlock_wal_cut_bytes",
-        "Bytes of an incomplete write that the last start removed from the log",
+        "Bytes of an incomplete write that were removed from the log at the last startup",
         storage.cut_bytes,
     )
-    yield _gauge("oarlock_storage_free_bytes", "Free on the volume, and not reserved", storage.free_bytes)
+    yield _gauge("oarlock_storage_free_bytes", "Free space on the volume, excluding reserved space", storage.free_bytes)
     yield _gauge(
         "oarlock_storage_low_on_space", "1 while this member's disk is low on space", float(storage.low_on_space)
     )
-    text = "Bytes in quarantines"
+    text = "Total size of the quarantined data"
     set_aside = sum(quarantine.size_bytes for quarantine in storage.quarantines)
     yield _gauge("oarlock_storage_quarantine_bytes", text, set_aside)
-    yield _gauge("oarlock_storage_healthy", "0 after a failure of the disk", float(storage.healthy))
+    yield _gauge("oarlock_storage_healthy", "0 after a disk failure, otherwise 1", float(storage.healthy))
     yield _counter("oarlock_snapshot_count", "Snapshots taken", counters.snapshots_taken)
     yield _counter("oarlock_snapshot_installed", "Snapshots received and installed", counters.snapshots_installed)
     yield _counter("oarlock_snapshot_failures", "Snapshots that failed", counters.snapshot_failures)
     yield _histogram("oarlock_snapshot_seconds", "Time to take a snapshot", counters.snapshot_seconds)
     yield _counter("oarlock_snapshot_written_bytes", "Bytes of all snapshots taken", counters.snapshot_bytes)
     damaged = node.driver.snapshots.damaged if node.driver is not None else 0
-    yield _gauge("oarlock_snapshots_damaged", "Snapshots set aside as damaged, and kept for a look", damaged)
+    yield _gauge("oarlock_snapshots_damaged", "Damaged snapshots that are kept for inspection", damaged)
     readers = node.driver.snapshots.readers if node.driver is not None else 0
-    yield _gauge("oarlock_snapshot_readers", "Clients that are copying a snapshot", readers)
+    yield _gauge("oarlock_snapshot_readers", "Clients that are downloading a snapshot", readers)
     meta = status.snapshot
     yield _gauge("oarlock_snapshot_bytes", "Size of the last snapshot", meta.size_bytes if meta else 0)
     yield _gauge(
@@ -218,11 +224,11 @@ def _storage(node: Node, status: NodeStatus) -> Iterator[Metric]:
 
 
 def _http(counts: HttpCounts) -> Iterator[Metric]:
-    requests = CounterMetricFamily("oarlock_http_requests", "Requests answered", labels=["route", "code"])
+    requests = CounterMetricFamily("oarlock_http_requests", "HTTP requests handled", labels=["route", "code"])
     for (route, code), times in sorted(counts.requests.items()):
         requests.add_metric([route, str(code)], times)
     yield requests
-    seconds = HistogramMetricFamily("oarlock_http_request_seconds", "Time until the answer was sent", labels=["route"])
+    seconds = HistogramMetricFamily("oarlock_http_request_seconds", "Time to respond to a request", labels=["route"])
     for route, histogram in sorted(counts.seconds.items()):
         seconds.add_metric([route], buckets=histogram.cumulative(), sum_value=histogram.total)
     yield seconds
@@ -231,7 +237,7 @@ def _http(counts: HttpCounts) -> Iterator[Metric]:
     )
     rejected = CounterMetricFamily(
         "oarlock_http_connections_rejected",
-        "Connections ended by a bound or a malformed request",
+        "Connections that were closed because of a limit or a malformed request",
         labels=["port", "reason"],
     )
     for port, reasons in sorted(counts.rejected.items()):
@@ -243,7 +249,7 @@ def _http(counts: HttpCounts) -> Iterator[Metric]:
 def _watchers(node: Node) -> Iterator[Metric]:
     counts = node.metrics
     yield _gauge("oarlock_watchers", "Open watches, and requests that wait for a change or a lock", counts.watchers)
-    text = "Watches that were cut off as nothing of them was read"
+    text = "Watches that were closed because the client did not read its events"
     yield _counter("oarlock_watchers_cut_off", text, counts.watchers_cut_off)
 
 
@@ -252,13 +258,14 @@ def _leases(node: Node) -> Iterator[Metric]:
     if isinstance(node.machine, KvMachine) and node.driver is not None and not node.driver.halted:
         with node.driver.environment.reader() as trees:
             found = read_lease_metadata(trees)
-    yield _gauge("oarlock_leases", "Leases that have not ended, of at most 100,000", found.leases if found else 0)
+    yield _gauge("oarlock_leases", "Number of active leases; the limit is 100,000", found.leases if found else 0)
 
 
 def _commands(machine: TypedMachine) -> Iterator[Metric]:
-    """Of a user's machine, by the names that its class has: no client can add one."""
+    """Yields the metrics of a user's state machine. The labels come from its class, so clients cannot add series."""
     count = CounterMetricFamily("oarlock_machine_commands", "Commands applied", labels=["command"])
-    seconds = CounterMetricFamily("oarlock_machine_command_seconds", "Time to apply them", labels=["command"])
+    text = "Total time spent applying commands"
+    seconds = CounterMetricFamily("oarlock_machine_command_seconds", text, labels=["command"])
     slow = CounterMetricFamily("oarlock_machine_slow_commands", "Commands that took over 0.1 s", labels=["command"])
     for name, times in sorted(machine.times.items()):
         count.add_metric([name], times.count)
@@ -281,21 +288,24 @@ def _peers(node: Node) -> Iterator[Metric]:
     transfers.add_metric(["sent"], counters.snapshot_bytes_sent)
     transfers.add_metric(["received"], counters.snapshot_bytes_received)
     yield transfers
-    yield _counter("oarlock_peer_reconnects", "Streams that broke and were opened again", counters.reconnects)
-    yield _counter("oarlock_peer_dial_failures", "Peers that did not answer", counters.dial_failures)
-    yield _counter("oarlock_peer_streams_silent", "Streams closed because a peer said nothing", counters.streams_silent)
+    yield _counter("oarlock_peer_reconnects", "Peer streams that broke and were reopened", counters.reconnects)
+    yield _counter("oarlock_peer_dial_failures", "Failed attempts to connect to a peer", counters.dial_failures)
+    yield _counter("oarlock_peer_streams_silent", "Streams closed because a peer sent no data", counters.streams_silent)
     yield _counter(
-        "oarlock_peer_streams_stalled", "Streams closed because a peer read nothing", counters.streams_stalled
+        "oarlock_peer_streams_stalled", "Streams closed because a peer stopped reading", counters.streams_stalled
     )
     yield _reasons("oarlock_peer_messages_dropped", "Messages to peers that were not sent", "reason", counters.dropped)
-    text = "Connections and frames of peers that were refused"
+    text = "Connections and frames from peers that this member rejected"
     yield _reasons("oarlock_peer_rejected", text, "reason", counters.rejected)
-    yield _reasons("oarlock_peer_refused", "Connections that a peer refused", "code", counters.refused)
+    yield _reasons("oarlock_peer_refused", "Connections that a peer rejected", "code", counters.refused)
 
 
 def _reasons(name: str, text: str, label: str, counts: Mapping[str, int]) -> Metric:
-    """The reasons are fixed words of our own code, never a peer's. Those that should never occur are there at zero from
-    the start: of a series that appears with its first event, no rate shows that event."""
+    """Returns a counter with one series for each reason. Reasons are constants in this code, never text from a peer.
+
+    Reasons that should never occur are exported as zero from the start, because `rate()` misses the first event of a
+    series that appears only with that event.
+    """
     family = CounterMetricFamily(name, text, labels=[label])
     for reason, times in sorted(counts.items()):
         family.add_metric([reason], times)

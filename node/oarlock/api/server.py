@@ -1,8 +1,8 @@
-"""Three servers in one loop: clients, peers and admin, probes and metrics.
+"""Runs the HTTP servers of the client port, the peer port and the metrics port in one event loop.
 
-* Sockets are bound before the member starts: a port that is taken is found at once, and the start-up probe answers
-  while the log is still being read.
-* uvicorn's own handling of signals is left out: whoever runs the process decides what a signal means.
+* The sockets are bound before the member starts. A port that is in use is therefore detected immediately, and the
+  startup probe succeeds while the log is still being replayed.
+* uvicorn's signal handling is disabled, because the program that runs the member decides how to handle signals.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from oarlock.runtime.node import Node
 from oarlock.tls import Mode
 
 BACKLOG = 2048
-GRACE_SECONDS = 2  # for answers that are under way when the servers go down
+GRACE_SECONDS = 2  # How long responses in progress may take to finish at shutdown.
 # Accepted connections inherit TCP keepalive from their listener. A client that vanished is noticed after two minutes.
 KEEPALIVE = {"idle_seconds": 60, "interval_seconds": 15, "probes": 4}
 
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """Bound sockets. `bind` makes them; `Servers` closes them."""
+    """The listening sockets of the three ports. `bind` creates them, and `Servers` closes them."""
 
     client: socket.socket
     peer: socket.socket
@@ -49,7 +49,7 @@ class Listeners:
 
 
 def bind(host: str, port: int) -> socket.socket:
-    """A listening TCP socket; on every address if `host` is empty. Raises OSError with the address in it."""
+    """Returns a listening TCP socket. An empty `host` means all addresses. Raises OSError, which names the address."""
     everywhere = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(
@@ -75,7 +75,7 @@ def bind(host: str, port: int) -> socket.socket:
 
 @dataclass(frozen=True, slots=True)
 class TlsPolicies:
-    """How the three ports let in; None: plain HTTP."""
+    """The TLS policy of each port. None means plaintext HTTP."""
 
     client: TlsPolicy | None = None
     peer: TlsPolicy | None = None
@@ -90,7 +90,7 @@ class _Server(uvicorn.Server):
         self._door, self._limits, self._rejected = door, limits, rejected
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        assert sockets, "the port is bound"
+        assert sockets, "the port must be bound before the server starts"
         await self.lifespan.startup()
         protocol: Any = self.config.http_protocol_class
         make = partial(protocol, self.config, self.server_state, self.lifespan.state)
@@ -99,7 +99,7 @@ class _Server(uvicorn.Server):
         self.started = True
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        """uvicorn ends the connections that it knows, so those that were just accepted must reach it first."""
+        """uvicorn closes only the connections that it tracks, so newly accepted ones are handed over to it first."""
         for acceptor in self.servers:
             acceptor.close()
             await acceptor.wait_closed()
@@ -117,7 +117,7 @@ class _Server(uvicorn.Server):
 
 
 class Servers:
-    """`await Servers.start(...)`; `await stop()` lets answers finish for a moment, then closes everything."""
+    """The servers of the three ports. `stop` gives responses in progress a short time to finish, then closes them."""
 
     def __init__(self, servers: list[tuple[_Server, socket.socket]]) -> None:
         self._servers = servers
@@ -127,7 +127,7 @@ class Servers:
     async def start(
         cls, node: Node, listeners: Listeners, limits: Limits | None = None, doors: TlsPolicies | None = None
     ) -> Servers:
-        """Serves from now on. Returns when all three ports answer."""
+        """Starts the servers, and returns when all three ports accept requests."""
         limits = limits or Limits()
         counts = HttpCounts()
         inner = replace(limits, idle_seconds=limits.inner_idle_seconds)
@@ -167,7 +167,7 @@ class Servers:
 
 
 def configuration(app: App, limits: Limits, rejected: dict[str, int]) -> uvicorn.Config:
-    """How every port is served."""
+    """Returns the uvicorn configuration that every port uses."""
     return uvicorn.Config(
         app,
         http=protocol_for(limits, rejected),

@@ -186,7 +186,7 @@ async def test_json_that_is_none_or_holds_no_number(member: RunningMember, path:
 async def test_a_member_that_is_named_twice(member: RunningMember, path: str, body: bytes, name: str) -> None:
     """Parsers take the last one, and the other would be gone in silence."""
     answer = await member.client.post(path, content=body, headers={"content-type": "application/json"})
-    assert f"two members '{name}'" in problem(answer, 400, "invalid_argument").detail
+    assert f"duplicate key '{name}'" in problem(answer, 400, "invalid_argument").detail
 
 
 MANY = [b'{"then": [' + b",".join([b"{}"] * 500_000) + b"]}"]
@@ -197,7 +197,7 @@ MANY += [b'{"if": [{"key": "a", "version": {%s}}]}' % b",".join(b'"%x": 1' % num
 async def test_a_body_of_countless_objects_is_refused_before_it_is_parsed(member: RunningMember, body: bytes) -> None:
     """Rule 33: parsing it would hold up everybody, and heartbeats too."""
     answer = await member.client.post("/v1/txn", content=body)
-    assert "more objects and strings" in problem(answer, 400, "invalid_argument").detail
+    assert "too many objects and strings" in problem(answer, 400, "invalid_argument").detail
 
 
 async def test_chunked_body_beyond_the_bound_is_cut_off_while_it_arrives(member: RunningMember) -> None:

@@ -6,11 +6,24 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from fastapi.routing import APIRoute
 from tests.support.in_process_member import running_member
 
+from oarlock import Machine, command, query
+from oarlock.api.admin.routes import admin_app
+from oarlock.api.client_routes import client_app
 from oarlock.api.kv.app import KvApp
 from oarlock.api.kv.keys import DELETE_PARAMETERS, GET_PARAMETERS, PUT_PARAMETERS
 from oarlock.api.kv.listing import PARAMETERS as LIST_PARAMETERS
+from oarlock.typed import TypedMachine
+
+
+class Undocumented(Machine):
+    @command
+    def change(self) -> None: ...
+
+    @query
+    def read(self) -> None: ...
 
 
 def _query_names(operation: dict[str, Any]) -> set[str]:
@@ -51,6 +64,25 @@ async def test_openapi_describes_every_route_of_the_client_port(tmp_path: Path) 
         page = await member.client.get("/docs")
         assert page.status_code == 200
         assert "url: 'openapi.json'" in page.text
+
+
+@pytest.mark.parametrize("machine", [None, Undocumented])
+async def test_every_operation_has_a_tag_a_summary_and_a_description(
+    tmp_path: Path, machine: type[Machine] | None
+) -> None:
+    async with running_member(tmp_path, bootstrap=False, machine=TypedMachine(machine) if machine else None) as member:
+        apps = client_app(member.node, member.limits, list), admin_app(member.node, member.limits)
+    for app in apps:
+        routes = [route for route in app.routes if isinstance(route, APIRoute) and route.include_in_schema]
+        assert routes
+        for route in routes:  # Without an explicit summary, FastAPI derives one from the name of the function.
+            assert route.summary, route.path
+        schema = app.openapi()
+        operations = [one for path in schema["paths"].values() for key, one in path.items() if key != "parameters"]
+        for operation in operations:
+            assert all(operation.get(field) for field in ("tags", "summary", "description")), operation["operationId"]
+        used = {tag for operation in operations for tag in operation["tags"]}
+        assert used == {tag["name"] for tag in schema["tags"] if tag["description"]}
 
 
 @pytest.mark.parametrize("path", ["/docs", "/openapi.json"])

@@ -1,7 +1,7 @@
-"""`PUT /admin/backups/DIGEST`: a backup for an Idle member, as long as it may be.
+"""Serves `PUT /admin/backups/DIGEST`, which uploads a backup of any size to an Idle member.
 
-Rules of this module: no more of the body is in memory than a part; a sender that stands still is cut off; every refusal
-reaches the sender while it still sends.
+Only one chunk of the body is in memory at a time, and a sender that stalls is disconnected. A rejection reaches the
+sender even while it is still uploading.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _DIGEST = re.compile(r"[0-9a-f]{64}")
 
 
 class ReceiveBackup:
-    """An ASGI application for this one call."""
+    """The ASGI application for backup uploads."""
 
     def __init__(self, node: Node, limits: Limits) -> None:
         self._node, self._limits = node, limits
@@ -35,10 +35,10 @@ class ReceiveBackup:
         scope["route"], scope[OWN_TIME] = RouteName(f"{BACKUPS}{{digest}}"), True
         digest = scope["path"].removeprefix(BACKUPS)
         if not _DIGEST.fullmatch(digest):
-            raise BodyRejected("invalid_argument", "the path ends with the SHA-256 of the file, in hexadecimal")
+            raise BodyRejected("invalid_argument", "the path must end with the file's SHA-256 digest in lowercase hex")
         length = dict(scope["headers"]).get(b"content-length")
         if length is None:
-            why = "send Content-Length: the member looks first whether the backup finds room on its disk"
+            why = "Content-Length is required, because the member first checks that the backup fits on its disk"
             raise BodyRejected("length_required", why)
         try:
             await self._node.receive_backup(digest, int(length), self._parts(receive))
@@ -58,7 +58,7 @@ class ReceiveBackup:
                 async with asyncio.timeout(self._limits.body_seconds):
                     message = await receive()
             except TimeoutError:
-                why = f"nothing came for {self._limits.body_seconds:g} s: send the backup again"
+                why = f"no data was received for {self._limits.body_seconds:g} s; send the backup again"
                 raise BodyRejected("request_timeout", why, retryable=True) from None
             if message["type"] == "http.disconnect":
                 raise Disconnected

@@ -1,7 +1,7 @@
-"""The contract between a member and its operator (`wire.admin_models`), but for `GET /admin/status` and backups
-(`peer_port`).
+"""Defines the FastAPI routes of the admin API, through which the operator manages a member.
 
-This module translates between `wire.admin_models` and the node; it decides nothing. Membership is decided in the log.
+`GET /admin/status` and backup uploads are served without FastAPI (see `peer_port`). This module only translates between
+`wire.admin_models` and the node, and makes no decisions. Membership changes are decided through the Raft log.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from starlette.requests import Request
 
 from oarlock.api.admin.snapshot_download import snapshot_response
 from oarlock.api.admin.status import frozen_response
-from oarlock.api.admin.tokens import TokenAdmin, add_token_routes, cluster_caller
+from oarlock.api.admin.tokens import TOKEN_TAGS, TokenAdmin, add_token_routes, cluster_caller
 from oarlock.api.framework.app_factory import json_response, known_parameters, make_app, with_timeout
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.http.errors import bad_request
@@ -49,19 +49,28 @@ from oarlock.wire.admin_models import (
 )
 from oarlock.wire.auth_models import AuthRequest, AuthResponse
 
-Timeout = Annotated[float | None, Query(gt=0, le=600, description="Seconds to wait; 504 `unknown` beyond")]
+DESCRIPTION = "The admin API of a member, which is served on the peer port. Every request requires the cluster token."
+TAGS = {
+    "Cluster": "Bootstrap a cluster, change its membership, transfer leadership, and check that it has a quorum.",
+    "Member": "Reset a single member, or record where it runs.",
+    "Snapshots": "Take snapshots, and download them as backups.",
+    "Quorum recovery": "Create a new cluster from a surviving member after the quorum is permanently lost.",
+    **TOKEN_TAGS,
+}
+
+Timeout = Annotated[float | None, Query(gt=0, le=600, description="How many seconds to wait before returning 504.")]
 
 no_parameters = Depends(known_parameters())
 timeout_only = Depends(known_parameters("timeout_seconds"))
 
 
 def admin_app(node: Node, limits: Limits) -> FastAPI:
-    app = make_app("Oarlock: admin", "The contract between a member and its operator.", docs=False)
+    app = make_app("Oarlock admin API", DESCRIPTION, TAGS, docs=False)
     tokens = TokenAdmin(node, limits)
     add_token_routes(app, tokens, "/admin", cluster_caller)
 
     def noted(action: str) -> Callable[[Request], Awaitable[None]]:
-        """Of requests that change something, also of those that are refused then."""
+        """Returns a dependency that writes an audit log record for a request, even if the request is then rejected."""
 
         async def write(request: Request) -> None:
             shown = names_of(request.scope.get(CERTIFICATE) or {})
@@ -71,11 +80,15 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
 
     @app.post(
         "/admin/bootstrap",
+        tags=["Cluster"],
+        summary="Bootstrap a cluster",
         response_model=BootstrapResponse,
         dependencies=[no_parameters, Depends(noted("bootstrap"))],
     )
     async def bootstrap(request: BootstrapRequest) -> Response:
-        """Only from Idle; the same request gets the same answer, another one 409."""
+        """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
+        that was uploaded to this member. A retry of the same request returns the same response, and a different request
+        returns 409."""
         wanted, restored = (request.request_id, request.cluster_id, request.min_voters), None
         if request.restore is None:
             cluster_id = await node.bootstrap(*wanted)
@@ -87,104 +100,158 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
 
     @app.put(
         "/admin/configuration",
+        tags=["Cluster"],
+        summary="Change the membership",
         response_model=ConfigurationResponse,
         dependencies=[timeout_only, Depends(noted("change_members"))],
     )
     async def configuration(request: ConfigurationRequest, timeout_seconds: Timeout = None) -> Response:
-        """Leader only. Answers the id of the final configuration once that is committed."""
+        """Replaces the voters and learners of the cluster, provided that `if_config` is the ID of the latest
+        configuration. Returns the ID of the final configuration once it is committed. Only the leader serves this
+        request."""
         seconds = timeout_seconds or limits.admin_seconds
         voters = [_member(m) for m in request.voters]
         learners = [_member(m) for m in request.learners]
         change = node.change_configuration(voters, learners, request.if_config, seconds)
-        return json_response(
-            ConfigurationResponse(id=await with_timeout(change, seconds, "the change of configuration"))
-        )
+        return json_response(ConfigurationResponse(id=await with_timeout(change, seconds, "the membership change")))
 
     @app.post(
         "/admin/transfer",
+        tags=["Cluster"],
+        summary="Transfer leadership",
         response_model=TransferResponse,
         dependencies=[timeout_only, Depends(noted("transfer_leadership"))],
     )
     async def transfer(request: TransferRequest, timeout_seconds: Timeout = None) -> Response:
-        """Leader only. Answers who leads afterwards."""
+        """Transfers leadership to the voter `target`, and returns the new leader and its term. Only the leader serves
+        this request."""
         seconds = timeout_seconds or limits.admin_seconds
-        leader, term = await with_timeout(node.transfer(request.target, seconds), seconds, "the transfer of leadership")
+        leader, term = await with_timeout(node.transfer(request.target, seconds), seconds, "the leadership transfer")
         return json_response(TransferResponse(leader=leader, term=term))
 
-    @app.get("/admin/barrier", response_model=BarrierResponse, dependencies=[timeout_only])
+    @app.get(
+        "/admin/barrier",
+        tags=["Cluster"],
+        summary="Check for a quorum",
+        response_model=BarrierResponse,
+        dependencies=[timeout_only],
+    )
     async def barrier(timeout_seconds: Timeout = None) -> Response:
-        """A linearizable no-op: it answers only with a majority."""
+        """Performs a linearizable no-op, which succeeds only if a majority of the voters is available."""
         seconds = timeout_seconds or limits.request_seconds
         index, term = await with_timeout(node.barrier(seconds), seconds, "the barrier", changes=False)
         return json_response(BarrierResponse(index=index, term=term))
 
-    @app.post("/admin/snapshot", response_model=SnapshotResponse, dependencies=[no_parameters])
+    @app.post(
+        "/admin/snapshot",
+        tags=["Snapshots"],
+        summary="Take a snapshot",
+        response_model=SnapshotResponse,
+        dependencies=[no_parameters],
+    )
     async def snapshot() -> Response:
-        """Takes one now and answers when it is durable."""
+        """Takes a snapshot on this member, and returns its log index, term, size and digest once it is durable."""
         meta = await node.take_snapshot()
         answer = SnapshotResponse(index=meta.index, term=meta.term, size_bytes=meta.size_bytes, digest=meta.digest)
         return json_response(answer)
 
-    @app.get("/admin/snapshot", response_class=Response, dependencies=[no_parameters])
+    @app.get(
+        "/admin/snapshot",
+        tags=["Snapshots"],
+        summary="Download a backup",
+        response_class=Response,
+        dependencies=[no_parameters],
+    )
     async def backup() -> Response:
-        """A snapshot of now as a file, as `/v1/snapshot?fresh=true` gives it to clients: for backups."""
+        """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot?fresh=true` on the client port. The
+        `Oarlock-Snapshot-Revision` header contains the snapshot's revision."""
         return await snapshot_response(node, limits, CLUSTER, {}, fresh=True, revision=True)
 
     @app.post(
-        "/admin/reset", response_model=ResetResponse, dependencies=[no_parameters, Depends(noted("reset_member"))]
+        "/admin/reset",
+        tags=["Member"],
+        summary="Reset the member",
+        response_model=ResetResponse,
+        dependencies=[no_parameters, Depends(noted("reset_member"))],
     )
     async def reset(request: ResetRequest) -> Response:
-        """Renames the data to a quarantine and makes a new incarnation."""
+        """Moves the member's data into a quarantine, and makes the member Idle with a new node ID. A member that is
+        still part of its cluster rejects the request, unless it is Corrupt, Stale or Removed."""
         node_id, quarantine = await node.reset(request.request_id, request.node_id, request.recovered_as)
         return json_response(ResetResponse(node_id=node_id, quarantine=str(quarantine)))
 
     @app.post(
         "/admin/freeze",
+        tags=["Quorum recovery"],
+        summary="Freeze the member",
         response_model=FrozenResponse,
         dependencies=[timeout_only, Depends(noted("freeze_member"))],
     )
     async def freeze(request: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
-        """For the recovery of a lost quorum: this member neither votes nor serves until it is unfrozen."""
+        """Stops the member from voting and serving clients until it is unfrozen or its cluster is recovered. Returns
+        the last log index, the last term and the configurations in the member's log."""
         seconds = timeout_seconds or limits.admin_seconds
         freeze = node.freeze(request.request_id, request.cluster_id, request.survivor)
         frozen = await with_timeout(freeze, seconds, "the freeze")
         return json_response(frozen_response(node.node_id, node.cluster_id, frozen))
 
-    @app.post("/admin/unfreeze", status_code=204, dependencies=[no_parameters, Depends(noted("unfreeze_member"))])
+    @app.post(
+        "/admin/unfreeze",
+        tags=["Quorum recovery"],
+        summary="Unfreeze the member",
+        status_code=204,
+        dependencies=[no_parameters, Depends(noted("unfreeze_member"))],
+    )
     async def unfreeze(request: UnfreezeRequest) -> Response:
-        """Only for the request that froze it last."""
+        """Lets a frozen member participate in its cluster again. `request_id` must match the latest freeze request."""
         await node.unfreeze(request.request_id)
         return Response(status_code=204)
 
     @app.post(
         "/admin/recover",
+        tags=["Quorum recovery"],
+        summary="Recover the cluster from this member",
         response_model=RecoverResponse,
         dependencies=[no_parameters, Depends(noted("recover_cluster"))],
     )
     async def recover(request: RecoverRequest) -> Response:
-        """Makes this frozen member the first of a new cluster, with all that it holds of the lost one."""
+        """Makes this frozen member the first voter of a new cluster, which contains all data that the member has from
+        the lost cluster. `request_id` must match the latest freeze request."""
         done = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters)
         return json_response(RecoverResponse(**done._asdict()))
 
-    @app.put("/admin/notes", status_code=204, dependencies=[no_parameters])
+    @app.put(
+        "/admin/notes",
+        tags=["Member"],
+        summary="Record the member's Pod and volume",
+        status_code=204,
+        dependencies=[no_parameters],
+    )
     async def notes(request: NotesRequest) -> Response:
-        """Records what the operator knows about this member's place; `/admin/status` repeats it."""
+        """Stores the UIDs of the member's Pod and volume, which `GET /admin/status` then reports to the operator."""
         await node.record_notes(request.pod_uid, request.volume_uid)
         return Response(status_code=204)
 
-    @app.post("/admin/access", response_model=AuthResponse, dependencies=[no_parameters])
+    @app.post(
+        "/admin/access",
+        tags=["Authentication"],
+        summary="Enable or disable authentication",
+        response_model=AuthResponse,
+        dependencies=[no_parameters],
+    )
     async def access(request: AuthRequest) -> Response:
-        """Turns access rights on or off. On: also issues an administrator's token."""
+        """Sets whether the client port requires a token. Enabling authentication also issues an administrator's token,
+        which replaces any token with the same name."""
         return json_response(await tokens.switch(request))
 
     return app
 
 
 def _member(model: MemberModel) -> Member:
-    """Raises 400 for an address at which nobody can be called: it would stand in the log of all."""
+    """Converts a member. Raises a 400 for an unusable URL, which would otherwise be written to every member's log."""
     try:
         split_url(model.peer_url)
-        _ = urlsplit(model.client_url).port  # which looks at it
+        _ = urlsplit(model.client_url).port  # Reading the attribute validates the port.
     except BadHandshake as e:
         raise bad_request(f"{model.id}: {e}") from None
     except ValueError as e:

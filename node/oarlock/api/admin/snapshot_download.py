@@ -1,4 +1,7 @@
-"""A finished snapshot as an answer: the same file for clients (2379) and for backups of the operator (2380)."""
+"""Streams a completed snapshot as an HTTP response.
+
+Clients download the same file on the client port as the operator's backups do on the peer port.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +29,11 @@ OCTETS = "application/octet-stream"
 async def snapshot_response(
     node: Node, limits: Limits, caller: Caller, common: dict[str, str], *, fresh: bool, revision: bool = False
 ) -> Response:
-    """`common`: headers of every answer on that port. `revision`: tell that of the snapshot, too. Raises
-    RequestError."""
+    """Returns a response that streams the latest snapshot. Raises RequestError if no snapshot can be served.
+
+    `common` contains the headers of every response on the port. With `revision`, the response also has a header with
+    the snapshot's revision.
+    """
     headers = dict(common)
 
     def add_revision(path: Path) -> None:
@@ -55,7 +61,7 @@ def snapshot_headers(meta: SnapshotMeta) -> dict[str, str]:
 
 
 class _FileAnswer(StreamingResponse):
-    """Streams an open file, which is closed however the answer ends; after `seconds` it ends, whole or not."""
+    """Streams an open file and always closes it. After `seconds`, the response ends even if it is incomplete."""
 
     def __init__(
         self, content: AsyncIterator[bytes], headers: dict[str, str], stack: AsyncExitStack, seconds: float
@@ -66,7 +72,7 @@ class _FileAnswer(StreamingResponse):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async with self._stack:
-            with suppress(TimeoutError):  # uvicorn closes the connection of an answer that is not whole, and says so
+            with suppress(TimeoutError):  # uvicorn logs an incomplete response and closes its connection.
                 async with asyncio.timeout(self._seconds):
                     await super().__call__(scope, receive, send)
 

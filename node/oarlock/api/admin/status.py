@@ -1,4 +1,4 @@
-"""A member's status, from the runtime's frozen values to the wire. Pure."""
+"""Converts a member's status from the runtime's immutable values to the wire models. The functions are pure."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from oarlock.wire.token import token_id
 def status_response(
     status: NodeStatus, settings: NodeSettings, tokens: ClusterTokens, credentials: Credentials | None
 ) -> StatusResponse:
-    """For the operator: everything. `settings` has the addresses that this member advertises."""
+    """Returns the full status for the admin API. `settings` contains the URLs that this member advertises."""
     storage = status.storage
     return StatusResponse(
         state=State(status.state),
@@ -91,7 +91,7 @@ def status_response(
 
 
 def client_status_response(status: NodeStatus) -> ClientStatusResponse:
-    """For anybody: nothing about disks or peers."""
+    """Returns the status for clients, which contains no information about disks or peers."""
     return ClientStatusResponse(
         state=State(status.state),
         reason=status.reason,
@@ -114,7 +114,8 @@ def cluster_response(status: NodeStatus) -> ClusterResponse:
     members: list[ClusterMember] = []
     if placed is not None:
         configuration = placed.configuration
-        voters = {m.id: m for m in (*configuration.outgoing, *configuration.voters)}  # in a joint one, both halves
+        # A joint configuration has both outgoing and incoming voters.
+        voters = {m.id: m for m in (*configuration.outgoing, *configuration.voters)}
         learners = {m.id: m for m in configuration.learners if m.id not in voters}
         for member in (*voters.values(), *learners.values()):
             members.append(
@@ -206,7 +207,7 @@ def _replay(status: NodeStatus) -> ReplayModel | None:
 
 def _snapshot(status: NodeStatus) -> SnapshotModel | None:
     meta = status.snapshot
-    if meta is None:  # a first one that fails must be told too: nothing lets go of the log
+    if meta is None:  # A failed first snapshot is also reported, because the log cannot shrink without a snapshot.
         why = status.snapshot_failure
         return SnapshotModel(index=0, term=0, size_bytes=0, digest="", failure=why) if why else None
     return SnapshotModel(

@@ -1,7 +1,7 @@
-"""Tokens and the switch of access rights, for the client port and the peer port alike.
+"""Manages client tokens on the client port and the peer port, and enables or disables authentication.
 
-Rules of this module: a secret is made here or by the caller, is answered once, and is written nowhere; the member's log
-tells of each change, with who asked for it.
+The secret of a token is generated either here or by the caller. It is returned only once and is never stored. The
+member logs every change together with the caller that requested it.
 """
 
 from __future__ import annotations
@@ -39,6 +39,11 @@ from oarlock.wire.token import generate_client_token
 
 Common: TypeAlias = Callable[[], dict[str, str]]
 
+TOKEN_TAGS = {
+    "Authentication": "Manage the tokens that clients authenticate with. On the client port, these operations require"
+    " that authentication is enabled and that the caller has an administrator's token."
+}
+
 
 class TokenAdmin:
     def __init__(self, node: Node, limits: Limits) -> None:
@@ -56,7 +61,7 @@ class TokenAdmin:
     async def revoke(self, name: str, caller: Caller) -> None:
         result = await self._decide(RevokeToken(name), caller)
         if result.status == Status.NOT_FOUND:
-            raise ApiError("token_not_found", f"there is no token {name[:128]!r}: it was revoked, or never was")
+            raise ApiError("token_not_found", f"the token {name[:128]!r} does not exist, or has already been revoked")
         if result.status != Status.OK:
             raise error_for(result)
         audit(self._node, caller, "token_revoked", token=name)
@@ -67,7 +72,7 @@ class TokenAdmin:
         return TokensResponse(tokens=[_shown(tokens[name]) for name in sorted(tokens)])
 
     async def switch(self, request: AuthRequest) -> AuthResponse:
-        """Only for who has the cluster's own token."""
+        """Enables or disables authentication. Only callers that have the cluster token may reach this method."""
         caller, issue, secret = CLUSTER, None, None
         if request.enabled:
             issue, secret = _issue(request.name, request.sha256, Permissions(admin=True), 0)
@@ -91,39 +96,46 @@ _RIGHTS = set(PermissionsModel.model_fields)
 def add_token_routes(
     app: FastAPI, tokens: TokenAdmin, prefix: str, caller_of: Callable[[Request], Caller], common: Common = dict
 ) -> None:
-    """`common`: headers of every answer."""
+    """Adds the token routes under `prefix`. `common` returns the headers to add to every response."""
 
-    @app.post(f"{prefix}/tokens", status_code=201, response_model=TokenResponse)
+    @app.post(
+        f"{prefix}/tokens",
+        tags=["Authentication"],
+        summary="Create a token",
+        status_code=201,
+        response_model=TokenResponse,
+    )
     async def issue(body: TokenRequest, request: Request) -> Response:
-        """Make a token. It is shown this once."""
+        """Creates a client token with the given permissions. The secret is returned only in this response, and cannot
+        be retrieved later."""
         made = await tokens.issue(body, caller_of(request))
         answer = json_response(made, common())
         answer.status_code = 201
         return answer
 
-    @app.get(f"{prefix}/tokens", response_model=TokensResponse)
+    @app.get(f"{prefix}/tokens", tags=["Authentication"], summary="List tokens", response_model=TokensResponse)
     async def listed(request: Request) -> Response:
-        """All tokens, and what they may do."""
+        """Returns the name, permissions, expiration time and SHA-256 digest of every client token."""
         caller_of(request)
         return json_response(await tokens.listed(), common())
 
-    @app.delete(f"{prefix}/tokens/{{name}}", status_code=204)
+    @app.delete(f"{prefix}/tokens/{{name}}", tags=["Authentication"], summary="Revoke a token", status_code=204)
     async def revoke(name: str, request: Request) -> Response:
-        """Revoke a token: nobody may use it any more, on any member."""
+        """Revokes the token with the given name on all members, and ends the watches that use it."""
         await tokens.revoke(name, caller_of(request))
         return Response(status_code=204, headers=common())
 
 
 def cluster_caller(_: Request) -> Caller:
-    """On the peer port, where everybody has the cluster's own token."""
+    """Returns the caller on the peer port, where every request has already presented the cluster token."""
     return CLUSTER
 
 
 def client_caller(request: Request) -> Caller:
-    """On the client port. Raises 409 as long as anybody might ask."""
+    """Returns the caller on the client port. Raises a 409 while authentication is disabled, as anyone could call."""
     caller: Caller | None = request.scope.get(CALLER_KEY)
     if caller is None or caller is ANONYMOUS:
-        why = "access rights are off, and tokens are ignored: enable them first, with `oarlock auth enable`"
+        why = "authentication is disabled, so tokens are ignored; enable it first with `oarlock auth enable`"
         raise ApiError("access_rights_off", why)
     return caller
 
@@ -131,7 +143,7 @@ def client_caller(request: Request) -> Caller:
 def _issue(
     name: str, sha256: str | None, rights: Permissions, ttl_ms: int, *, replace: bool = False
 ) -> tuple[IssueToken, str | None]:
-    """With the secret, unless the caller has it."""
+    """Returns the change that issues a token, and the generated secret. It is None if the caller supplied a digest."""
     if sha256 is not None:
         return IssueToken(name, bytes.fromhex(sha256), rights, ttl_ms, replace), None
     secret = generate_client_token(name)

@@ -1,10 +1,13 @@
-"""What the FastAPI applications of this member have in common: every error is a problem, nothing is ignored."""
+"""Creates the FastAPI applications of a member.
+
+These applications return every error as RFC 9457 problem details, and reject input that they do not understand.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
@@ -28,18 +31,21 @@ from oarlock.wire.problem import Problem
 T = TypeVar("T")
 
 PROBLEM = "application/problem+json"
+PROBLEM_DESCRIPTION = "An error, as problem details (RFC 9457)."
 
 PROBLEMS: dict[int | str, dict[str, Any]] = {
-    "default": {"model": Problem, "description": "Every error is a problem (RFC 9457)", "content": {PROBLEM: {}}}
+    "default": {"model": Problem, "description": PROBLEM_DESCRIPTION, "content": {PROBLEM: {}}}
 }
 
 _ASSETS = "static-offline-docs"
 _CODES = {404: "no_such_route", 405: "method_not_allowed"}
 
 
-def make_app(title: str, description: str, *, docs: bool) -> FastAPI:
+def make_app(title: str, description: str, tags: Mapping[str, str], *, docs: bool) -> FastAPI:
+    """`tags` maps each OpenAPI tag to its description. With `docs`, the application serves /docs and /openapi.json."""
     about: dict[str, Any] = {"title": title, "description": description, "version": __version__, "responses": PROBLEMS}
-    if docs:  # the page brings its scripts along: a browser without the internet shows it too
+    about["openapi_tags"] = [{"name": name, "description": text} for name, text in tags.items()]
+    if docs:  # The member serves the scripts of the page, so the page works without internet access.
         app = FastAPIOffline(None, None, openapi_url="/openapi.json", static_url=f"/{_ASSETS}", **about)
         app.add_api_route("/docs", partial(_docs_page, title), include_in_schema=False)
     else:
@@ -53,7 +59,7 @@ def make_app(title: str, description: str, *, docs: bool) -> FastAPI:
 
 
 async def _docs_page(title: str) -> Response:
-    """All its URLs are relative, so that it also works behind a proxy with a path prefix."""
+    """Returns the Swagger UI page. Its URLs are relative, so that it also works behind a proxy with a path prefix."""
     return get_swagger_ui_html(
         openapi_url="openapi.json",
         title=f"{title} - Swagger UI",
@@ -75,13 +81,13 @@ def json_response(model: BaseModel, headers: dict[str, str] | None = None) -> Re
 
 
 def known_parameters(*names: str) -> Any:
-    """A dependency that refuses every query parameter but `names`: a misspelt one must not be ignored."""
+    """Returns a dependency that rejects all query parameters except `names`, so that a typo is never ignored."""
 
-    async def check(request: Request) -> None:  # else each request would take a thread for it
+    async def check(request: Request) -> None:  # FastAPI would run a synchronous dependency in a thread.
         for name in request.query_params:
             if name not in names:
                 knows = ", ".join(names) or "none"
-                why = f"unknown query parameter {name[:64]!r}; this call knows: {knows}"
+                why = f"unknown query parameter {name[:64]!r}; supported parameters: {knows}"
                 raise ApiError("unknown_parameter", why)
             if len(request.query_params.getlist(name)) > 1:
                 raise bad_request(f"the query parameter {name!r} is given twice")
@@ -90,25 +96,26 @@ def known_parameters(*names: str) -> Any:
 
 
 async def with_timeout(work: Awaitable[T], seconds: float, what: str, *, changes: bool = True) -> T:
-    """The node keeps to its time-out by itself; this holds if it does not."""
+    """Awaits `work` for one second longer than `seconds`, as a safeguard in case the node misses its own timeout."""
     try:
         return await asyncio.wait_for(work, seconds + 1.0)
     except TimeoutError:
         outcome = "unknown" if changes else "not_applied"
-        why = f"{what} was not done within {seconds:g} s" + ("; it may still happen" if changes else "")
+        why = f"{what} did not complete within {seconds:g} s" + ("; it may still take effect" if changes else "")
         raise ApiError("timeout", why, outcome=outcome, retryable=not changes) from None
 
 
 class _Request(Request):
     async def json(self) -> Any:
-        """Raises what FastAPI makes a 400 of."""
+        """Parses the body. For an invalid body, raises an exception that FastAPI turns into a 400 response."""
         body = await self.body()
         try:
             return loads(body.decode(json.detect_encoding(body)))
         except DuplicateKey as e:
-            raise HTTPException(400, f"the body: {e}") from None
+            raise HTTPException(400, f"invalid request body: {e}") from None
         except (UnicodeDecodeError, RecursionError):
-            raise HTTPException(400, "the body is no text, or is nested too deeply: send JSON in UTF-8") from None
+            why = "the request body is not valid text, or is nested too deeply; send JSON encoded as UTF-8"
+            raise HTTPException(400, why) from None
 
 
 class _Route(APIRoute):
@@ -118,7 +125,7 @@ class _Route(APIRoute):
         async def handle(request: Request) -> Response:
             request = _Request(request.scope, request.receive)
             if self.body_field is None and request.method not in ("GET", "HEAD"):
-                try:  # an incomplete request must change nothing, also on a route that ignores the body
+                try:  # An incomplete request must change nothing, even on a route that ignores the body.
                     await request.body()
                 except ClientDisconnect:
                     return Response(status_code=CLIENT_CLOSED)
@@ -132,13 +139,13 @@ async def _on_error(request: Request, error: Exception) -> Response:
 
 
 async def _on_invalid(request: Request, error: Exception) -> Response:
-    """400, with the places and the reasons, without the input: it may be large, or a secret."""
+    """Returns 400 with the location and reason of each error. The input is omitted, as it may be large or secret."""
     assert isinstance(error, RequestValidationError)
     errors = [{"at": ".".join(str(x) for x in e["loc"])[:200], "why": str(e["msg"])[:300]} for e in error.errors()[:20]]
-    first = errors[0] if errors else {"at": "body", "why": "not understood"}
+    first = errors[0] if errors else {"at": "body", "why": "invalid value"}
     detail = f"{first['at']}: {first['why']}"
-    if isinstance(error.body, bytes):  # as it came: its content type does not say that it is JSON
-        detail = "the body is JSON here, and its content type has to say so: send Content-Type: application/json"
+    if isinstance(error.body, bytes):  # FastAPI did not parse the body, because its content type is not JSON.
+        detail = "this route requires a JSON body and a matching content type; send Content-Type: application/json"
     return problem_response(ApiError("invalid_argument", detail, extra={"errors": errors}))
 
 
@@ -146,5 +153,5 @@ async def _on_http(request: Request, error: Exception) -> Response:
     assert isinstance(error, HTTPException)
     code = _CODES.get(error.status_code, "invalid_argument")
     headers = [(k.lower().encode(), v.encode()) for k, v in (error.headers or {}).items()]
-    detail = "there is no such route; GET /docs on the client port lists them" if code == "no_such_route" else ""
+    detail = "there is no such route; see /docs on the client port for the routes" if code == "no_such_route" else ""
     return problem_response(ApiError(code, detail or str(error.detail), status=error.status_code, headers=headers))

@@ -1,7 +1,7 @@
-"""An application that is loaded when somebody first asks for it.
+"""Defers loading an ASGI application until its first request.
 
-FastAPI with its models takes about as long to load as all the rest of a member. Most members are asked for none of its
-routes before they have to vote, so that a start need not wait for it.
+Importing FastAPI and its models takes about as long as importing the rest of a member. Most members must vote before
+they receive a request for a FastAPI route, so startup does not wait for that import.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from oarlock.api.http.asgi import App, Receive, Scope, Send
 
 
 class LazyApp:
-    """`load` runs in a thread, and again with the next request if it raises."""
+    """Calls `load` in a thread on the first request. If `load` raises, the next request calls it again."""
 
     def __init__(self, load: Callable[[], App]) -> None:
         self._load = load

@@ -1,7 +1,7 @@
-"""What stands in front of a FastAPI application: the token, the bound on its body, and the counting by route.
+"""Provides ASGI middleware that checks the cluster token, limits the request body, and counts requests by route.
 
-* The token is checked before anything else is looked at, in constant time (design: 401, no state touched).
-* A route's name for the counters is its template, never the path that was asked for.
+* The token is checked first and in constant time. A request without a valid token gets 401 and changes no state.
+* Requests are counted under the template of their route, never under the requested path.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from oarlock.peers.tokens import ClusterTokens
 
 UNAUTHORIZED = ApiError(
     "unauthorized",
-    "this port requires the cluster's token: Authorization: Bearer <token>",
+    "this port requires the cluster token; send it as Authorization: Bearer <token>",
     headers=[CHALLENGE],
 )
 
 
 class RouteName(NamedTuple):
-    """What `scope["route"]` is for an application without the framework: the name under which it is counted."""
+    """The value of `scope["route"]` in a raw ASGI application. Requests are counted under `path`."""
 
     path: str
 
 
 class RequireToken:
-    """Answers 401 to every request without `Authorization: Bearer <token>`, whatever its path or method."""
+    """Returns 401 for every request without a valid cluster token, regardless of its path and method."""
 
     def __init__(self, app: App, tokens: ClusterTokens, counts: HttpCounts) -> None:
         self._app = app
@@ -45,7 +45,7 @@ class RequireToken:
 
 
 class RequestGuard:
-    """Bounds the request's body, counts the answer, and turns what nobody foresaw into a problem."""
+    """Limits the size of the request body, counts the response, and turns exceptions into problem responses."""
 
     def __init__(self, app: App, counts: HttpCounts, max_body_bytes: int) -> None:
         self._app = app
@@ -75,12 +75,12 @@ class RequestGuard:
         try:
             for name, value in scope["headers"]:
                 if name == b"content-length" and int(value) > self._limit:
-                    raise too_large(f"the request's body has more than {self._limit} bytes")
+                    raise too_large(f"the request body exceeds the limit of {self._limit} bytes")
             await self._app(scope, counted_receive, watched_send)
         except Exception as raised:
             error = to_problem(raised, writes=True).with_traceback(None)  # The traceback would form a cycle.
         if error is not None:
-            if status:  # an answer had begun: only its end can be cut off
+            if status:  # The response has already started, so it can only be aborted.
                 raise error
             status = error.status
             if isinstance(error, BodyRejected):

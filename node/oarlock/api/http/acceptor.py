@@ -1,12 +1,11 @@
-"""Accepts the connections of a port. On a port with TLS, a client's first byte tells TLS from plain HTTP.
+"""Accepts the connections of a port. On a TLS port, the client's first byte distinguishes TLS from plaintext HTTP.
 
-    accepted --> its first byte is looked at, and stays in the socket --> TLS or plain HTTP, as uvicorn knows it
+    accept --> peek at the first byte --> hand the socket to uvicorn, with or without TLS
 
-Rules of this module:
-* A turn of the loop accepts many connections. uvloop's own server accepts one, and a busy member takes few turns: the
-  clients that come back after a failover would wait for seconds.
-* Nobody holds a place here for long: not who says nothing, nor who does not finish the handshake.
-* The certificate is the present one: a new file counts for the next connection.
+* Each event loop iteration accepts many connections. uvloop's own server accepts only one per iteration, and a busy
+  member runs few iterations per second, so clients that reconnect after a failover would wait for seconds.
+* A connection that sends nothing, or does not finish the TLS handshake, is closed after a timeout.
+* Each connection uses the current certificate, so a new certificate file takes effect with the next connection.
 """
 
 from __future__ import annotations
@@ -22,27 +21,30 @@ from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.event_logging import log
 from oarlock.tls import Mode
 
-HANDSHAKE: Final = 0x16  # the type of the first TLS record
+HANDSHAKE: Final = 0x16  # The content type of a TLS handshake record.
 MAX_AT_THE_DOOR: Final = 1024
-MAX_AT_ONCE: Final = 128  # accepted in one turn of the loop
+MAX_AT_ONCE: Final = 128  # The most connections to accept in one event loop iteration.
 SILENT_SECONDS: Final = 60.0
 MAX_REASONS: Final = 100
 MAX_READ: Final = 64 * 1024
-GOODBYE_SECONDS: Final = 1.0  # for the other side to close as well
-AGAIN_SECONDS: Final = 0.2  # after the machine refused a socket
+GOODBYE_SECONDS: Final = 1.0  # How long to wait for the client to complete a TLS shutdown.
+AGAIN_SECONDS: Final = 0.2  # How long to pause after the operating system fails to accept a connection.
 
 
 @dataclass(frozen=True, slots=True)
 class TlsPolicy:
-    """How a port lets in. `context` is asked for each connection."""
+    """The TLS settings of a port. `context` is called for each new connection."""
 
     mode: Mode
     context: Callable[[], ssl.SSLContext]
 
 
 class Acceptor:
-    """In the place of asyncio's server. Without a `door` the port speaks plain HTTP. `make` makes a connection's
-    protocol; `refused` counts those that the door turned away; `room` says how many more the port may have."""
+    """Replaces asyncio's server for one listening socket.
+
+    `door` is the TLS policy, or None for plaintext HTTP. `make` creates the protocol of a connection. `refused` is
+    called for each connection that fails the TLS check. `room` returns how many more connections the port may have.
+    """
 
     def __init__(
         self,
@@ -57,12 +59,12 @@ class Acceptor:
         self._seconds = seconds
         self._loop = asyncio.get_running_loop()
         self._silent_until: dict[str, float] = {}
-        self._at_the_door: dict[asyncio.Task[None], socket.socket] = {}  # the first one first
+        self._at_the_door: dict[asyncio.Task[None], socket.socket] = {}  # The pending connections, oldest first.
         self._paused: asyncio.TimerHandle | None = None
         self._listen()
 
     def close(self) -> None:
-        """A plain connection that was accepted is still served."""
+        """Stops accepting connections. On a port without TLS, connections that are already accepted are served."""
         self._loop.remove_reader(self._listener.fileno())
         if self._paused is not None:
             self._paused.cancel()
@@ -78,7 +80,8 @@ class Acceptor:
         self._loop.add_reader(self._listener.fileno(), self._accept)
 
     def _accept(self) -> None:
-        """A full port accepts only one connection a turn. More could use up the descriptors that the log needs."""
+        """Accepts waiting connections. A full port accepts only one per loop iteration, because more could use up the
+        file descriptors that the Raft log needs."""
         room = min(self._room(), MAX_AT_THE_DOOR) - len(self._at_the_door)
         for _ in range(max(1, min(room, MAX_AT_ONCE))):
             try:
@@ -104,7 +107,7 @@ class Acceptor:
 
     def _left(self, task: asyncio.Task[None]) -> None:
         connection = self._at_the_door.pop(task)
-        if task.cancelled():  # perhaps before it began
+        if task.cancelled():  # The task may have been canceled before it started, so it cannot close the socket itself.
             connection.close()
 
     async def _let_in(self, connection: socket.socket) -> None:
@@ -131,19 +134,19 @@ class Acceptor:
             await self._loop.connect_accepted_socket(self._make, connection)
         else:
             if first is not None:
-                connection.recv(MAX_READ)  # what is unread at the close resets the connection
+                connection.recv(MAX_READ)  # Closing a socket with unread data would reset the connection.
                 connection.send(NEEDS_TLS)
             raise ConnectionError
 
     def _tell(self, why: str) -> None:
-        """Once a minute for each reason: anybody may try."""
+        """Logs a failed handshake at most once per minute for each reason, because anyone can cause such failures."""
         now = self._loop.time()
         if now >= self._silent_until.get(why, 0.0) and len(self._silent_until) < MAX_REASONS:
             self._silent_until[why] = now + SILENT_SECONDS
             log.warning("handshake_failed", why=why, port=self._listener.getsockname()[1])
 
     async def _first_byte(self, connection: socket.socket) -> int | None:
-        """It is read again by whoever speaks with the client. None: there is none, the client has gone."""
+        """Returns the client's first byte without consuming it, or None if the client has disconnected."""
         while True:
             try:
                 data = connection.recv(1, socket.MSG_PEEK)
@@ -164,7 +167,7 @@ def _wake(readable: asyncio.Future[None]) -> None:
 
 
 def _needs_tls() -> bytes:
-    body = problem_body(ApiError("tls_required", "this port speaks TLS alone: use https://"))
+    body = problem_body(ApiError("tls_required", "this port accepts only TLS connections; use https://"))
     head = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\n"
     return head + b"content-length: %d\r\nconnection: close\r\n\r\n%s" % (len(body), body)
 

@@ -1,6 +1,6 @@
-"""The few lines of ASGI that every application here shares: reading a bounded body, sending an answer.
+"""Provides the ASGI helpers that all applications share, for reading a size-limited body and sending a response.
 
-No framework, no objects but the tuples that ASGI asks for.
+The helpers use no framework, and work directly with the dictionaries and tuples that ASGI requires.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ Send: TypeAlias = Callable[[Message], Awaitable[None]]
 App: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 CLIENT_CLOSED = 499
-"""The status that the counters show for a client that went away in the middle of its request."""
+"""The status under which a request is counted if its client disconnected before the response."""
 
 LINGER_BYTES = 16 << 20
 LINGER_SECONDS = 2.0
-"""How much, and for how long, of a body that was refused is thrown away before the connection closes."""
+"""How much of a rejected body is read and discarded, and for how long, before the connection closes."""
 
-CACHE_CONTROL = "no-store, no-transform"  # compression would delay streams and make ETags weak
+CACHE_CONTROL = "no-store, no-transform"  # Compression by a proxy would delay streams and make ETags weak.
 NO_STORE = (b"cache-control", CACHE_CONTROL.encode())
-UNBUFFERED = (b"x-accel-buffering", b"no")  # nginx passes each part of such a response on immediately
+UNBUFFERED = (b"x-accel-buffering", b"no")  # Makes nginx forward each part of the response immediately.
 JSON = (b"content-type", b"application/json")
 
 
@@ -44,17 +44,17 @@ def disconnect_of(receive: Receive) -> WaitForDisconnect:
 
 
 class BodyBudget:
-    """Bounds the bytes of bodies that are kept and not whole yet, those of all connections together (rule 33)."""
+    """Limits the total size of partly received bodies on all connections. See safety rule 33 (bounded resources)."""
 
     def __init__(self, most_bytes: int, counts: HttpCounts) -> None:
         self._most_bytes = most_bytes
         self._counts = counts
 
     def take(self, size: int) -> None:
-        """Raises 429, and has taken nothing."""
+        """Reserves `size` bytes. If that would exceed the budget, raises a 429 and reserves nothing."""
         held = self._counts.reading_bytes
         if held + size > self._most_bytes:
-            why = f"{held >> 20} MiB of requests are being read at this member: slow down, or use another"
+            why = f"this member is already receiving {held >> 20} MiB of requests; slow down, or use another member"
             raise BodyRejected("overloaded", why, retryable=True, wait=True)
         self._counts.reading_bytes += size
 
@@ -63,8 +63,11 @@ class BodyBudget:
 
 
 async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
-    """The whole body. Raises 413 as soon as more than `limit` bytes have come, whatever was announced; 429 when too
-    much is being read from others."""
+    """Reads and returns the complete body.
+
+    Raises a 413 as soon as more than `limit` bytes have arrived, regardless of the declared length. Raises a 429 if the
+    bodies of all requests together exceed the budget.
+    """
     message = await receive()
     if message["type"] == "http.disconnect":
         raise Disconnected
@@ -93,11 +96,11 @@ async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
 
 
 def body_too_large(limit: int) -> BodyRejected:
-    return too_large(f"the request's body has more than {limit} bytes")
+    return too_large(f"the request body exceeds the limit of {limit} bytes")
 
 
 async def respond(send: Send, status: int, headers: Headers, body: bytes, *, head: bool = False) -> None:
-    """One answer with its Content-Length. `headers` is extended in place; `head`: the body itself stays away."""
+    """Sends a response, appending Content-Length to `headers` in place. With `head`, the body is omitted."""
     if status not in (204, 304):
         headers.append((b"content-length", b"%d" % len(body)))
     await send({"type": "http.response.start", "status": status, "headers": headers})
@@ -109,11 +112,11 @@ async def respond_problem(send: Send, error: ApiError, headers: Headers) -> None
 
 
 async def reject_body(scope: Scope, receive: Receive, send: Send, error: ApiError, headers: Headers) -> None:
-    """Answers with a problem while the request's body is still coming, so that the client sees the answer.
+    """Sends an error response while the request body is still arriving, in a way that lets the client read it.
 
-    Closing a connection on unread bytes resets it, and the reset overtakes the answer. So the answer goes out at once,
-    what comes is thrown away for a moment, within bounds, and only then the connection closes. A client that waits for
-    `100 Continue` sends nothing any more.
+    Closing a connection with unread data causes a TCP reset, which can make the client lose the response. This function
+    therefore sends the response immediately, and discards a limited amount of input for a short time before the
+    connection closes. It does not wait if the client expects `100 Continue`, because that client sends no body.
     """
     body = problem_body(error)
     length = (b"content-length", b"%d" % len(body))

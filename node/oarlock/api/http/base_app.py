@@ -1,4 +1,4 @@
-"""The base of the raw ASGI applications: authentication, the headers of every response, and error handling.
+"""Provides the base class of the raw ASGI applications, with authentication, common headers and error handling.
 
 These applications use no framework, because a FastAPI route costs three times as much as a whole request here.
 """
@@ -42,17 +42,17 @@ from oarlock.service.long_operations import Disconnected
 _POSITION_LINES: Final = b"oarlock-revision: %d\r\noarlock-term: %d\r\noarlock-leader: %s\r\noarlock-member: %s\r\n"
 
 HEADERS_KEY: Final = "oarlock.headers"
-"""The scope of a fast-path request keeps its parsed headers here, for the next one with the same (header_cache.py)."""
+"""The scope key for the parsed headers of a fast-path request. Later requests reuse them through header_cache.py."""
 
 CALLER_KEY: Final = "oarlock.caller"
-"""The scope of a request to a FastAPI route keeps its caller here, while authentication is enabled."""
+"""The scope key for the caller of a FastAPI route. It is set only while authentication is enabled."""
 
 Handler: TypeAlias = Callable[[Scope, RequestHeaders, Receive, Send], Awaitable[Response | int]]
 """Returns the response, or the status of a response that it has sent itself."""
 
 
 class RouteMatch(NamedTuple):
-    """`route` is the name under which the request is counted."""
+    """The result of routing a request. `route` is the name under which the request is counted."""
 
     route: str
     handler: Handler
@@ -61,7 +61,7 @@ class RouteMatch(NamedTuple):
 
 
 class RawApp:
-    """A member has one. `counts` is shared with the other applications of the process."""
+    """The base of a member's raw ASGI application. `counts` is shared with the other applications of the process."""
 
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         self.node = node
@@ -71,7 +71,7 @@ class RawApp:
         self.deadlines = self.consensus.deadlines
         self.authenticator = Authenticator(node, bearer_token)
         self._bodies = BodyBudget(limits.max_bodies_bytes, counts)
-        self._position = (-1, (0, ""), "")  # `_position_lines` was formatted from this
+        self._position = (-1, (0, ""), "")  # The values from which `_position_lines` was formatted.
         self._position_lines = b""
         self._id_line = ID_LINE % (os.urandom(6).hex().encode() + b"-%x")
         self._request_numbers = count(1)
@@ -79,7 +79,7 @@ class RawApp:
     # -- the ASGI path ----------------------------------------------------------------------------------------------
 
     def find(self, scope: Scope) -> RouteMatch:
-        """Raises ApiError."""
+        """Returns the route of a request. Raises ApiError if no route matches."""
         raise NotImplementedError
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -88,7 +88,7 @@ class RawApp:
         route, writes = OTHER, False
         headers = NO_HEADERS
         auth = node.auth.state
-        # The writer refers to the scope. Left in it, every request would leave a cycle to the garbage collector.
+        # The writer refers to the scope. Leaving it in the scope would create a reference cycle for every request.
         write: WriteResponse | None = scope.pop(SCOPE_KEY, None)
         try:
             if node.stopping:
@@ -118,7 +118,7 @@ class RawApp:
             self.count(route, CLIENT_CLOSED, perf_counter() - started)
             return
         except Exception as raised:
-            # A traceback leads to this frame and to the body, in a cycle that would wait for the garbage collector.
+            # The traceback forms a cycle with this frame, which would retain the body until a garbage collection.
             error = to_problem(raised, writes=writes).with_traceback(None)
             raised.__traceback__ = None
         caller = headers.context.caller
@@ -133,7 +133,7 @@ class RawApp:
             await respond_problem(send, error, self.common(headers, error.revision))
 
     async def authenticate(self, headers: RequestHeaders) -> None:
-        """Sets the caller in the request's context. Raises 401, or RequestError while this member cannot decide."""
+        """Sets the caller in the request's context. Raises a 401, or RequestError if the token cannot be checked."""
         given = headers.get(b"authorization")
         caller = self.authenticator.find(given)
         if caller is None and given is not None:  # The token may have been issued a moment ago.
@@ -144,14 +144,14 @@ class RawApp:
         headers.context.caller = caller
 
     async def body(self, headers: RequestHeaders, receive: Receive) -> bytes:
-        """Raises 413 before it reads anything if the announced size is too large."""
+        """Reads the body. If the declared size exceeds the limit, raises a 413 without reading anything."""
         limit = self.limits.max_body_bytes
         announced = headers.get(b"content-length")
         if announced is not None and content_length(announced) > limit:
             raise body_too_large(limit)
         body = await read_body(receive, limit, self._bodies)
         if not body and b"upgrade" in headers:
-            # Our own protocol class removes the header. uvicorn's, in a program that embeds a member, loses the body.
+            # BoundedProtocol removes the header. uvicorn's protocol, in a program that embeds a member, loses the body.
             why = (
                 "the request body was lost because the request has an Upgrade header; retry without that header"
                 " (in Java: HttpClient.Version.HTTP_1_1)"
@@ -171,11 +171,11 @@ class RawApp:
         raise NotImplementedError
 
     def prepare_fast(self, scope: Scope, headers: RequestHeaders, body: bytes, request: FastRequest) -> PreparedCall:
-        """Sets the route of `request` first, so that an error is counted for it."""
+        """Prepares a fast-path request. It must set the route of `request` first, so that errors count under it."""
         raise NotImplementedError
 
     def serve_fast(self, scope: Scope, body: bytes, write: WriteResponse) -> None:
-        """Serves a request like `__call__`, but responds from a callback. Raises nothing."""
+        """Serves a request like `__call__`, but responds from a callback. This method never raises."""
         request, node = FastRequest(self, write), self.node
         try:
             if node.stopping:
@@ -202,30 +202,33 @@ class RawApp:
     # -- the headers of every response ------------------------------------------------------------------------------
 
     def common(self, request_headers: RequestHeaders = NO_HEADERS, revision: int = 0) -> Headers:
-        """Returns `common_lines` in the form that ASGI takes."""
+        """Returns `common_lines` as a list of ASGI headers."""
         return decode_headers(self.common_lines(request_headers, revision))
 
     def common_with_cluster(self, request_headers: RequestHeaders) -> Headers:
-        """For lists and streams. The cluster ID lets a watcher notice that it has reached a different cluster."""
+        """Adds the cluster ID for lists and streams, so that a watcher can detect that it reached another cluster."""
         return [
             *self.common(request_headers),
             (b"oarlock-cluster", quote(self.node.cluster_id or "", safe="+").encode()),
         ]
 
     def common_lines(self, request_headers: RequestHeaders, revision: int) -> HeaderBytes:
-        """Returns the revision, term, leader, member and request ID.
+        """Returns the headers for the revision, term, leader, member and request ID.
 
-        `revision` is that of the response. For a forwarded write, it may be ahead of this member's state.
+        `revision` is the revision of the response. For a forwarded write, it may be ahead of this member's state.
         """
         position = self.node.position
         if revision > position[0]:
             position = (revision, *position[1:])
-        if position != self._position:  # All responses of a batch have the same one.
+        if position != self._position:  # All responses of a batch have the same position.
             self._position = revision, (term, leader), member = position
             self._position_lines = _POSITION_LINES % (revision, term, leader.encode(), member.encode())
         return self._position_lines + (request_headers.id_line or self._id_line % next(self._request_numbers))
 
 
 def _unauthenticated(authorization: bytes | None) -> ApiError:
-    missing = "a token is needed: Authorization: Bearer TOKEN; the commands take --token or OARLOCK_CLIENT_TOKEN"
+    missing = (
+        "a token is required; send it as Authorization: Bearer TOKEN,"
+        " or use --token or OARLOCK_CLIENT_TOKEN on the command line"
+    )
     return ApiError("unauthenticated", missing if authorization is None else UNKNOWN_TOKEN, headers=[CHALLENGE])

@@ -1,12 +1,16 @@
-"""uvicorn's HTTP/1.1 protocol with the bounds it lacks: connections, head size, and time for head, body and answer.
+"""Adds resource limits to uvicorn's HTTP/1.1 protocol.
 
-* Every bound ends the connection, with a problem where an answer can still be told from the client's point of view,
-  and is counted by reason.
+The limits cover the number of connections, the size of the request head (the request line and headers), and the time
+to receive a head, to receive a body and to send a response.
+
+* A connection that exceeds a limit is closed and counted by reason. An error response is sent first if the client can
+  still match it to the right request.
 * Complete requests may already have been proposed, so they always get their own responses. An error of this layer is
   sent only for an incomplete request, and no application acts on an incomplete request.
-* No timer per request: one sweep a second looks at every connection of the port. A request costs a few attribute
-  writes.
-* A full port closes the connection that has been idle longest for a new one; never one with a request under way.
+* There are no per-request timers. One sweep per second checks every connection of the port, so a request costs only a
+  few attribute writes.
+* A port at its connection limit makes room for a new connection by closing the one that has been idle longest. It
+  never closes a connection with a request in progress for this purpose.
 """
 
 from __future__ import annotations
@@ -33,9 +37,9 @@ from oarlock.api.http.response_writer import SCOPE_KEY, ResponseBatch, ResponseW
 from oarlock.event_logging import log
 
 SWEEP_SECONDS = 1.0
-SETTLED_SECONDS = 1.0  # idle for less, a connection may have a request on its way to us
-PARTING_SECONDS = 0.25  # in which such a request is still answered when the port goes down
-MAX_UNLIKE = 16  # on a connection with so many new heads in a row, nothing is looked up any more
+SETTLED_SECONDS = 1.0  # A connection that has been idle for less time may have a request in transit.
+PARTING_SECONDS = 0.25  # At shutdown, a request that arrives within this time is still served.
+MAX_UNLIKE = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
 REASONS = (
     "malformed",
@@ -46,38 +50,41 @@ REASONS = (
     "stalled_answer",
     "too_many_connections",
     "idle_longest",
-    "no_tls",  # plain HTTP where TLS is wanted, or a handshake that failed
+    "no_tls",  # Plaintext HTTP on a port that requires TLS, or a failed TLS handshake.
 )
 
 CERTIFICATE = "oarlock.certificate"
-"""Of who opened a connection over TLS, if it showed one: what `getpeercert` gives."""
+"""The scope key for the certificate that the TLS client presented, if any, as returned by `getpeercert`."""
 
 OWN_TIME = "oarlock.own_time"
-"""An application puts this into the scope of a request whose body may take long, and looks after its time itself."""
+"""An application sets this scope key to disable the body timeout for a request, and then enforces its own timeout."""
 
 UNTIL_CLOSED = "oarlock.until_closed"
-"""An application puts this into the scope of a request that it answers until the client closes its sending side."""
+"""An application sets this scope key if a half-close by the client should end the request, like a disconnect."""
 
 
 class FastPathApp(Protocol):
-    """An application that serves some requests by a callback, without a task for each."""
+    """An application that serves some requests through a callback, without creating a task for each request."""
 
     def has_fast_path(self, scope: Scope) -> bool:
-        """Asked at the end of the head. Only of requests with a small body, which is gathered first."""
+        """Is called after the headers are parsed. May return True only for a small body, because it is buffered."""
         ...
 
     def knows_caller(self, scope: Scope) -> bool:
-        """Does it still know who sends this? It has taken a request with the same head before."""
+        """Returns True if the caller is still known. The application has served a request with this head before."""
         ...
 
     def serve_fast(self, scope: Scope, body: bytes, answer: WriteResponse) -> None:
-        """Sees to it that `answer` is called once, now or later. Raises nothing: the parser stands below. The scope is
-        another request's as soon as it returns."""
+        """Arranges for `answer` to be called exactly once, immediately or later.
+
+        This method must not raise, because the parser calls it. The scope may be reused for another request as soon as
+        the method returns.
+        """
         ...
 
 
 class BoundedProtocol(HttpToolsProtocol):
-    """One connection. Made by `protocol_for`, which binds `limits` and the counts of its port."""
+    """One HTTP connection. `protocol_for` creates a subclass for each port, with its limits and counters."""
 
     # Attribute access is slower in objects with more than 30 attributes. Slots do not count towards that limit.
     __slots__ = (
@@ -86,10 +93,10 @@ class BoundedProtocol(HttpToolsProtocol):
     )
 
     limits: Limits
-    rejected: dict[str, int]  # by reason, for the metrics
-    resting: dict[BoundedProtocol, None]  # those of the port with nothing under way, idle longest first
-    heads: HeaderCache  # that requests of the port have had
-    burst: ResponseBatch  # the port's
+    rejected: dict[str, int]  # Closed connections by reason, for the metrics.
+    resting: dict[BoundedProtocol, None]  # The idle connections of the port, longest idle first.
+    heads: HeaderCache  # Shared by all connections of the port.
+    burst: ResponseBatch  # Shared by all connections of the port.
 
     def __init__(
         self,
@@ -99,24 +106,27 @@ class BoundedProtocol(HttpToolsProtocol):
         _loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
-        self.ended = False  # a bound was reached: the rest of what arrives is dropped
-        self.parting = False  # the port goes down: the next answer is the last
-        self.head_since: float | None = None  # a request's head is awaited since then
+        self.ended = False  # True once a limit is exceeded. All further input is dropped.
+        self.parting = False  # True during shutdown. The next response is the last one.
+        self.head_since: float | None = None  # When the wait for the current request head started.
         self.body_since: float | None = None
         self.stalled_since: float | None = None
-        self.idle_since: float | None = None  # nothing is under way since then
+        self.idle_since: float | None = None  # When the connection became idle.
         self.head_bytes = 0
         self.active: RequestResponseCycle | None = None
         self.fast_app: FastPathApp | None = cast(FastPathApp, config.app) if hasattr(config.app, "serve_fast") else None
-        self.on_drained: Callable[[], None] | None = None  # of a stream that others write to
-        self.gathering: RequestResponseCycle | None = None  # for `serve_fast`: its body is not whole yet
-        self.answering: ResponseWriter | None = None  # of the last request that was served directly
-        self.unlike = 0  # requests in a row whose head was new
+        self.on_drained: Callable[[], None] | None = None  # Notifies a response stream that writing can resume.
+        self.gathering: RequestResponseCycle | None = None  # A fast-path request whose body is still incomplete.
+        self.answering: ResponseWriter | None = None  # The writer of the last fast-path request.
+        self.unlike = 0  # The number of consecutive header cache misses.
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
         if len(self.connections) > self.limits.max_connections and not self._make_room():
-            why = f"this member serves {self.limits.max_connections} connections a port: close some, or use another"
+            why = (
+                f"this member has reached its limit of {self.limits.max_connections} connections per port;"
+                " close some connections, or use another member"
+            )
             self.end("too_many_connections", ApiError("too_many_connections", why, retryable=True))
             return
         self.head_since = self.loop.time()
@@ -145,12 +155,12 @@ class BoundedProtocol(HttpToolsProtocol):
             self.heads.remember(data, self.answering.scope)
 
     def _repeat(self, answering: ResponseWriter, scope: Scope, body: bytes) -> None:
-        """A request with a known head, on a connection where the last one of its kind has been answered."""
+        """Serves a request from the header cache, reusing the writer of the previous, completed fast-path request."""
         self.idle_since = None
         self.resting.pop(self, None)
         self.unlike = 0
         self.active = self.cycle = answering.again(self.server_state.default_headers)
-        # Writes gain nothing in a burst. Python calls a method faster than an object.
+        # Batching does not speed up writes. Calling a bound method is faster than calling an object.
         answer = partial(self.burst.add, answering) if scope["method"] == "GET" else answering.__call__
         self.fast_app.serve_fast(scope, body, answer)  # type: ignore[union-attr]  # as the one before
 
@@ -169,9 +179,12 @@ class BoundedProtocol(HttpToolsProtocol):
                 self._head_too_large()
 
     def _go_on(self, rest: memoryview) -> None:
-        """A client offers to change to HTTP/2, as Java's does by itself, and goes on as it is if nobody takes that up.
-        The parser believes in the change, and does not read the request's body. So another one reads the request,
-        without the offer. (RFC 9110, 7.8) `rest`: what has come behind the head."""
+        """Continues with HTTP/1.1 after a client has offered a protocol upgrade (RFC 9110, 7.8).
+
+        Java's HTTP client offers HTTP/2 by default, and stays on HTTP/1.1 if the server ignores the offer. The parser
+        assumes that the upgrade happens and does not read the body, so a new parser reads the request again without
+        the Upgrade header. `rest` is the data that followed the request head.
+        """
         while not self.ended:
             method, version = self.parser.get_method(), self.parser.get_http_version()
             if method == b"CONNECT":
@@ -184,17 +197,17 @@ class BoundedProtocol(HttpToolsProtocol):
             try:
                 self.parser.feed_data(rest)
                 return
-            except httptools.HttpParserUpgrade as change:  # of the next request
+            except httptools.HttpParserUpgrade as change:  # The next request also offers an upgrade.
                 rest = rest[change.args[0] :]
 
-    def eof_received(self) -> bool:  # type: ignore[override]  # uvicorn's closes, whatever is under way
-        """The client sends nothing more, but may still listen: each whole request is answered before it closes."""
+    def eof_received(self) -> bool:  # type: ignore[override]  # uvicorn's version closes despite pending requests
+        """Handles a half-close. The client may still be reading, so every complete request gets its response first."""
         last = self._close_after_responses()
         if last is not None:
             return UNTIL_CLOSED not in last.scope
         in_body = self.active is not None and not self.active.response_complete
         if in_body or (self.head_since is not None and self.scope is not None):
-            self.end("cut_short", malformed("the client closed its sending side before its request was whole"))
+            self.end("cut_short", malformed("the client closed its sending side before the request was complete"))
         return False
 
     def _close_after_responses(self) -> RequestResponseCycle | None:
@@ -209,7 +222,8 @@ class BoundedProtocol(HttpToolsProtocol):
         return last
 
     def send_400_response(self, msg: str) -> None:
-        """What the parser refuses: garbage, two lengths, a length beside chunks, a bare line feed."""
+        """Rejects input that the parser cannot accept, such as garbage, two Content-Length headers, Content-Length with
+        chunked encoding, or a bare line feed."""
         self.end("malformed", malformed())
 
     def on_message_begin(self) -> None:
@@ -220,9 +234,9 @@ class BoundedProtocol(HttpToolsProtocol):
         self.head_bytes = 0
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        if self.head_since is None:  # a trailer must not act as a header (RFC 9110, 6.5.1)
+        if self.head_since is None:  # A trailer must not be treated as a header (RFC 9110, 6.5.1).
             return
-        if value[-1:] in (b" ", b"\t"):  # the parser strips only the leading whitespace
+        if value[-1:] in (b" ", b"\t"):  # The parser strips only leading whitespace.
             value = value.rstrip(b" \t")
         name = name.lower()
         if name == b"expect" and value.lower() == b"100-continue":
@@ -240,7 +254,7 @@ class BoundedProtocol(HttpToolsProtocol):
         if error is not None:
             self.end("malformed", error)
         if version == "1.0":
-            self.expect_100_continue = False  # it knows no interim answers (RFC 9110, 10.1.1)
+            self.expect_100_continue = False  # HTTP/1.0 has no interim responses (RFC 9110, 10.1.1).
         if self.ended:
             return
         self.head_since = None
@@ -254,7 +268,7 @@ class BoundedProtocol(HttpToolsProtocol):
         if self._goes_directly(cycle):
             if cycle.more_body:
                 self.gathering = cycle
-            else:  # it waited behind another; in a turn of its own, as the answer before it is just being written
+            else:  # This pipelined request runs in the next loop iteration, as the previous response is being written.
                 self.loop.call_soon(self._serve_directly, cycle)
             return
         if self.scheme == "https":
@@ -267,7 +281,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def _goes_directly(self, cycle: RequestResponseCycle) -> bool:
         if self.fast_app is None or cycle.waiting_for_100_continue or (cycle.more_body and cycle is not self.cycle):
             return False
-        # Its answer must find room: a client that takes none of those before is made to wait, the usual way.
+        # The fast path cannot wait for buffer space. If the client is not reading, the ASGI path applies backpressure.
         return not cycle.flow.write_paused and self.fast_app.has_fast_path(_mutable(cycle))
 
     def _serve_directly(self, cycle: RequestResponseCycle) -> None:
@@ -286,15 +300,15 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.ended:
             return
         super().on_message_complete()
-        self.cycle.more_body = False  # uvicorn leaves it set if the response did not wait for the body
+        self.cycle.more_body = False  # uvicorn leaves this set if the response was sent before the body ended.
         cycle, self.gathering = self.gathering, None
         if cycle is not None:
             self._serve_directly(cycle)
-        elif self.cycle.response_complete and not self.pipeline:  # the answer did not wait for the body's end
+        elif self.cycle.response_complete and not self.pipeline:  # The response was sent before the body ended.
             self._rest()
 
     def on_response_complete(self) -> None:
-        """As uvicorn's, but for its timer, which would be made and dropped for every request: the sweep looks."""
+        """Works like uvicorn's method, but leaves the idle timeout to the sweep, which saves a timer per request."""
         self.server_state.total_requests += 1
         if self.transport.is_closing():
             return
@@ -307,7 +321,7 @@ class BoundedProtocol(HttpToolsProtocol):
             self.resting[self] = None
 
     def shutdown(self) -> None:
-        """The port goes down. A request may be on its way: cut off, its client would not know what became of it."""
+        """Closes the connection after a short delay. Otherwise the outcome of a request in transit would be unknown."""
         self.parting = True
         if self.cycle is not None:
             self.cycle.keep_alive = False
@@ -324,7 +338,7 @@ class BoundedProtocol(HttpToolsProtocol):
             self.on_drained()
 
     def sweep(self, now: float) -> None:
-        """Ends the connection if it has used up a time-out. Called once a second."""
+        """Closes the connection if one of its timeouts has expired. This method is called once per second."""
         limits = self.limits
         if self.stalled_since is not None and now - self.stalled_since > limits.stalled_write_seconds:
             self.ended, self.stalled_since = True, None
@@ -335,23 +349,26 @@ class BoundedProtocol(HttpToolsProtocol):
         elif self.idle_since is not None and now - self.idle_since > limits.idle_seconds:
             self.transport.close()
         elif self.head_since is not None and now - self.head_since > limits.head_seconds:
-            why = f"the request's head was not complete after {limits.head_seconds:g} s"
+            why = f"the request headers were not complete after {limits.head_seconds:g} s"
             self.end("slow_head", ApiError("request_timeout", why, retryable=True))
         elif self.body_since is not None and now - self.body_since > limits.body_seconds:
-            if self.flow.read_paused:  # the body waits for us, not we for it
+            if self.flow.read_paused:  # The member has paused reading, so the client is not the cause of the delay.
                 return
             if self.cycle is not None and OWN_TIME in self.cycle.scope:
                 return
-            why = f"the request's body was not complete after {limits.body_seconds:g} s"
+            why = f"the request body was not complete after {limits.body_seconds:g} s"
             self.end("slow_body", ApiError("request_timeout", why, retryable=True))
 
     def _head_too_large(self) -> None:
-        why = f"the request line and headers have more than {self.limits.max_head_bytes} bytes"
+        why = f"the request line and headers exceed the limit of {self.limits.max_head_bytes} bytes"
         self.end("head_too_large", ApiError("headers_too_large", why))
 
     def end(self, reason: str, error: ApiError) -> None:
-        """Drops all further input and closes the connection. `error` is sent only if the client will take it for the
-        response to the incomplete request: a client assigns responses to requests by their order."""
+        """Drops all further input and closes the connection.
+
+        Clients match responses to requests by their order, so `error` is sent only if the client will read it as the
+        response to the incomplete request.
+        """
         if self.ended:
             return
         self.ended = True
@@ -359,7 +376,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.head_since = self.body_since = None
         self._wake()
         if self._close_after_responses() is not None:
-            self.flow.resume_reading()  # to notice when the client disconnects
+            self.flow.resume_reading()  # Reading is needed to detect a disconnect.
             return
         answered = self.active is not None and self.active.more_body and self.active.response_started
         if not answered and not self.transport.is_closing():
@@ -372,7 +389,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.transport.close()
 
     def _rest(self) -> None:
-        """Nothing is under way from now on."""
+        """Marks the connection as idle."""
         self.idle_since = self.loop.time()
         self.resting[self] = None
 
@@ -381,12 +398,12 @@ class BoundedProtocol(HttpToolsProtocol):
         self.resting.pop(self, None)
 
     def _make_room(self) -> bool:
-        """Closes the connection of this port that has been idle longest. False: all have something to do."""
+        """Closes the connection of this port that has been idle longest. Returns False if none can be closed."""
         settled = self.loop.time() - SETTLED_SECONDS
         for other in self.resting:
             if other.idle_since is None or other.idle_since > settled:
                 return False
-            if other.stalled_since is None:  # or it is still taking its last answer
+            if other.stalled_since is None:  # Otherwise the client is still reading its last response.
                 other.ended = True
                 other.rejected["idle_longest"] += 1
                 other._wake()
@@ -395,8 +412,10 @@ class BoundedProtocol(HttpToolsProtocol):
         return False
 
     def _let_go(self) -> None:
-        """The request that is worked on writes nothing any more, and those behind it do not begin. (uvicorn tells only
-        the last one that came; an earlier, pipelined one would write to a transport that is closed.)"""
+        """Stops the active request from writing, and discards the pipelined requests behind it.
+
+        uvicorn notifies only the most recent request, so an earlier pipelined one would write to a closed transport.
+        """
         self.pipeline.clear()
         self.gathering = None
         for cycle in (self.active, self.cycle):
@@ -410,7 +429,7 @@ def _mutable(cycle: RequestResponseCycle) -> Scope:
 
 
 def protocol_for(limits: Limits, rejected: dict[str, int]) -> type[BoundedProtocol]:
-    """A protocol class for one port; `rejected` counts, by reason, what it turned away."""
+    """Returns the protocol class for one port. It counts the connections that it closes in `rejected`, by reason."""
     for reason in REASONS:
         rejected.setdefault(reason, 0)
     port = {"limits": limits, "rejected": rejected, "resting": {}, "heads": HeaderCache(), "burst": ResponseBatch()}
@@ -418,7 +437,7 @@ def protocol_for(limits: Limits, rejected: dict[str, int]) -> type[BoundedProtoc
 
 
 async def sweep_connections(state: ServerState) -> None:
-    """Looks at every connection of one server, once a second, until cancelled."""
+    """Checks the timeouts of every connection of one server once per second, until the task is canceled."""
     loop = asyncio.get_running_loop()
     while True:
         await asyncio.sleep(SWEEP_SECONDS)
@@ -427,5 +446,5 @@ async def sweep_connections(state: ServerState) -> None:
             if isinstance(connection, BoundedProtocol):
                 try:
                     connection.sweep(now)
-                except Exception:  # of one connection: the others are looked at all the same
+                except Exception:  # A failure on one connection must not stop the checks of the others.
                     log.exception("connection_check_failed")

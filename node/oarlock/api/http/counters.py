@@ -1,20 +1,23 @@
-"""Requests by route and status, in plain dictionaries. A route is a method and a template out of a fixed list, so that
-no client can make the number of time series grow (rule 33)."""
+"""Counts HTTP requests by route and status.
+
+A route is a method and a path template from a fixed list, so clients cannot increase the number of time series. See
+safety rule 33 (bounded resources).
+"""
 
 from __future__ import annotations
 
 from oarlock.runtime.metrics import Histogram
 
 OTHER = "other"
-"""The route of a request that no route knows."""
+"""The route label of a request that matches no route."""
 
 
 class HttpCounts:
     def __init__(self) -> None:
         self.requests: dict[tuple[str, int], int] = {}
         self.seconds: dict[str, Histogram] = {}
-        self.reading_bytes = 0  # of large bodies that are not whole yet
-        self.rejected: dict[str, dict[str, int]] = {}  # port name -> reason -> connections ended before a request
+        self.reading_bytes = 0  # The size of the large request bodies that are still being received.
+        self.rejected: dict[str, dict[str, int]] = {}  # Rejected connections, by port name and then by reason.
 
     def add(self, route: str, status: int, seconds: float) -> None:
         try:

@@ -3,7 +3,7 @@
 `to_problem` is the only place where an error of the service or the runtime becomes an HTTP response. Its status comes
 from the table in `oarlock.error_codes`.
 
-* The outcome `not_applied` guarantees that the write will never take effect (rule 8, truthful outcomes).
+* The outcome `not_applied` guarantees that the write will never take effect. See safety rule 8 (write outcomes).
 * `detail` tells the user what to do. It never repeats the client's input unescaped or at full length.
 """
 
@@ -83,7 +83,7 @@ def to_problem(error: Exception, *, writes: bool = False) -> ApiError:
     if isinstance(error, DeadlineExceeded):
         return _timeout(error.seconds, writes=writes)
     log.error("request_failed", exc_info=error)
-    detail = "the member failed unexpectedly; its log has the cause"
+    detail = "the member failed unexpectedly; see its log for the cause"
     return ApiError("internal", detail, outcome="unknown" if writes else "not_applied")
 
 
@@ -129,14 +129,20 @@ def lock_held(error: service.LockHeld, field: str) -> ApiError:
 
 def _timeout(seconds: float, *, writes: bool) -> ApiError:
     if writes:
-        detail = f"no response within {seconds:g} s; the write may have been applied, or may yet be: read it first"
+        detail = (
+            f"the cluster did not respond within {seconds:g} s; the write may have been applied or may still be"
+            " applied, so read the data before you repeat it"
+        )
         return ApiError("timeout", detail, outcome="unknown")
-    return ApiError("timeout", f"no majority confirmed the read within {seconds:g} s: try again", retryable=True)
+    detail = f"the read was not confirmed by a majority within {seconds:g} s; try again"
+    return ApiError("timeout", detail, retryable=True)
 
 
 def after_effect(error: ApiError, *, repeatable: bool) -> ApiError:
-    """Corrects an error that occurred after its request may have taken effect, so that it does not say `not_applied`.
-    `repeatable`: a retry cannot apply the request twice."""
+    """Changes the outcome of an error to `unknown`, because its request may already have taken effect.
+
+    `repeatable` is True if a retry cannot apply the request twice.
+    """
     if error.outcome == "not_applied":
         error.outcome = "unknown"
         error.retryable = error.retryable and repeatable

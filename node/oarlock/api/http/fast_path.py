@@ -1,10 +1,9 @@
 """Serves a small write, a keepalive or the read of a key without a task, which halves the overhead of a request.
 
-    request parsed --> operation started --> [disks, quorum, state machine] --> the result's callback writes the
-    response
+    request parsed --> operation started --> [disks, quorum, state machine] --> callback writes the response
 
-A future would wake a task one loop iteration later. `FastRequest` takes its place and writes the response immediately.
-It runs inside the parser or the driver, so no exception may leave it. It responds exactly once.
+A future would wake a task one loop iteration later. `FastRequest` replaces the future and writes the response
+immediately. It runs inside the parser or the driver, so it must not raise any exception. It responds exactly once.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ PreparedCall: TypeAlias = tuple[Prepared[Any], Callable[[Any], Response]]
 
 
 class FastPathOwner(Protocol):
-    """What a FastRequest needs from its application."""
+    """The interface that a FastRequest requires from its application."""
 
     deadlines: Deadlines
     count: Callable[[str, int, float], None]  # route, status, seconds
@@ -90,12 +89,12 @@ class FastRequest:
         self._respond(problem.status, lines, problem_body(problem))
 
     def cancel(self, msg: object = None) -> None:
-        """The deadline has passed."""
+        """Responds with a timeout error. It is called when the deadline has passed."""
         self.set_exception(DeadlineExceeded(self._app.deadlines.seconds))
 
     def _respond(self, status: int, lines: HeaderBytes, body: bytes) -> None:
         if self._done:
-            return  # The client would take a second response for that of its next request.
+            return  # The client would read a second response as the response to its next request.
         self._done = True
         self._app.deadlines.forget(self)
         try:

@@ -1,6 +1,6 @@
-"""An answer's headers as they go over the wire. Pure.
+"""Represents response headers in their wire format. The functions are pure.
 
-One format operation makes several lines. A list of pairs, which ASGI wants, needs objects for each header.
+A single format operation can produce several header lines, whereas ASGI's list of pairs needs objects for each header.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from oarlock.api.http.asgi import JSON, NO_STORE
 from oarlock.api.http.errors import Headers
 
 HeaderBytes: TypeAlias = bytes
-"""`name: value` and CRLF, for each header. No value holds a line break."""
+"""One `name: value` line for each header, terminated by CRLF. Values must not contain line breaks."""
 
 
 def encode_headers(headers: Iterable[tuple[bytes, bytes]]) -> HeaderBytes:

@@ -1,14 +1,15 @@
-"""Requests whose head is known: the parser has seen its lines before.
+"""Caches parsed request headers, so that a request with familiar headers can skip the HTTP parser.
 
-A client repeats itself. From one small request to the next, path and body change, and the header lines hardly ever do:
-parsing them again, callback by callback, would cost a third of a write. So a port remembers what the parser has made of
-them. Three rules:
-* Only a request that comes whole, in one piece, on a connection where nothing is under way. Everything else goes to the
-  parser, which misses nothing: it stands between two requests.
-* Its header lines are, byte for byte, those of a request that was answered directly (fast_path.py), but for the length
-  of the body; its path is plain, and below the same route. Only the routes in `_PATH` are so simple that the
-  application takes every path below them alike.
-* What differs in every request (an Idempotency-Key) would only fill the memory, and is not remembered.
+The small requests of a client differ in path and body, but rarely in their headers. Parsing the headers again, with one
+callback each, would cost a third of a write, so each port caches the parser's result.
+
+Invariants:
+* The cache serves only a request that arrives complete, in one read, on an idle connection. All other data goes to the
+  parser, whose state stays valid because it is between two requests whenever the cache is used.
+* Except for the body length, the headers must be identical to those of a request that was served on the fast path
+  (fast_path.py). The path must have no escapes or query string, and must be under the same route. Only the routes in
+  `_PATH` qualify, because the application handles all paths under them in the same way.
+* Requests with a header that is different every time, such as Idempotency-Key, are not cached.
 """
 
 from __future__ import annotations
@@ -20,39 +21,41 @@ from oarlock.api.http.asgi import Scope
 from oarlock.api.http.fast_path import MAX_BODY_BYTES
 
 MAX_HEADS: Final = 256
-MAX_BYTES: Final = 2048  # of one
+MAX_BYTES: Final = 2048  # The maximum size of one cached request head.
 ALWAYS_NEW: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparent"})
 
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
 
 RequestShape: TypeAlias = tuple[bytes, bytes, bytes, bytes | None]
-"""All of a request but its key and its body: method, route, and the rest of the head before and after the body's
-length. None: the head tells no length, and there is no body."""
+"""A request without its key and body: the method, the route, and the rest of the head before and after the body length.
+The last item is None if the request has no Content-Length and no body."""
 
 
 def cut(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
-    """Shape, path and body, which together determine every byte of `data`. Whether that is a request, and one request
-    alone, only the parser says."""
+    """Splits `data` into shape, path and body, which together determine all of its bytes. Returns None if it cannot.
+
+    Only the parser can decide whether `data` is exactly one valid request.
+    """
     try:
         head, body = data.split(b"\r\n\r\n", 1)
         method, path, rest = head.split(b" ", 2)
     except ValueError:
         return None
     route, size = _PATH.fullmatch(path), len(body)
-    before, length, after = rest.partition(b"ength: %d" % size)  # Content-Length or content-length: see `_is_plain`
+    before, length, after = rest.partition(b"ength: %d" % size)  # `_is_plain` checks that this is Content-Length.
     if route is None or size > (MAX_BODY_BYTES if length else 0):
         return None
     return (method, route[1], before, after if length else None), path, body
 
 
 class HeaderCache:
-    """Of one port. Requests of one shape use one scope, one after the other: `raw_path` is the current one's."""
+    """The cache of one port. Requests with the same shape share one scope, whose `raw_path` is set for each request."""
 
     def __init__(self) -> None:
         self._known: dict[RequestShape, Scope] = {}
 
     def find(self, data: bytes) -> tuple[Scope, bytes] | None:
-        """The scope and the body of the request that `data` is, if its head is known."""
+        """Returns the scope and the body of the request in `data`, or None if its head is not cached."""
         found = cut(data)
         if found is None:
             return None
@@ -64,7 +67,7 @@ class HeaderCache:
         return scope, body
 
     def remember(self, data: bytes, scope: Scope) -> None:
-        """`data`: of which alone the parser has made this request."""
+        """Caches `scope`. The parser must have produced this request from `data` alone."""
         found = cut(data)
         if found is None or not _is_plain(found[0], [name for name, _ in scope["headers"]]):
             return
@@ -74,7 +77,7 @@ class HeaderCache:
 
 
 def _is_plain(shape: RequestShape, names: list[bytes]) -> bool:
-    """Is it worth keeping, and was it cut at the whole number of its Content-Length, not in another header?"""
+    """Returns True if the shape is worth caching, and was split at the complete value of its Content-Length header."""
     method, _, before, after = shape
     if method not in (b"GET", b"PUT", b"POST") or not before.startswith(b"HTTP/1.1\r\n"):
         return False

@@ -1,7 +1,8 @@
-"""Answers without a Content-Length for HTTP/1.0, which knows no chunks: they end with the connection (RFC 9112, 6.3).
+"""Sends responses without a Content-Length to HTTP/1.0 clients.
 
-uvicorn sends everything of unknown length in chunks, whoever asks, but compares what is sent with a length once it has
-been told that there are none. So it is told the length of each part, just before the part.
+HTTP/1.0 has no chunked encoding, so such a response ends when the connection closes (RFC 9112, 6.3). uvicorn uses
+chunks for every response of unknown length, regardless of the client's version. With chunking disabled, it checks the
+body against an expected length, so this module sets that length before each part of the body.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from uvicorn.protocols.http.httptools_impl import RequestResponseCycle
 
 
 def unchunked(app: ASGI3Application, cycle: RequestResponseCycle) -> ASGI3Application:
-    """`app` for the one request of `cycle`."""
+    """Wraps `app` so that its response to the request of `cycle` is not chunked."""
 
     async def answer(scope: Scope, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
         endless = False

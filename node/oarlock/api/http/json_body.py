@@ -1,8 +1,9 @@
-"""A JSON body beyond what its parser looks at: how much it is made of, and whether an object names a member twice.
+"""Decodes JSON request bodies, with two checks that JSON parsers do not make.
 
-* A megabyte may hold half a million objects, whose parsing holds up everybody for a quarter of a second. More than any
-  call takes is refused before anything is parsed.
-* Of two members of one name every parser takes the last, in silence: half of a transaction would be gone.
+* One megabyte can hold half a million objects, and parsing them would block the event loop for a quarter of a second.
+  A body with more objects and strings than any route accepts is therefore rejected before it is parsed.
+* If an object has a duplicate key, parsers silently keep the last value, which could drop part of a transaction. Such
+  a body is rejected.
 """
 
 from __future__ import annotations
@@ -18,39 +19,40 @@ from msgspec import Struct
 from oarlock.api.http.errors import bad_request
 
 MAX_PARTS: Final = 8192
-"""Objects and strings together. A batch of 1,000 operations has 7,000 at most, a transaction of 128 fewer."""
+"""The limit for objects and strings together. A batch of 1,000 operations has at most 7,000, and a transaction of 128
+operations has fewer."""
 
 
 class DuplicateKey(ValueError):
-    """A sentence, with the member's name."""
+    """A JSON object has a duplicate key. The message names the key."""
 
 
 def check_size(body: bytes) -> None:
-    """Raises 400 for a body of more than MAX_PARTS."""
+    """Raises ApiError with status 400 if the body has more than MAX_PARTS objects and strings."""
     if body.count(b'"') // 2 + body.count(b"{") <= MAX_PARTS:
         return
-    bare = body.replace(b"\\\\", b"").replace(b'\\"', b"")  # perhaps they stand within a value: that is one string
+    bare = body.replace(b"\\\\", b"").replace(b'\\"', b"")  # Quotes and braces inside a string must not be counted.
     parts = bare.count(b'"') // 2
     if parts <= MAX_PARTS:
         parts += sum(between.count(b"{") for between in bare.split(b'"')[::2])
     if parts > MAX_PARTS:
-        raise bad_request("the body has more objects and strings than any call takes: send it in several requests")
+        raise bad_request("the request body has too many objects and strings; split it into several requests")
 
 
 def check_duplicate_keys(body: bytes) -> None:
-    """Of a body that has been parsed. Raises 400 if an object has two members of one name."""
+    """Raises ApiError with status 400 if an object has a duplicate key. The body must be valid JSON."""
     if b"\\" not in body:
         strings = body.split(b'"')[1::2]
         if len(set(strings)) == len(strings):
-            return  # the usual case, at a tenth of the price
+            return  # No string occurs twice. This common case costs a tenth of parsing the body again.
     try:
         loads(body.decode())
     except (ValueError, RecursionError) as e:
-        raise bad_request(f"the body: {e}") from None
+        raise bad_request(f"invalid request body: {e}") from None
 
 
 def loads(text: str) -> Any:
-    """As `json.loads`. Raises DuplicateKey, too."""
+    """Works like `json.loads`, but also raises DuplicateKey."""
     return _decoder.decode(text)
 
 
@@ -59,7 +61,7 @@ def _once(members: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(made) < len(members):
         names = [name for name, _ in members]
         twice = next(name for name in made if names.count(name) > 1)
-        raise DuplicateKey(f"an object has two members {twice[:64]!r}: give one")
+        raise DuplicateKey(f"a JSON object has the duplicate key {twice[:64]!r}; specify each key only once")
     return made
 
 
@@ -71,7 +73,7 @@ _NO_TYPES: Mapping[str, type[Struct]] = {}
 
 
 def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] = _NO_TYPES) -> T:
-    """Decodes a body as JSON, whatever its Content-Type is. An empty body is `{}`. Raises 400.
+    """Decodes a body as JSON, regardless of its Content-Type. An empty body means `{}`. Raises a 400 if it is invalid.
 
     For an unknown field, the error lists the known ones. `inner` gives the types of the objects in the body's lists.
     """
@@ -83,7 +85,7 @@ def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] =
         if "unknown field" in why:
             within = re.search(r"(\w+)\[[^]]*\]`$", why)
             kind: type[Struct] = inner.get(within[1], shape) if within and not why.endswith(".txn`") else shape
-            why += f"; known are {', '.join(field.encode_name for field in msgspec.structs.fields(kind))}"
-        raise bad_request(f"the body: {why}") from None
+            why += f"; supported fields: {', '.join(field.encode_name for field in msgspec.structs.fields(kind))}"
+        raise bad_request(f"invalid request body: {why}") from None
     check_duplicate_keys(body)
     return found

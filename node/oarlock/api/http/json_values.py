@@ -1,4 +1,4 @@
-"""How bytes and durations appear in JSON responses. Pure."""
+"""Encodes bytes and durations for JSON responses. The functions are pure."""
 
 from __future__ import annotations
 
@@ -14,5 +14,5 @@ def text_or_base64(name: str, value: bytes) -> tuple[str, str]:
 
 
 def json_seconds(ms: int) -> float:
-    """Returns an integer for whole seconds."""
+    """Converts milliseconds to seconds. Whole seconds are returned as an integer."""
     return ms // 1000 if ms % 1000 == 0 else ms / 1000

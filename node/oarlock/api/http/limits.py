@@ -1,4 +1,7 @@
-"""The bounds of a member's HTTP side (rule 33). Frozen: `oarlock serve` makes one, everything else reads it."""
+"""Defines the limits of a member's HTTP servers, as required by safety rule 33 (bounded resources).
+
+`oarlock serve` creates one immutable instance, which all other code only reads.
+"""
 
 from __future__ import annotations
 
@@ -7,23 +10,26 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Bytes and seconds. What goes beyond one of these is answered, counted, and costs no one else anything."""
+    """Size and time limits. A request that exceeds a limit is rejected and counted, without affecting other clients."""
 
-    max_key_bytes: int = 1536  # rule 23
-    max_body_bytes: int = 1536 * 1024  # a client's request: 413 beyond
-    max_bodies_bytes: int = 64 << 20  # of bodies above 16 KiB that are being read, in all: 429 beyond
+    max_key_bytes: int = 1536  # See safety rule 23 (key size).
+    max_body_bytes: int = 1536 * 1024  # A client request with a larger body gets 413.
+    max_bodies_bytes: int = 64 << 20  # The total size of bodies above 16 KiB that are being read. The excess gets 429.
     max_admin_body_bytes: int = 64 * 1024
-    max_head_bytes: int = 32 * 1024  # request line and headers: 431 beyond (a key of 1,536 bytes, escaped, is 4.5 KiB)
-    max_connections: int = 4096  # of clients; beyond, the one that has been idle longest is closed, or it is a 503
-    max_peer_connections: int = 4096  # of peers and administrators
-    max_ops_connections: int = 4096  # of probes and scrapers
-    head_seconds: float = 10.0  # from the first byte of a request (or the connection) to the end of its headers
-    body_seconds: float = 30.0  # from there to the end of its body
-    stalled_write_seconds: float = 30.0  # a client that takes none of its answer for so long is cut off
-    snapshot_bytes_per_second: int = 1 << 20  # a client that copies a snapshot more slowly is cut off, ...
-    snapshot_seconds: float = 60.0  # ... after this much more time
-    idle_seconds: float = 3660.0  # a client's connection without a request; longer than the hour that Envoy keeps one,
-    # and the 600 s of Google's balancers: they answer 502 to a request that meets a connection closed by us
-    inner_idle_seconds: float = 65.0  # the same on the ports of peers and probes
-    request_seconds: float = 5.0  # a read or write in the cluster: 504 beyond
-    admin_seconds: float = 30.0  # a membership change or a transfer: 504 beyond
+    # A larger request line and headers get 431. A key of 1,536 bytes takes up to 4.5 KiB when percent-encoded.
+    max_head_bytes: int = 32 * 1024
+    # Connections on the client port. At the limit, the longest idle one is closed, or the new one gets 503.
+    max_connections: int = 4096
+    max_peer_connections: int = 4096  # Connections from peers and administrators.
+    max_ops_connections: int = 4096  # Connections from probes and scrapers.
+    head_seconds: float = 10.0  # The time from connecting, or from a request's first byte, to the end of the headers.
+    body_seconds: float = 30.0  # The time from the end of the headers to the end of the body.
+    stalled_write_seconds: float = 30.0  # A client that reads none of its response for this long is disconnected.
+    snapshot_bytes_per_second: int = 1 << 20  # A snapshot download may take as long as it would at this rate.
+    snapshot_seconds: float = 60.0  # A snapshot download gets this much additional time before it is aborted.
+    # The idle timeout of the client port. It is longer than that of Envoy (one hour) and of Google's load balancers
+    # (600 s), because these proxies return 502 if they send a request on a connection that the member has closed.
+    idle_seconds: float = 3660.0
+    inner_idle_seconds: float = 65.0  # The idle timeout of the peer port and the metrics port.
+    request_seconds: float = 5.0  # A read or write that takes longer gets 504.
+    admin_seconds: float = 30.0  # A membership change or leadership transfer that takes longer gets 504.

@@ -1,4 +1,4 @@
-"""Checks of a request's line and headers that the parser does not make. They apply to every port."""
+"""Validates the parts of the request line and headers that the parser does not check. This applies to every port."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ def head_error(method: bytes, version: str, headers: Headers) -> ApiError | None
             hosts += 1
         elif name == b"transfer-encoding":
             codings += [coding.strip().lower() for coding in value.split(b",")]
-        elif method in (b"PUT", b"POST"):  # RFC 9110, 14.5: the part would be stored as the whole value
+        elif method in (b"PUT", b"POST"):  # A partial body would be stored as the entire value (RFC 9110, 14.5).
             return bad_request("partial writes are not supported: send the complete body, without Content-Range")
     if hosts != 1 and version == "1.1":
-        # A proxy in front may go by one of two, and a member by the other (RFC 9112, 3.2).
-        return malformed("a request has one Host header, and no more")
-    # The parser removes the chunks and nothing else. It rejects a list that does not end with them (RFC 9112, 6.1).
+        # With two Host headers, a proxy and the member might each use a different one (RFC 9112, 3.2).
+        return malformed("a request must have exactly one Host header")
+    # The parser decodes only `chunked`, and itself rejects a list of codings that does not end with it (RFC 9112, 6.1).
     if codings and codings[-1] == b"chunked" and set(codings[:-1]) - {b"identity", b""}:
         why = "only the transfer coding `chunked` is supported: send the body without any other Transfer-Encoding"
         return ApiError("unsupported_transfer_encoding", why)

@@ -1,4 +1,4 @@
-"""The request headers that the applications understand, and the service's context that they describe."""
+"""Parses the request headers that the applications understand, and builds the service's request context from them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ _KNOWN: Final = _SINGLE | {
 
 
 class RequestHeaders(dict[bytes, bytes]):
-    """Requests with identical headers may share one object on the fast path, so nothing may keep its `context`."""
+    """The parsed headers of a request.
+
+    On the fast path, requests with identical headers may share one instance, so no code may retain its `context`.
+    """
 
     __slots__ = ("accepts_json", "context", "id_line", "unconditional")
 
@@ -38,10 +41,10 @@ class RequestHeaders(dict[bytes, bytes]):
         self.context = RequestContext()
         self.unconditional = False  # True if no header changes what a write does.
         self.accepts_json = False
-        self.id_line = b""  # for the response, if the client sent a valid request ID
+        self.id_line = b""  # The response header that echoes the client's request ID, if it sent a valid one.
 
     def write_context(self, *, fences: bool = True) -> RequestContext:
-        """Returns the context with the idempotency key and the fence. Reads ignore these headers. Raises 400."""
+        """Returns the context with the idempotency key and the fence, which reads ignore. Raises a 400 if invalid."""
         if fences:
             self.context.fence = fence_of(self)
         if b"idempotency-key" in self:
@@ -53,9 +56,9 @@ NO_HEADERS: Final = RequestHeaders()
 
 
 def parse_headers(scope: Scope) -> RequestHeaders:
-    """Raises 400 for a header that is repeated and must not be.
+    """Returns the known headers of a request. Raises a 400 if a header that must be unique is repeated.
 
-    Raises 415 for a compressed body, because it would be stored as it is, and a reader could not tell.
+    Raises a 415 for a compressed body, because it would be stored in compressed form and readers could not detect that.
     """
     headers = RequestHeaders()
     for name, value in scope["headers"]:
@@ -63,7 +66,8 @@ def parse_headers(scope: Scope) -> RequestHeaders:
             if name in headers and name in _SINGLE:
                 raise bad_request(f"the header {name.decode()} is given twice")
             if name == b"content-encoding" and value.lower() != b"identity":
-                raise ApiError("packed_body", "bodies are taken as they are: send it without Content-Encoding")
+                why = "encoded request bodies are not supported; send the body uncompressed, without Content-Encoding"
+                raise ApiError("packed_body", why)
             headers[name] = value
     headers.unconditional = _CHANGE_A_WRITE.isdisjoint(headers)
     headers.accepts_json = b"application/json" in headers.get(b"accept", b"")
@@ -84,12 +88,12 @@ def fence_of(headers: Mapping[bytes, bytes]) -> Fence | None:
         return None
     name, separator, token = value.rpartition(b";")
     if not separator or not name.strip() or not token.strip().isdigit() or len(token) > 19:
-        raise bad_request("Oarlock-Fence takes the lock's name and its token: Oarlock-Fence: nightly;42")
+        raise bad_request("Oarlock-Fence must contain the lock's name and token, such as Oarlock-Fence: nightly;42")
     return Fence(unescape(name.strip(), "Oarlock-Fence"), int(token))
 
 
 def check_origin(headers: RequestHeaders) -> None:
-    """Raises 403 for a request from another site's page, which could send a JSON body with a plain form."""
+    """Raises a 403 for a cross-origin request, because a page on another site could send JSON with an HTML form."""
     origin = headers.get(b"origin")
     if origin is not None and origin.partition(b"://")[2] != headers.get(b"host"):
-        raise ApiError("foreign_origin", "a page of another site may not call this member")
+        raise ApiError("foreign_origin", "cross-origin requests are not allowed; the Origin header does not match Host")

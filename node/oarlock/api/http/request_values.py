@@ -1,8 +1,10 @@
-"""What a client sent, taken apart: paths, queries, ETags, keys. Pure functions; every refusal is a sentence with 400.
+"""Parses the paths, query strings, ETags and keys of client requests.
 
-* A parameter or header value that is not understood is refused, never ignored: a misspelt `consistency` must not
-  turn into another consistency.
-* Keys are bytes. Nothing here decodes them as text.
+The functions are pure. They raise ApiError with status 400 for invalid input, or 413 for a key that is too long.
+
+* An unknown parameter or an invalid header value is rejected, never ignored. For example, a misspelled `consistency`
+  must not silently select a different consistency level.
+* Keys are bytes, and this module never decodes them as text.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ MAX_PARAMETERS = 32
 MAX_REVISION = 2**63 - 1
 NO_PARAMETERS: Mapping[str, bytes] = {}
 
-_PERCENT = ord("%")  # `in` finds a number ten times as fast as bytes
+_PERCENT = ord("%")  # Searching bytes with `in` is ten times faster for an integer than for a bytes object.
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _ETAG = re.compile(rb'"([0-9]{1,19})"|([0-9]{1,19})')
 _IDEMPOTENCY_KEY = re.compile(rb'"[\x21\x23-\x5b\x5d-\x7e]{1,255}"|[\x21\x23-\x7e]{1,255}')
@@ -29,22 +31,22 @@ _REQUEST_ID = re.compile(rb"[\x21-\x7e]{1,128}")
 
 
 def unescape(raw: bytes, what: str) -> bytes:
-    """Percent-decoded bytes. Raises 400 for a `%` that escapes nothing."""
+    """Percent-decodes `raw`. Raises ApiError if it contains an invalid escape."""
     if b"%" not in raw:
         return raw
     if _BAD_ESCAPE.search(raw):
-        raise bad_request(f"{what} has a '%' that is not followed by two hex digits; write a plain '%' as %25")
+        raise bad_request(f"{what} has a '%' that is not followed by two hex digits; write a literal '%' as %25")
     return unquote_to_bytes(raw)
 
 
 def parse_query(query_string: bytes, known: frozenset[str]) -> Mapping[str, bytes]:
-    """Name to value, each once. Raises 400 for a parameter that this call does not know, or that comes twice."""
+    """Returns the query parameters by name. Raises ApiError if a parameter is repeated or is not in `known`."""
     if not query_string:
         return NO_PARAMETERS
     parameters: dict[str, bytes] = {}
     parts = query_string.split(b"&", MAX_PARAMETERS)
     if len(parts) > MAX_PARAMETERS:
-        raise bad_request(f"more than {MAX_PARAMETERS} query parameters")
+        raise bad_request(f"the request has more than {MAX_PARAMETERS} query parameters")
     for part in parts:
         if not part:
             continue
@@ -52,7 +54,8 @@ def parse_query(query_string: bytes, known: frozenset[str]) -> Mapping[str, byte
         name = unescape(raw_name.replace(b"+", b" "), "a query parameter's name").decode("utf-8", "replace")
         if name not in known:
             knows = ", ".join(sorted(known)) or "none"
-            raise bad_request(f"unknown query parameter {name[:64]!r}; this call knows: {knows}", "unknown_parameter")
+            why = f"unknown query parameter {name[:64]!r}; supported parameters: {knows}"
+            raise bad_request(why, "unknown_parameter")
         if name in parameters:
             raise bad_request(f"the query parameter {name!r} is given twice")
         parameters[name] = unescape(raw_value.replace(b"+", b" "), f"the query parameter {name!r}")
@@ -60,13 +63,13 @@ def parse_query(query_string: bytes, known: frozenset[str]) -> Mapping[str, byte
 
 
 def flag(parameters: Mapping[str, bytes], name: str) -> bool:
-    """`?name`, `?name=true` and `?name=false`; absent is false."""
+    """Parses a boolean parameter. `?name` and `?name=true` are True. `?name=false` and an absent one are False."""
     value = parameters.get(name)
     if value is None or value == b"false":
         return False
     if value in (b"", b"true"):
         return True
-    raise bad_request(f"the query parameter {name!r} takes true or false")
+    raise bad_request(f"the query parameter {name!r} must be true or false")
 
 
 def number(parameters: Mapping[str, bytes], name: str, low: int, high: int) -> int | None:
@@ -74,48 +77,50 @@ def number(parameters: Mapping[str, bytes], name: str, low: int, high: int) -> i
     if value is None:
         return None
     if not value.isdigit() or len(value) > 19 or not low <= int(value) <= high:
-        raise bad_request(f"the query parameter {name!r} takes a whole number from {low} to {high}")
+        raise bad_request(f"the query parameter {name!r} must be an integer from {low} to {high}")
     return int(value)
 
 
 def decimal(parameters: Mapping[str, bytes], name: str) -> float:
-    """Raises 400 for what is no number."""
+    """Parses a parameter as a floating-point number. Raises ApiError if it is not a number."""
     try:
         return float(parameters[name])
     except ValueError:
-        raise bad_request(f"the query parameter {name!r} takes a number") from None
+        raise bad_request(f"the query parameter {name!r} must be a number") from None
 
 
 def freshness_of(parameters: Mapping[str, bytes]) -> Freshness:
     """Parses `consistency` and `min_revision`."""
     consistency = parameters.get("consistency", b"linearizable")
     if consistency not in (b"linearizable", b"stale"):
-        raise bad_request("the query parameter 'consistency' takes linearizable (the default) or stale")
+        raise bad_request("the query parameter 'consistency' must be linearizable (the default) or stale")
     return Freshness(consistency == b"stale", number(parameters, "min_revision", 1, MAX_REVISION))
 
 
 def decode_base64(value: bytes, what: str) -> bytes:
-    """Standard or URL-safe alphabet, padded or not."""
+    """Decodes base64 in the standard or the URL-safe alphabet, with or without padding."""
     padded = value.replace(b" ", b"+").replace(b"-", b"+").replace(b"_", b"/").rstrip(b"=")
     try:
         return base64.b64decode(padded + b"=" * (-len(padded) % 4), validate=True)
     except (binascii.Error, ValueError):
-        raise bad_request(f"{what} is not base64") from None
+        raise bad_request(f"{what} is not valid base64") from None
 
 
 def checked_key(key: bytes, limits: Limits) -> bytes:
     if not key:
-        raise bad_request("the key is empty: PUT /v1/kv/some/key, or ?key_b64= for binary keys", "empty_key")
+        raise bad_request(
+            "the key is empty; use a path like /v1/kv/some/key, or ?key_b64= for binary keys", "empty_key"
+        )
     if len(key) > limits.max_key_bytes:
         raise too_large(f"the key has {len(key)} bytes; at most {limits.max_key_bytes} are allowed")
     return key
 
 
 def key_of(raw_path: bytes, prefix: bytes, parameters: Mapping[str, bytes], limits: Limits) -> bytes:
-    """The key a path (`/v1/kv/{key}`, percent-decoded, slashes included) or `?key_b64=` names; not both."""
+    """Returns the key from either the path or `?key_b64=`. A key in the path is percent-decoded and may contain `/`."""
     raw = raw_path[len(prefix) + 1 :]
     if not parameters and _PERCENT not in raw and 0 < len(raw) <= limits.max_key_bytes:
-        return raw  # nearly always
+        return raw  # Almost all requests take this shortcut.
     encoded = parameters.get("key_b64")
     if encoded is None:
         return checked_key(unescape(raw, "the key"), limits)
@@ -125,16 +130,16 @@ def key_of(raw_path: bytes, prefix: bytes, parameters: Mapping[str, bytes], limi
 
 
 def parse_etag(value: bytes, header: str) -> int:
-    """The revision in `"<revision>"`, the quotes optional because shells eat them. Raises 400 for anything else."""
+    """Returns the revision in an ETag, or raises ApiError. The quotes are optional, because shells remove them."""
     match = _ETAG.fullmatch(value.strip())
     revision = int(match[1] or match[2]) if match else 0
     if not 0 < revision <= MAX_REVISION:
-        raise bad_request(f'{header} takes one ETag of this store, a revision in quotes: {header}: "42"')
+        raise bad_request(f'{header} has an invalid ETag; an ETag is a revision in quotes, such as {header}: "42"')
     return revision
 
 
 def etag_matches(value: bytes, revision: int) -> bool:
-    """If-None-Match of a GET (RFC 9110, 13.1.2: weak comparison): is `revision` among the ETags, or is it `*`?"""
+    """Returns True if If-None-Match of a GET is `*` or lists `revision`, by weak comparison (RFC 9110, 13.1.2)."""
     if value.strip() == b"*":
         return True
     wanted = b"%d" % revision
@@ -142,23 +147,23 @@ def etag_matches(value: bytes, revision: int) -> bool:
 
 
 def strongly_matches(value: bytes, revision: int) -> bool:
-    """If-Match of a GET (13.1.1: strong comparison)."""
+    """Returns True if If-Match of a GET is `*` or lists `revision`, by strong comparison (RFC 9110, 13.1.1)."""
     return value.strip() == b"*" or b'"%d"' % revision in [tag.strip() for tag in value.split(b",")]
 
 
 def idempotency_key(value: bytes) -> str:
     if not _IDEMPOTENCY_KEY.fullmatch(value):
-        raise bad_request("Idempotency-Key takes 1 to 255 visible ASCII characters without spaces; a UUIDv7 is best")
+        raise bad_request("Idempotency-Key must be 1 to 255 visible ASCII characters without spaces, ideally a UUIDv7")
     return value.strip(b'"').decode("ascii")
 
 
 def request_id(value: bytes) -> bytes:
-    """The client's own X-Request-Id if it may be repeated in a header, else nothing."""
+    """Returns the client's X-Request-Id if it is safe to echo in a response header, and empty bytes otherwise."""
     return value if _REQUEST_ID.fullmatch(value) else b""
 
 
 def content_length(value: bytes) -> int:
-    """The announced size of a body. uvicorn's parser has refused what is no number already."""
+    """Returns the declared size of the body. uvicorn's parser has already rejected a value that is not a number."""
     if not value.isdigit():
         raise ApiError("invalid_argument", "Content-Length is not a number")
     return int(value)

@@ -1,10 +1,11 @@
-"""Answers past ASGI's messages: a whole one in one write, and one without end that others write to.
+"""Writes complete responses and response streams directly to the transport, bypassing ASGI messages.
 
-uvicorn writes the head and the body of an answer each with a system call of its own, and searches every header for what
-no header of ours can hold. The protocol leaves an object in the scope that does both at once; where there is none
-(tests, another server), or it says no, the answer goes the usual way.
+uvicorn writes the headers and the body of a response with separate system calls, and scans every header for invalid
+characters that Oarlock's headers cannot contain. The protocol therefore puts a `ResponseWriter` into the scope, which
+sends both in one write. If the scope has no writer (in tests, or under another ASGI server), or if the writer declines,
+the response is sent through ASGI.
 
-Rule: only for answers whose headers are made by this program alone, and nothing before them.
+Use a writer only if Oarlock generated all headers of the response, and no part of the response has been sent yet.
 """
 
 from __future__ import annotations
@@ -24,36 +25,37 @@ from oarlock.event_logging import log
 
 SCOPE_KEY = "oarlock.answer"
 STREAM_KEY = "oarlock.stream"
-"""Where the application leaves `ResponseWriter.stream` for a handler that wants it."""
+"""The scope key under which the application stores `ResponseWriter.stream` for a streaming handler."""
 
 STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10
-"""What a stream keeps for a client that does not read, before it counts as paused; and what the kernel does."""
+"""How much a stream buffers for a client that is not reading before it pauses, and how much the kernel buffers."""
 
 BURST_BODY_BYTES = 4 << 10
-"""A larger answer goes out at once, so that a `ResponseBatch` holds little for each connection (rule 33)."""
+"""A larger response is sent immediately, so that a `ResponseBatch` holds little data for each connection. See safety
+rule 33 (bounded resources)."""
 
 WriteResponse: TypeAlias = Callable[[int, HeaderBytes, bytes, bool], bool]
-"""(status, headers, body, head only) -> written. False: nothing has been done."""
+"""Takes the status, the headers, the body, and whether to omit the body. Returns False if it did nothing."""
 
 
 class ResponseStream(Protocol):
-    """An answer without end. It is written to from anywhere on the loop, and never waits."""
+    """An open-ended response. Any code on the event loop may write to it, and writes never block."""
 
-    on_drained: Callable[[], None]  # called when a paused client goes on
+    on_drained: Callable[[], None]  # Called when a paused client resumes reading.
 
     @property
     def paused(self) -> bool:
-        """The client does not take what is there: write no more than a last word."""
+        """True if the client is not reading. While the stream is paused, write at most a final message."""
 
     def begin(self, headers: Headers) -> None: ...
     def write(self, data: bytes) -> None: ...
     def end(self, *, whole: bool = True) -> None:
-        """`whole`: the last message was complete; else the client sees that the answer broke off."""
+        """Ends the response. Pass `whole=False` if the last message is incomplete, so that the client sees an abort."""
 
 
 class ResponseWriter:
-    """For one request."""
+    """Writes the response to one request."""
 
     __slots__ = ("_cycle", "_date", "_repeated")
 
@@ -64,20 +66,20 @@ class ResponseWriter:
 
     @property
     def scope(self) -> Scope:
-        """The request's."""
+        """The ASGI scope of the request."""
         return self._cycle.scope  # type: ignore[return-value]  # a TypedDict is a dictionary
 
     def again(self, default_headers: Headers) -> RequestResponseCycle:
-        """For the next request on this connection, once this one is answered."""
+        """Resets the writer for the next request on this connection. The previous response must be complete."""
         cycle = self._cycle
         cycle.response_started = cycle.response_complete = False
         self._repeated = True
-        if default_headers is not cycle.default_headers:  # uvicorn makes a new list once a second, with the date
+        if default_headers is not cycle.default_headers:  # uvicorn replaces the list every second to update the date.
             cycle.default_headers, self._date = default_headers, encode_headers(default_headers)
         return cycle
 
     def __call__(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
-        """Does what `RequestResponseCycle.send` does for a start and a last body."""
+        """Writes the response, like `RequestResponseCycle.send` with a start message and a final body message."""
         cycle = self._cycle
         if cycle.response_started or cycle.flow.write_paused:
             return False
@@ -87,7 +89,7 @@ class ResponseWriter:
         return True
 
     def _begin(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bytes:
-        """The answer's bytes. The caller writes them in this turn of the loop, and calls `_finish`."""
+        """Returns the encoded response. The caller must write it in this loop iteration, and then call `_finish`."""
         cycle = self._cycle
         cycle.response_started = cycle.response_complete = True
         cycle.waiting_for_100_continue = False
@@ -100,15 +102,17 @@ class ResponseWriter:
 
     def _finish(self) -> None:
         cycle = self._cycle
-        if not self._repeated:  # else it is set already
+        if not self._repeated:  # In a reused cycle, the event is already set.
             cycle.message_event.set()
         if not cycle.keep_alive:
             cycle.transport.close()
         cycle.on_response()
 
     def write(self, data: bytes) -> bool:
-        """Writes a part of a chunked body, whose answer `RequestResponseCycle.send` has begun. False: nothing has been
-        done; `send` waits until the client takes more."""
+        """Writes one chunk of a response that `RequestResponseCycle.send` has started.
+
+        Returns False if it wrote nothing. The caller then uses `send`, which waits until the client reads more.
+        """
         cycle = self._cycle
         if not cycle.chunked_encoding or cycle.response_complete or cycle.disconnected or cycle.flow.write_paused:
             return False
@@ -120,16 +124,18 @@ class ResponseWriter:
 
 
 class ResponseBatch:
-    """Small answers of one turn of the loop, to several connections. The next turn writes them back to back.
+    """Collects the small responses of one event loop iteration, and writes them consecutively in the next iteration.
 
-    Python and the kernel push each other out of the processor's caches. So a member serves about a sixth more reads if
-    it makes all answers first, and all system calls then. To its connection, a queued answer is still under way."""
+    Python and the kernel evict each other's data from the CPU caches. A member therefore serves about a sixth more
+    reads if it builds all responses first and then makes all system calls. A connection with a queued response counts
+    as having a request in progress.
+    """
 
     def __init__(self) -> None:
         self._queued: list[tuple[ResponseWriter, int, HeaderBytes, bytes]] = []
 
     def add(self, answering: ResponseWriter, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
-        """Like calling `answering`, for a request that nothing else answers."""
+        """Queues a response instead of calling `answering`. No other code may respond to the same request."""
         if head or len(body) > BURST_BODY_BYTES:
             return answering(status, lines, body, head)
         if not self._queued:
@@ -150,7 +156,7 @@ class ResponseBatch:
         for answering, _ in begun:
             try:
                 answering._finish()
-            except Exception:  # of one connection: the others go on
+            except Exception:  # A failure on one connection must not affect the others.
                 log.exception("request_failed")
 
 
@@ -171,12 +177,13 @@ class _Stream:
         if self._chunked:
             headers.append((b"transfer-encoding", b"chunked"))
         else:
-            cycle.keep_alive = False  # it ends with the connection
+            cycle.keep_alive = False  # Without chunks, closing the connection marks the end of the response.
         cycle.transport.set_write_buffer_limits(high=STREAM_BUFFER_BYTES)
-        if (connection := cycle.transport.get_extra_info("socket")) is not None:  # else the kernel keeps megabytes
+        # By default, the kernel would buffer megabytes for a client that is not reading.
+        if (connection := cycle.transport.get_extra_info("socket")) is not None:
             system.try_socket_option(connection, socket.SOL_SOCKET, socket.SO_SNDBUF, KERNEL_BUFFER_BYTES)
         protocol = cycle.transport.get_protocol()
-        protocol.on_drained = self._drained  # type: ignore[attr-defined]  # of api/http/connection.py
+        protocol.on_drained = self._drained  # type: ignore[attr-defined]  # the protocol is a BoundedProtocol
         cycle.response_started = True
         cycle.waiting_for_100_continue = False
         lines = encode_headers([*cycle.default_headers, *headers])
@@ -203,4 +210,4 @@ class _Stream:
 
 
 def _nothing() -> None:
-    """Nobody waits for more room."""
+    """The default `on_drained` callback."""

@@ -1,7 +1,7 @@
-"""The raw ASGI application of the key-value store: it routes each request to its handler.
+"""Routes each request for the key-value store to its handler, as a raw ASGI application.
 
-A handler parses the request, calls `oarlock.service`, and encodes the result. Bodies are JSON whatever their
-Content-Type is, and anything that a handler does not understand is rejected.
+A handler parses the request, calls `oarlock.service`, and encodes the result. Structured bodies are parsed as JSON
+regardless of their Content-Type, and anything that a handler does not understand is rejected.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class KvApp(RawApp):
         found = self._key_routes.get(method)
         if found is None:
             allow = [(b"allow", b"GET, HEAD, PUT, DELETE")]
-            raise ApiError("method_not_allowed", "a key takes GET, HEAD, PUT and DELETE", headers=allow)
+            raise ApiError("method_not_allowed", "keys support only GET, HEAD, PUT and DELETE", headers=allow)
         if path == PREFIX and b"key_b64=" not in scope["query_string"]:
             if method in ("GET", "HEAD"):
                 return RouteMatch(f"{method} /v1/kv", self._list_keys)
@@ -109,13 +109,14 @@ class KvApp(RawApp):
         template = b"/".join([b"/v1", resource, *placeholder, *names[1:]]).decode("latin-1")
         methods = self.routes.get(template)
         if methods is None:
-            why = "there is no such route; GET /docs lists them. Write a slash in a name as %2F, or use ?name_b64="
+            why = "there is no such route; see /docs. If a name contains a slash, encode it as %2F or use ?name_b64="
             if resource == b"elections" and names[-1:] == [b"keepalive"]:
-                why = "an election is kept alive through its lease: POST /v1/leases/{lease}/keepalive"
+                why = "elections have no keepalive route; renew the lease with POST /v1/leases/{lease}/keepalive"
             raise ApiError("no_such_route", why)
         if method not in methods:
             allow = ", ".join(sorted(methods))
-            raise ApiError("method_not_allowed", f"this takes {allow}", headers=[(b"allow", allow.encode())])
+            why = f"this route supports only {allow}"
+            raise ApiError("method_not_allowed", why, headers=[(b"allow", allow.encode())])
         name = unescape(names[0], "the name") if names else b""
         if names and not name:
             raise bad_request("the name is empty")

@@ -1,4 +1,4 @@
-"""The routes below `/v1/elections`. A candidate resigns through the route that releases a lock."""
+"""Serves the routes under `/v1/elections`. A candidate resigns through the handler that releases a lock."""
 
 from __future__ import annotations
 
@@ -21,10 +21,16 @@ from oarlock.service.types import Contender
 
 
 class CampaignBody(QueueBody):
+    """A campaign. Set either `ttl_seconds`, which is how long leadership lasts without a keepalive, or `lease`, which
+    is the ID of an existing lease. `wait_seconds` is how long to wait if there is already a leader, up to 7 days.
+    `value` is published to other clients while this candidate is the leader."""
+
     value: str = ""
 
 
 class ProclaimBody(Struct, forbid_unknown_fields=True):
+    """The new value that the leader of an election publishes."""
+
     value: str
 
 

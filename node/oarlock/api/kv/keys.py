@@ -1,4 +1,4 @@
-"""The routes for single keys (`/v1/kv/{key}`), for deleting a prefix, and for compaction."""
+"""Serves the routes for single keys (`/v1/kv/{key}`), for deleting keys by prefix, and for compaction."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ GET_PARAMETERS: Final = frozenset(
 DELETE_PARAMETERS: Final = frozenset({"key_b64", "redirect", "idempotent"})
 PREFIX_PARAMETERS: Final = frozenset({"prefix", "all"})
 
-WAIT_SECONDS = 30  # the default of a long poll
+WAIT_SECONDS = 30  # The default duration of a long poll.
 MAX_WAIT_SECONDS = 300
 
 _KEY_LINES: Final = ETAG_LINE + b"oarlock-create-revision: %d\r\noarlock-version: %d\r\n" + NO_STORE_LINE
@@ -52,6 +52,8 @@ _OCTETS_LINES: Final = b"content-type: application/octet-stream\r\nx-content-typ
 
 
 class CompactBody(Struct, forbid_unknown_fields=True):
+    """A compaction request. The history before `revision` is discarded."""
+
     revision: int
 
 
@@ -91,12 +93,12 @@ class KeyRoutes:
     async def get(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
         parameters, context = parse_query(scope["query_string"], GET_PARAMETERS), headers.context
         key = key_of(scope["raw_path"], PREFIX, parameters, self._limits)
-        context.caller.check_read(key)  # before the redirect
+        context.caller.check_read(key)  # A missing permission is reported before a redirect.
         revision, freshness = number(parameters, "revision", 1, MAX_REVISION), freshness_of(parameters)
         seen = number(parameters, "wait_revision", 0, MAX_REVISION)
         seconds = number(parameters, "wait_seconds", 0, MAX_WAIT_SECONDS)
         if seen is None and seconds is not None:
-            raise bad_request("wait_seconds goes with wait_revision: the revision that you know")
+            raise bad_request("wait_seconds requires wait_revision; set it to the last revision that you have seen")
         self._redirect(scope, parameters)
         if seen is not None:
             if not await self._keys.wait_for_change(
@@ -113,7 +115,7 @@ class KeyRoutes:
         return self._get_response(headers, revision, item)
 
     def prepare_get(self, scope: Scope, headers: RequestHeaders) -> PreparedCall:
-        """For a request without a query string."""
+        """Prepares a read on the fast path. The request must not have a query string."""
         key = key_of(scope["raw_path"], PREFIX, NO_PARAMETERS, self._limits)
         return self._keys.prepare_get(headers.context, key), partial(self._get_response, headers, None)
 
@@ -134,10 +136,10 @@ class KeyRoutes:
     async def delete(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
         parameters = parse_query(scope["query_string"], DELETE_PARAMETERS)
         key = key_of(scope["raw_path"], PREFIX, parameters, self._limits)
-        headers.context.caller.check_write(key)  # before the redirect
+        headers.context.caller.check_write(key)  # A missing permission is reported before a redirect.
         missing_ok = flag(parameters, "idempotent")
         if b"if-none-match" in headers:
-            raise bad_request("If-None-Match is for PUT; a DELETE takes If-Match")
+            raise bad_request("DELETE does not support If-None-Match; use If-Match for a conditional delete")
         conditions = conditions_of(headers, key)
         self._redirect(scope, parameters)
         result = await self._keys.delete(headers.write_context(), key, conditions, missing_ok=missing_ok)
@@ -147,7 +149,7 @@ class KeyRoutes:
         parameters = parse_query(scope["query_string"], PREFIX_PARAMETERS)
         prefix = checked_prefix(parameters.get("prefix", b""), self._limits)
         if not prefix and not flag(parameters, "all"):
-            raise bad_request("this would delete every key: name a prefix, or add all=true", "empty_key")
+            raise bad_request("this request would delete every key; specify a prefix, or add all=true", "empty_key")
         result = await self._keys.delete_prefix(headers.write_context(), prefix)
         return json_response({"deleted": result.deleted, "revision": result.revision}, result.revision)
 
@@ -155,7 +157,7 @@ class KeyRoutes:
         check_origin(headers)
         revision = decode_body(await self._app.body(headers, receive), CompactBody).revision
         if not 0 < revision <= MAX_REVISION:
-            raise bad_request("revision takes a revision of the store")
+            raise bad_request(f"revision must be an integer from 1 to {MAX_REVISION}")
         current = await self._keys.compact(headers.write_context(), revision)
         return json_response({"compact_revision": revision}, current)
 
@@ -165,13 +167,14 @@ class KeyRoutes:
         if not flag(parameters, "redirect") or node.leader == node.node_id:
             return
         if not node.leader or node.leader_client_url is None:
-            raise ApiError("no_leader", "no leader is known to redirect to: try again shortly", retryable=True)
+            why = "cannot redirect the request because no leader is known; try again shortly"
+            raise ApiError("no_leader", why, retryable=True)
         target = node.leader_client_url.encode() + scope["raw_path"] + b"?" + scope["query_string"]
         why = "the leader serves this request; follow the Location header"
         raise ApiError("redirect", why, retryable=True, headers=[(b"location", target)])
 
 
 def _until_closed(scope: Scope, receive: Receive) -> Coroutine[Any, Any, None]:
-    """A half-closed connection counts as a disconnect only once the poll really waits."""
+    """Waits for the client to disconnect. A half-close counts as a disconnect only once the long poll is waiting."""
     scope[UNTIL_CLOSED] = True
     return until_disconnected(receive)

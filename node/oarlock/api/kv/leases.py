@@ -1,4 +1,4 @@
-"""The routes below `/v1/leases`."""
+"""Serves the routes under `/v1/leases`."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ from oarlock.service.types import LeaseGrant
 
 
 class GrantBody(Struct, forbid_unknown_fields=True):
+    """A request for a new lease. `ttl_seconds` is its time to live, from 1 second to 366 days."""
+
     ttl_seconds: float
 
 

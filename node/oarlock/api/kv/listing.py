@@ -1,4 +1,4 @@
-"""`GET /v1/kv`: lists keys as JSON pages that name their revision, or as one stream of lines."""
+"""Serves `GET /v1/kv`, which lists keys either as JSON pages at a fixed revision or as a stream of JSON lines."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class ListRoutes:
         streamed, head_only = NDJSON in headers.get(b"accept", b""), scope["method"] == "HEAD"
         limit = number(parameters, "limit", 1, MAX_REVISION if streamed else MAX_PAGE_KEYS)
         if request.count_only and streamed:
-            raise bad_request("count_only returns a single number: leave out Accept: application/x-ndjson")
+            raise bad_request("count_only cannot be streamed; remove the header Accept: application/x-ndjson")
         async with self._ranges.scan(headers.context, request, disconnect_of(receive)) as scan:
             if head_only and (streamed or request.count_only):  # No header depends on the keys.
                 scan.check_revision()

@@ -1,4 +1,4 @@
-"""The routes below `/v1/locks`.
+"""Serves the routes under `/v1/locks`.
 
 With `Oarlock-Heartbeat`, a request that is still waiting after that interval returns 202 and keeps its queue entry. The
 client resumes with `Oarlock-Queue-Entry`, on any member.
@@ -35,7 +35,7 @@ MAX_OWNER_BYTES: Final = 1024
 
 
 class QueueBody(Struct, forbid_unknown_fields=True):
-    """The fields that the request for a lock and the campaign in an election have in common."""
+    """The fields that a lock request and an election campaign have in common."""
 
     ttl_seconds: float | None = None
     lease: str | None = None
@@ -43,21 +43,27 @@ class QueueBody(Struct, forbid_unknown_fields=True):
 
 
 class LockBody(QueueBody):
+    """A lock request. Set either `ttl_seconds`, which is how long the lock is held without a keepalive, or `lease`,
+    which is the ID of an existing lease. `wait_seconds` is how long to wait if the lock is held, up to 7 days. `owner`
+    identifies the holder to other clients, in at most 1,024 bytes."""
+
     owner: str = ""
 
 
 class TokenBody(Struct, forbid_unknown_fields=True):
+    """A keepalive for a lock. `token` is the fencing token that was returned when the lock was acquired."""
+
     token: int
 
 
 def lock_request(name: bytes, value: bytes, body: QueueBody) -> LockRequest:
-    """Raises 400."""
+    """Validates a lock request or a campaign. Raises ApiError with status 400 if it is invalid."""
     if len(name) > MAX_NAME_BYTES:
         raise bad_request(f"the name has {len(name)} bytes, and the limit is {MAX_NAME_BYTES}: use a shorter name")
     if (body.ttl_seconds is None) == (body.lease is None):
-        raise bad_request("give ttl_seconds, how long it is held without a keepalive, or a lease that you have")
+        raise bad_request("specify exactly one of ttl_seconds (the time to live) and lease (an existing lease ID)")
     if not 0 <= body.wait_seconds <= MAX_WAIT_SECONDS:
-        raise bad_request(f"wait_seconds takes a number of seconds from 0 to {MAX_WAIT_SECONDS:g}")
+        raise bad_request(f"wait_seconds must be a number from 0 to {MAX_WAIT_SECONDS:g}")
     lease = parse_lease(body.lease) if body.lease is not None else 0
     ttl_ms = parse_ttl_ms(body.ttl_seconds) if body.ttl_seconds is not None else 0
     return LockRequest(name, value, lease, ttl_ms, body.wait_seconds)
@@ -74,7 +80,7 @@ class LockRoutes:
         body = decode_body(await self._app.body(headers, receive), LockBody)
         owner = body.owner.encode()
         if len(owner) > MAX_OWNER_BYTES:
-            raise bad_request(f"owner has at most {MAX_OWNER_BYTES} bytes")
+            raise bad_request(f"owner can have at most {MAX_OWNER_BYTES} bytes")
         result = await self.enqueue(lock_request(name, owner, body), scope, headers, receive, "owner")
         fields = {**_lock_name(name), "token": result.token, "lease": f"{result.lease:x}", "owner": body.owner}
         return queue_response(result, fields)
@@ -82,7 +88,7 @@ class LockRoutes:
     async def enqueue(
         self, request: LockRequest, scope: Scope, headers: RequestHeaders, receive: Receive, field: str
     ) -> LockResult:
-        """Raises 409, with the holder's value in `field`."""
+        """Acquires the lock or waits for it. If it stays held, raises a 409 with the holder's value in `field`."""
         if request.wait_seconds > 0:
             scope[UNTIL_CLOSED] = True
         try:
@@ -124,13 +130,13 @@ def queue_response(result: LockResult, body: dict[str, Any]) -> Response:
 
 
 def queue_entry_of(headers: Mapping[bytes, bytes]) -> QueueEntry | None:
-    """Returns the queue entry that a request resumes. Raises 400."""
+    """Returns the queue entry that a request resumes, if any. Raises ApiError if the header is invalid."""
     given = headers.get(b"oarlock-queue-entry")
     if given is None:
         return None
     token, _, lease = given.partition(b";")
     if not token.isdigit() or len(token) > 19 or not lease:
-        raise bad_request("Oarlock-Queue-Entry takes the token and the lease of a 202 response, as TOKEN;LEASE")
+        raise bad_request("Oarlock-Queue-Entry must be TOKEN;LEASE, with the token and the lease of a 202 response")
     return QueueEntry(int(token), parse_lease(lease, "Oarlock-Queue-Entry"))
 
 

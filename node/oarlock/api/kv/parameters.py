@@ -1,4 +1,7 @@
-"""Parses the headers and parameters that several routes of the store share. Pure. Every function may raise 400."""
+"""Parses the headers and parameters that several routes of the key-value store share.
+
+The functions are pure, and raise ApiError with status 400 for invalid input.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +21,13 @@ MAX_HEARTBEAT_SECONDS: Final = 60
 
 
 def conditions_of(headers: Mapping[bytes, bytes], key: bytes) -> Conditions:
-    """Follows RFC 9110, 13.1: If-Match and If-None-Match take lists, `*`, and weak ETags, which no write matches."""
+    """Parses If-Match and If-None-Match (RFC 9110, 13.1). Both accept `*` and lists. If-Match ignores weak ETags."""
     match = headers.get(b"if-match")
     none_match = headers.get(b"if-none-match")
     if match is None and none_match is None:
         return UNCONDITIONAL
     if match is not None and none_match is not None:
-        raise bad_request("If-Match and If-None-Match exclude each other")
+        raise bad_request("If-Match and If-None-Match cannot be used together")
     if match is not None:
         wanted = _etags(match, "If-Match")
         if wanted is None:
@@ -48,33 +51,33 @@ def _etags(value: bytes, header: str) -> list[tuple[int, bool]] | None:
         return None
     tags = [tag.strip() for tag in value.split(b",") if tag.strip()]
     if len(tags) > MAX_ETAGS:
-        raise bad_request(f"{header} takes {MAX_ETAGS} ETags at most")
+        raise bad_request(f"{header} accepts at most {MAX_ETAGS} ETags")
     if not tags:
-        raise bad_request(f'{header} takes ETags of this store, revisions in quotes: {header}: "42"')
+        raise bad_request(f'{header} must contain ETags, which are revisions in quotes, such as {header}: "42"')
     return [(parse_etag(tag.removeprefix(b"W/"), header), tag.startswith(b"W/")) for tag in tags]
 
 
-def parse_lease(value: bytes | str, what: str = "this call") -> int:
+def parse_lease(value: bytes | str, what: str = "the request") -> int:
     text = value.decode("ascii", "replace") if isinstance(value, bytes) else value
     try:
         lease = int(text, 16)
     except ValueError:
         lease = 0
     if not 0 < lease <= MAX_REVISION or text.strip() != text or "_" in text or text[:1] in "+-":
-        raise bad_request(f"{what} takes a lease ID, as POST /v1/leases returns it: 16 hex digits")
+        raise bad_request(f"invalid lease ID in {what}; expected 16 hex digits, as returned by POST /v1/leases")
     return lease
 
 
 def parse_ttl_ms(seconds: float) -> int:
     if not 1 <= seconds <= MAX_TTL_SECONDS:  # This also rejects NaN.
-        raise bad_request(f"ttl_seconds takes a number of seconds from 1 to {MAX_TTL_SECONDS}")
+        raise bad_request(f"ttl_seconds must be a number from 1 to {MAX_TTL_SECONDS}")
     return int(seconds * 1000)
 
 
 def lease_option(parameters: Mapping[str, bytes]) -> LeaseOption | None:
     lease, seconds = parameters.get("lease"), parameters.get("ttl_seconds")
     if lease is not None and seconds is not None:
-        raise bad_request("lease and ttl_seconds exclude each other")
+        raise bad_request("lease and ttl_seconds cannot be used together")
     if lease is not None:
         return LeaseOption(parse_lease(lease, "the query parameter 'lease'"))
     if seconds is not None:
@@ -83,9 +86,9 @@ def lease_option(parameters: Mapping[str, bytes]) -> LeaseOption | None:
 
 
 def checked_prefix(prefix: bytes, limits: Limits) -> bytes:
-    """Raises 413."""
+    """Returns the prefix. Raises ApiError with status 413 if it is longer than the maximum key size."""
     if len(prefix) > limits.max_key_bytes:
-        raise too_large(f"a prefix has at most {limits.max_key_bytes} bytes")
+        raise too_large(f"a prefix can have at most {limits.max_key_bytes} bytes")
     return prefix
 
 
@@ -99,5 +102,5 @@ def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
     if given is None:
         return None
     if not given.isdigit() or len(given) > 2 or not 1 <= int(given) <= MAX_HEARTBEAT_SECONDS:
-        raise bad_request(f"Oarlock-Heartbeat takes a whole number of seconds from 1 to {MAX_HEARTBEAT_SECONDS}")
+        raise bad_request(f"Oarlock-Heartbeat must be a whole number of seconds from 1 to {MAX_HEARTBEAT_SECONDS}")
     return int(given)

@@ -1,4 +1,4 @@
-"""The JSON and the headers that the store's responses have in common. Pure."""
+"""Encodes the JSON fields and headers that responses of the key-value store share. The functions are pure."""
 
 from __future__ import annotations
 
@@ -58,6 +58,6 @@ def item_json(item: KeyValue, *, with_value: bool = True) -> dict[str, Any]:
 
 
 def contender_json(contender: Contender, field: str) -> dict[str, Any]:
-    """`field` names the value: `owner` for a lock, and `value` for an election."""
+    """Returns the JSON of a queue entry. `field` is `owner` for a lock, and `value` for an election."""
     name, text = text_or_base64(field, contender.value)
     return {"token": contender.token, "lease": f"{contender.lease:x}", name: text}

@@ -1,4 +1,4 @@
-"""`POST /v1/txn` and `POST /v1/batch`. `txn_parser.py` parses their bodies."""
+"""Serves `POST /v1/txn` and `POST /v1/batch`. `txn_parser.py` parses their bodies."""
 
 from __future__ import annotations
 
@@ -28,6 +28,8 @@ Json = dict[str, Any]
 
 
 class BatchBody(Struct, forbid_unknown_fields=True):
+    """A batch of up to 1,000 operations. Each operation is a `put` without a lease, or a `delete`."""
+
     operations: list[Then]
 
 
@@ -49,7 +51,7 @@ class TxnRoutes:
         check_origin(headers)
         operations = decode_body(await self._app.body(headers, receive), BatchBody, {"operations": Then}).operations
         if len(operations) > MAX_BATCH_OPERATIONS:
-            raise bad_request(f"a batch has at most {MAX_BATCH_OPERATIONS} operations")
+            raise bad_request(f"a batch can have at most {MAX_BATCH_OPERATIONS} operations")
         steps = [step for one in operations for step in parse(Body(then=[one]), self._app.limits).then]
         context = headers.write_context(fences=False)
         results: Sequence[PutResult | DeleteResult | Exception]

@@ -1,4 +1,4 @@
-"""Parses the JSON of a transaction into a request for the service. Pure."""
+"""Parses the JSON of a transaction into a request for the service layer. The functions are pure."""
 
 from __future__ import annotations
 
@@ -17,11 +17,15 @@ from oarlock.service.transactions import GetKey, GetPrefix, TxnRequest, TxnStep
 MAX_OPERATIONS: Final = 128
 MAX_PREFIX_KEYS: Final = 1000
 
-Number: TypeAlias = int | dict[str, int]  # equal to it, or by an operator: {"gt": 3}
+Number: TypeAlias = int | dict[str, int]  # A bare value tests for equality, and {"gt": 3} selects an operator.
 Text: TypeAlias = str | dict[str, str]
 
 
 class If(Struct, forbid_unknown_fields=True):
+    """A comparison in a transaction. Set `key` or `prefix`, and exactly one of `exists`, `value`, `version`,
+    `mod_revision`, `create_revision` and `lease`. A bare value tests for equality. Except for `exists`, an object such
+    as `{"gt": 3}` selects one of the operators `eq`, `ne`, `gt` and `lt`. Fields ending in `_b64` contain base64."""
+
     key: str | UnsetType = UNSET
     key_b64: str | UnsetType = UNSET
     prefix: str | UnsetType = UNSET
@@ -36,6 +40,10 @@ class If(Struct, forbid_unknown_fields=True):
 
 
 class Then(Struct, forbid_unknown_fields=True):
+    """An operation in a transaction or a batch. Set exactly one of `put`, `delete`, `delete_prefix`, `get` and
+    `get_prefix` to a key or prefix, or set `txn` to a nested transaction. A `put` requires `value` and may have a
+    `lease`. A `get_prefix` may have a `limit` of up to 1,000 keys. Fields ending in `_b64` contain base64."""
+
     put: str | UnsetType = UNSET
     put_b64: str | UnsetType = UNSET
     value: str | UnsetType = UNSET
@@ -54,13 +62,16 @@ class Then(Struct, forbid_unknown_fields=True):
 
 
 class Body(Struct, forbid_unknown_fields=True, rename={"compares": "if", "otherwise": "else"}):
+    """A transaction. If all comparisons in `if` are true, the operations in `then` run. Otherwise the operations in
+    `else` run. A transaction can have at most 128 operations and 128 comparisons, including nested ones."""
+
     compares: list[If] = []
     then: list[Then] = []
     otherwise: list[Then] = []
 
 
 def parse(body: Body, limits: Limits) -> TxnRequest:
-    """Raises 400 and 413, with the JSON path of the mistake."""
+    """Raises ApiError with status 400 or 413 for an invalid transaction, usually with the JSON path of the error."""
     return _Parser(limits).transaction(body, "")
 
 
@@ -73,7 +84,9 @@ class _Parser:
         self._compares += len(body.compares)
         self._operations += len(body.then) + len(body.otherwise)
         if max(self._compares, self._operations) > MAX_OPERATIONS:
-            raise bad_request(f"a transaction has at most {MAX_OPERATIONS} operations, and as many comparisons")
+            raise bad_request(
+                f"a transaction can have at most {MAX_OPERATIONS} operations and {MAX_OPERATIONS} comparisons"
+            )
         return TxnRequest(
             tuple([self._compare(one, f"{at}if[{number}]") for number, one in enumerate(body.compares)]),
             tuple([self._step(one, f"{at}then[{number}]") for number, one in enumerate(body.then)]),
@@ -83,20 +96,20 @@ class _Parser:
     def _compare(self, one: If, at: str) -> Compare:
         prefix = one.prefix is not UNSET or one.prefix_b64 is not UNSET
         if prefix == (one.key is not UNSET or one.key_b64 is not UNSET):
-            raise bad_request(f"{at}: name a key or a prefix")
+            raise bad_request(f"{at}: specify either a key or a prefix")
         key = self._bytes(one, "prefix" if prefix else "key", at)
         if not prefix:
             checked_key(key, self._limits)
         targets = [name for name in ("exists", *_NUMBERS, "value", "value_b64", "lease") if _given(one, name)]
         if len(targets) != 1:
-            raise bad_request(f"{at}: compare one of exists, value, lease, {', '.join(_NUMBERS)}")
+            raise bad_request(f"{at}: specify exactly one of exists, value, lease, {', '.join(_NUMBERS)}")
         (name,) = targets
         if name == "exists":
             return Compare(key, Target.VERSION, Operator.GT if one.exists else Operator.EQ, 0, prefix)
         operator, wanted = _operator(getattr(one, name), f"{at}.{name}")
         if name in _NUMBERS:
             if not 0 <= wanted <= MAX_REVISION:
-                raise bad_request(f"{at}.{name} takes a whole number, up to {MAX_REVISION}")
+                raise bad_request(f"{at}.{name} must be an integer from 0 to {MAX_REVISION}")
             return Compare(key, _NUMBERS[name], operator, wanted, prefix)
         if name == "lease":
             return Compare(key, Target.LEASE, operator, parse_lease(wanted) if wanted else 0, prefix)
@@ -106,11 +119,11 @@ class _Parser:
     def _step(self, one: Then, at: str) -> TxnStep:
         kinds = [kind for kind in _KINDS if _given(one, kind) or _given(one, f"{kind}_b64")]
         if len(kinds) != 1:
-            raise bad_request(f"{at}: one operation of {', '.join(_KINDS)}")
+            raise bad_request(f"{at}: specify exactly one of the operations {', '.join(_KINDS)}")
         (kind,) = kinds
         for name, of in (("value", "put"), ("value_b64", "put"), ("lease", "put"), ("limit", "get_prefix")):
             if _given(one, name) and kind != of:
-                raise bad_request(f"{at}: {name} goes with {of}")
+                raise bad_request(f"{at}: {name} can only be used with {of}")
         if kind == "txn":
             assert isinstance(one.txn, Body)
             return self.transaction(one.txn, f"{at}.txn.")
@@ -118,11 +131,11 @@ class _Parser:
         if kind == "get_prefix":
             limit = MAX_PREFIX_KEYS if one.limit is UNSET else one.limit
             if not 0 < limit <= MAX_PREFIX_KEYS:
-                raise bad_request(f"{at}: limit takes a whole number from 1 to {MAX_PREFIX_KEYS}")
+                raise bad_request(f"{at}: limit must be an integer from 1 to {MAX_PREFIX_KEYS}")
             return GetPrefix(key, limit)
         if kind == "delete_prefix":
             if not key:
-                raise bad_request(f"{at}: this would delete every key: name a prefix")
+                raise bad_request(f"{at}: this operation would delete every key; specify a non-empty prefix")
             return DeleteKeys(key, prefix=True)
         checked_key(key, self._limits)
         if kind == "get":
@@ -137,12 +150,12 @@ class _Parser:
     def _bytes(self, one: If | Then, name: str, at: str) -> bytes:
         text, encoded = getattr(one, name), getattr(one, f"{name}_b64")
         if (text is UNSET) == (encoded is UNSET):
-            raise bad_request(f"{at}: give {name} or {name}_b64, not both")
+            raise bad_request(f"{at}: specify {name} or {name}_b64, not both")
         if text is UNSET:
             return decode_base64(encoded.encode(), f"{at}.{name}_b64")
         encoded_text: bytes = text.encode()
         if name != "value" and len(encoded_text) > self._limits.max_key_bytes:
-            raise too_large(f"{at}: a key has at most {self._limits.max_key_bytes} bytes")
+            raise too_large(f"{at}: a key can have at most {self._limits.max_key_bytes} bytes")
         return encoded_text
 
 
@@ -163,9 +176,9 @@ def _operator(wanted: Any, at: str) -> tuple[Operator, Any]:
     if not isinstance(wanted, dict):
         return Operator.EQ, wanted
     if len(wanted) != 1 or not wanted.keys() <= _OPERATORS.keys():
-        raise bad_request(f"{at}: one of {', '.join(_OPERATORS)}")
+        raise bad_request(f"{at}: specify exactly one of the operators {', '.join(_OPERATORS)}")
     ((name, operand),) = wanted.items()
     return _OPERATORS[name], operand
 
 
-msgspec.json.Decoder(Body)  # the types refer to each other: a mistake shows at the start
+msgspec.json.Decoder(Body)  # Resolves the mutually recursive types, so that a mistake in them fails at import time.

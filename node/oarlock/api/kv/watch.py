@@ -1,4 +1,4 @@
-"""`GET /v1/watch`: parses the request. `watch_stream.py` encodes the response."""
+"""Parses `GET /v1/watch` requests and starts the watch. `watch_stream.py` encodes the response."""
 
 from __future__ import annotations
 
@@ -26,13 +26,16 @@ class WatchRoutes:
         parameters = parse_query(scope["query_string"], PARAMETERS)
         given = [name for name in ("key", "key_b64", "prefix", "prefix_b64") if name in parameters]
         if len(given) != 1:
-            raise bad_request("name what to watch: ?key=config/colour, or ?prefix=config/; an empty prefix is all keys")
+            raise bad_request(
+                "specify exactly one key or prefix to watch, such as ?key=config/color or ?prefix=config/;"
+                " an empty prefix watches all keys"
+            )
         (name,) = given
         key = decode_base64(parameters[name], name) if name.endswith("_b64") else parameters[name]
         prefix = name.startswith("prefix")
         kinds = parameters.get("events", b"")
         if kinds not in (b"", b"put", b"delete"):
-            raise bad_request("the query parameter 'events' takes put or delete; without it, both come")
+            raise bad_request("the query parameter 'events' must be put or delete; omit it to receive both")
         request = WatchRequest(
             key=checked_prefix(key, self._app.limits) if prefix else checked_key(key, self._app.limits),
             prefix=prefix,
@@ -58,5 +61,5 @@ def resume_revision(headers: Mapping[bytes, bytes]) -> int | None:
     if not last:
         return None
     if not last.isdigit() or len(last) > 19:
-        raise bad_request("Last-Event-ID takes the id of an event of this stream, a revision")
+        raise bad_request("Last-Event-ID must be the ID of an event from this stream, which is a revision")
     return int(last) + 1

@@ -1,7 +1,7 @@
 """Encodes watch events as server-sent events or as lines of JSON.
 
-Each revision is one message. A long message is written in pieces, each of which is encoded when there is room for it,
-so nothing waits in memory for a slow client.
+Each revision is one message. A long message is written in pieces, and each piece is encoded only when the connection
+can accept it, so no data piles up in memory for a slow client.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class EventStream:
         self.write_message(b"progress", b'{"revision":%d}' % revision, revision if resumable else None)
 
     def fail(self, error: RequestError) -> None:
-        """Within a message, the error cannot be written, so the client only sees that the response broke off."""
+        """Ends the stream with an error message. If a message is partly written, the response is aborted instead."""
         if not self._within_message:
             self.write_message(b"problem", problem_body(to_problem(error)), None)
         self._stream.end(whole=not self._within_message)
@@ -64,7 +64,7 @@ class WatchStream(EventStream):
     """Implements `service.watch_events.Subscriber`."""
 
     with_previous = False
-    _sent_bytes = 0  # of the event that the last piece ended in
+    _sent_bytes = 0  # How much of the current event has been sent in earlier pieces.
     _separator = b""
 
     def send(self, batch: EventBatch) -> int | None:
@@ -78,7 +78,7 @@ class WatchStream(EventStream):
         return len(message)
 
     def _short_message(self, batch: EventBatch) -> bytes:
-        """Returns nothing if the message is longer than a piece. The remaining events are then not encoded yet."""
+        """Returns the encoded message, or empty bytes as soon as it turns out to be longer than one piece."""
         events, size = [], 0
         for event in batch.events:
             events.append(self._encode(event))
@@ -147,7 +147,7 @@ def open_stream(kind: type[S], app: RawApp, scope: Scope, headers: RequestHeader
     ndjson, heartbeat = NDJSON in headers.get(b"accept", b""), heartbeat_of(headers)
 
     def on_start() -> Headers:
-        scope[UNTIL_CLOSED] = True  # Until now, a half-closed connection was still owed a response.
+        scope[UNTIL_CLOSED] = True  # Before the stream starts, a half-closed connection must still get a response.
         content_type = b"content-type", NDJSON if ndjson else b"text/event-stream"
         confirmed = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
         return [*app.common_with_cluster(headers), content_type, NO_STORE, UNBUFFERED, *confirmed]
@@ -157,7 +157,7 @@ def open_stream(kind: type[S], app: RawApp, scope: Scope, headers: RequestHeader
 
 
 class _NoStream:
-    """Stands in under a foreign ASGI server. It fails at the start, so the request's other errors come first."""
+    """A placeholder for ASGI servers other than Oarlock's. It fails only in `begin`, so other errors come first."""
 
     paused = False
 

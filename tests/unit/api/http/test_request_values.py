@@ -32,7 +32,7 @@ def test_query_is_taken_as_bytes() -> None:
 @pytest.mark.parametrize(
     ("query", "code", "sentence"),
     [
-        (b"perfix=a", "unknown_parameter", "this call knows: after, limit, prefix"),
+        (b"perfix=a", "unknown_parameter", "supported parameters: after, limit, prefix"),
         (b"prefix=a&prefix=b", "invalid_argument", "given twice"),
         (b"prefix=%zz", "invalid_argument", "two hex digits"),
         (b"%ff=1", "unknown_parameter", "unknown query parameter"),
@@ -50,7 +50,7 @@ def test_query_that_is_not_understood_is_refused(query: bytes, code: str, senten
     "value", [b"1e3", b"-1", b"0", b"1001", b"", b" 5", b"5 ", b"\xd9\xa1", b"9" * 30, b"5.0", b"0x5"]
 )
 def test_number_out_of_bounds_is_refused(value: bytes) -> None:
-    with pytest.raises(ApiError, match="whole number from 1 to 1000"):
+    with pytest.raises(ApiError, match="integer from 1 to 1000"):
         request_values.number({"limit": value}, "limit", 1, 1000)
 
 
@@ -92,8 +92,8 @@ def test_key_of_any_bytes_survives_either_way(key: bytes) -> None:
         (b"/v1/kv/", {}, 400, "the key is empty"),
         (b"/v1/kv", {}, 400, "the key is empty"),
         (b"/v1/kv", {"key_b64": b""}, 400, "the key is empty"),
-        (b"/v1/kv", {"key_b64": b"!!!"}, 400, "not base64"),
-        (b"/v1/kv", {"key_b64": b"A"}, 400, "not base64"),
+        (b"/v1/kv", {"key_b64": b"!!!"}, 400, "not valid base64"),
+        (b"/v1/kv", {"key_b64": b"A"}, 400, "not valid base64"),
         (b"/v1/kv/a", {"key_b64": b"YQ"}, 400, "given twice"),
         (b"/v1/kv/%", {}, 400, "two hex digits"),
         (b"/v1/kv/%4", {}, 400, "two hex digits"),
@@ -117,7 +117,7 @@ def test_etag_with_and_without_quotes() -> None:
     "value", [b"*", b'W/"42"', b'"42", "43"', b'"0"', b'"-1"', b"abc", b"", b'"42', b'"99999999999999999999"']
 )
 def test_etag_of_no_revision_is_refused(value: bytes) -> None:
-    with pytest.raises(ApiError, match="one ETag of this store"):
+    with pytest.raises(ApiError, match="has an invalid ETag"):
         request_values.parse_etag(value, "If-Match")
 
 
