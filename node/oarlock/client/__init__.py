@@ -1,17 +1,17 @@
-"""A client for programs: keys, watches, locks, elections, leases, transactions; the commands and queries of a machine.
+"""The Python client for Oarlock's key-value store and for custom state machines.
 
     from oarlock.client import Client
 
-    with Client("http://127.0.0.1:2379", "http://127.0.0.1:2389") as store:      # or OARLOCK_ENDPOINTS
-        store.put("config/colour", "blue")
-        item = store.get("config/colour")                                        # None if there is none
-        for change in store.watch(prefix="config/"): ...                         # none missing, none twice
-        with store.lock("nightly", ttl=10) as lock: ...                          # kept alive in the background
-        store.do("transfer", source="ann", target="bob", amount=5)               # of a machine
+    with Client("http://127.0.0.1:2379", "http://127.0.0.1:2389") as store:      # or set OARLOCK_ENDPOINTS
+        store.put("config/color", "blue")
+        item = store.get("config/color")                                         # None if the key does not exist
+        for change in store.watch(prefix="config/"): ...                         # every change, exactly once
+        with store.lock("nightly", ttl=10) as lock: ...                          # renewed in the background
+        store.do("transfer", source="ann", target="bob", amount=5)               # a custom state machine's command
 
-`AsyncClient` is the same with `await`. Nothing of the server is imported. Every write carries an idempotency key, so
-that it is tried again on another member until its outcome is known, and applied once. What fails raises
-`oarlock.Error`.
+`AsyncClient` has the same methods for asyncio. Every write carries an idempotency key, so the client can retry it on
+other members until the timeout expires without applying it twice. A failed call raises `oarlock.Error`. This package
+imports none of the server's modules.
 """
 
 from oarlock.client.aio import AsyncClient

@@ -1,4 +1,4 @@
-"""The client for programs with asyncio: as that in `sync.py`, with `await`."""
+"""Defines `AsyncClient`, the asyncio client. It performs the I/O for the requests that `calls.py` describes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,14 @@ P = ParamSpec("P")
 
 
 class AsyncClient:
-    """Works like `Client`, with `await`. Each process and event loop gets its own connections."""
+    """An asyncio client for an Oarlock cluster. Use it in an `async with` block, or call `close` when you are done.
+
+    Each call tries the endpoints in turn until the timeout expires, and a write is applied at most once. Any call can
+    raise `Error`. Its `outcome` is `not_applied` if nothing was changed, and `unknown` if the write may have been
+    applied.
+
+    It has the same methods as `Client`. Each process and event loop gets its own connections.
+    """
 
     def __init__(
         self,
@@ -41,11 +48,16 @@ class AsyncClient:
         token: str | None = None,
         ca_file: str | None = None,
     ) -> None:
-        """`endpoints` are the members' client URLs; the default is `OARLOCK_ENDPOINTS`. `timeout` is the time in
-        seconds for all attempts of a call. `token` defaults to `OARLOCK_CLIENT_TOKEN`. `ca_file` holds the CA that
-        signs the members' certificates; the default is `OARLOCK_CA_FILE`, or else the system's CAs.
+        """Creates a client. No connection is opened before the first call.
 
-        Raises ValueError for an unusable URL, timeout or token.
+        * `endpoints`: the members' client URLs, as separate arguments, in a list, or separated by commas. The default
+          is `OARLOCK_ENDPOINTS`, or else `http://127.0.0.1:2379`.
+        * `timeout`: the time in seconds for all attempts of one call.
+        * `token`: the client token, if authentication is enabled. The default is `OARLOCK_CLIENT_TOKEN`.
+        * `ca_file`: the path of the CA certificate that signs the members' certificates. The default is
+          `OARLOCK_CA_FILE`, or else the system's CAs.
+
+        Raises `ValueError` for an unusable URL, timeout or token, and `oarlock.tls.TlsError` for an unusable `ca_file`.
         """
         self._calls = Calls(endpoints, timeout)
         headers, context = default_headers(token), trusted(ca_file)
@@ -61,7 +73,11 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Closes the connections. Leases and locks that are still held are no longer renewed."""
+        """Closes the connections, after waiting up to 3 seconds for releases that are in progress.
+
+        Leases and locks that are still held are not renewed afterwards, so they expire. Further calls raise
+        `RuntimeError`.
+        """
         loop = asyncio.get_running_loop()
         self._pools.closed = True
         try:
@@ -83,25 +99,48 @@ class AsyncClient:
         if_revision: int | None = None,
         fence: FenceSource | None = None,
     ) -> int:
-        """The new revision. `lease`: the key goes with it; `ttl`: the key ends after so many seconds. `if_revision`:
-        only if the key is at that one, 0 if there is none, or Conflict. `fence`: only while that lock is held, or Lost.
+        """Writes a key, and returns the revision of the write. A `str` value is stored as UTF-8.
+
+        * `lease`: a `Lease` or a lease ID. The key is deleted when that lease expires or is revoked.
+        * `ttl`: the number of seconds after which the key expires. Use either `lease` or `ttl`.
+        * `if_revision`: writes only if the key was last modified at this revision. 0 means that it must not exist.
+        * `fence`: a held `Lock` or `Term`. The write is applied only while its fencing token still holds the lock.
+
+        Raises `Conflict` if `if_revision` does not match, and `Lost` if the lease or the fencing lock has ended. Raises
+        `ValueError` for a `Lease`, and `TypeError` for a `fence`, whose block has never been entered.
         """
         return await self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
     async def get(self, key: str, *, revision: int | None = None) -> Item | None:
-        """`revision`: as it was then."""
+        """Reads a key, and returns None if it does not exist. The read is linearizable.
+
+        With `revision`, returns the key as it was at that revision, or raises `Compacted` if the revision has been
+        compacted.
+        """
         return await self.run(self._calls.get(key, revision))
 
     async def delete(self, key: str, *, if_revision: int | None = None, fence: FenceSource | None = None) -> bool:
-        """Whether there was one."""
+        """Deletes a key. Returns True if it was deleted, and False if it did not exist.
+
+        With `if_revision`, raises `Conflict` unless the key was last modified at that revision. With `fence`, which is
+        a held `Lock` or `Term`, raises `Lost` unless its fencing token still holds the lock.
+        """
         return await self.run(self._calls.delete(key, if_revision, fence_of(fence)))
 
     async def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
-        """Deletes all keys below it at once; how many there were."""
+        """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
+
+        An empty prefix deletes every key. With `fence`, which is a held `Lock` or `Term`, raises `Lost` unless its
+        fencing token still holds the lock.
+        """
         return await self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
     async def list(self, prefix: str = "", *, revision: int | None = None) -> list[Item]:
-        """All keys below it, as they were at one moment."""
+        """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
+
+        All items are read at the same revision, which is `revision` or else the current one. The client's timeout
+        applies to each page of up to 1,000 keys. Raises `Compacted` if the revision is compacted before the last page.
+        """
         return (await self.run(self._calls.listing(prefix, revision))).items
 
     async def watch(
@@ -113,9 +152,20 @@ class AsyncClient:
         current: bool = False,
         previous: bool = False,
     ) -> AsyncIterator[Change]:
-        """Changes of a key, or of all keys below a prefix, without end: in order, none missing, none twice, whichever
-        member answers. `since`: from this revision on, or Compacted. `current`: first what there is. `previous`: with
-        what was there before."""
+        """Yields every change to `key`, or to the keys that start with `prefix`. The iteration never ends by itself.
+
+        Changes arrive in revision order, and none is skipped or repeated, even if the client has to reconnect to a
+        different member. The watch starts when the iteration starts.
+
+        * `since`: the first revision to report. By default, the watch starts with the next change.
+        * `current`: first reports each existing key as a put, and ignores `since`. If the watch later falls behind the
+          compaction revision, or the cluster is replaced, it reports the differences to the current keys and continues.
+        * `previous`: sets `Change.previous` to the value that the key had before the change.
+
+        Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, raises `Compacted` if a
+        needed revision has been compacted or the cluster has been replaced. Once any member has responded to this
+        client, the watch retries through outages. Before that, it raises `Error` after the client's timeout.
+        """
         watch = WatchState(self._calls, key, prefix, since, previous, current)
         while True:
             try:
@@ -150,8 +200,15 @@ class AsyncClient:
                 inherited.append((http, answer, pieces))
 
     def transaction(self, work: Callable[Concatenate[Transaction, P], Awaitable[T]]) -> Callable[P, Awaitable[T]]:
-        """Makes a function a transaction: what it reads is of one moment, what it writes is written at once, and it
-        runs again if somebody has changed what it has read. So it must do nothing else."""
+        """Decorates an async function so that it runs as an optimistic transaction.
+
+        `work` receives a `Transaction` as its first argument. The returned function takes the remaining arguments, and
+        returns the result of `work`. All reads see the same revision, and all writes are committed atomically when
+        `work` returns. If `work` raises an exception, nothing is written.
+
+        If a key that was read has changed before the commit, `work` runs again, as often as necessary. It must
+        therefore have no other side effects. A transaction that writes may read up to 128 keys and write up to 128.
+        """
 
         @functools.wraps(work)
         async def committed(*arguments: P.args, **named: P.kwargs) -> T:
@@ -167,32 +224,63 @@ class AsyncClient:
     # -- leases, locks, elections -----------------------------------------------------------------------------------
 
     def lease(self, ttl: float = 10.0) -> Lease:
-        """Keys that go with it are deleted at the end of its block, or `ttl` seconds after this program."""
+        """Returns a `Lease` to use in an `async with` block. Entering the block grants the lease.
+
+        `ttl` is in seconds, from one second to one year. Keys that are written with `put(..., lease=lease)` are deleted
+        when the block ends, or about `ttl` seconds after the last keepalive if the program dies.
+        """
         return Lease(self, ttl)
 
     def lock(self, name: str, ttl: float = 10.0, wait: float | None = None, owner: str = "") -> Lock:
-        """`wait`: so many seconds at most, or Held; None: without end. `owner`: what others are told; else host and
-        process."""
+        """Returns a `Lock` to use in an `async with` block. Entering the block acquires the lock `name`.
+
+        Waiters get the lock in the order of their arrival. Locks are not reentrant.
+
+        * `ttl`: the number of seconds after the last keepalive at which the lock expires, if the program dies.
+        * `wait`: the number of seconds to wait for the lock. None waits indefinitely, and 0 does not wait.
+        * `owner`: the name under which other clients see the holder. The default is `HOSTNAME:PID`.
+
+        Entering the block raises `Held` if another client still holds the lock after `wait` seconds.
+        """
         return Lock(self, "locks", name, {"owner": owner}, ttl, wait)
 
     def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
-        """The block begins when this program leads."""
+        """Returns a `Term` to use in an `async with` block. Entering the block waits to win the election `name`.
+
+        `value` is what `leader` returns while this client leads, for example its address. `ttl` and `wait` are in
+        seconds, and work as for `lock`. Entering the block raises `Held` if another client still leads after `wait`
+        seconds. Leaving the block resigns the leadership.
+        """
         return Term(self, "elections", name, {"value": value}, ttl, wait)
 
     async def leader(self, name: str) -> str | None:
-        """What the leader of an election says; None if nobody leads."""
+        """Returns the value that the leader of the election `name` has published, or None if there is no leader."""
         return await self.run(self._calls.leader(name))
 
-    # -- machines ---------------------------------------------------------------------------------------------------
+    # -- state machines ---------------------------------------------------------------------------------------------
 
     async def do(self, command: str, /, **arguments: Any) -> Any:
-        """Runs a machine's command, and returns its result. Raises Rejected, and Error."""
+        """Runs a command of a custom state machine, and returns its result, decoded from JSON.
+
+        `command` is the name of the `@command` method, and `arguments` must be encodable as JSON. The command is
+        applied at most once, even if the client retries.
+
+        Raises `Rejected` if the command rejects the call. Raises `Error` with the code `machine_error` if the command
+        raises any other exception, `no_such_command` if it does not exist, and `invalid_argument` if the arguments do
+        not match its parameters.
+        """
         return await self.run(self._calls.do(command, arguments))
 
     async def query(self, query: str, /, **arguments: Any) -> Any:
+        """Runs a query of a custom state machine, and returns its result, decoded from JSON. The read is linearizable.
+
+        `query` is the name of the `@query` method. Raises the same errors as `do`, except that the code for an unknown
+        name is `no_such_query`.
+        """
         return await self.run(self._calls.query(query, arguments))
 
     async def run(self, steps: Steps[T]) -> T:
+        """Performs the I/O for the steps of one call, and returns its result. This method is for internal use."""
         return await perform(steps, self._pools, self._background, self._pools.check_open)
 
     async def _run_even_if_closed(self, steps: Steps[T]) -> T:
@@ -200,12 +288,25 @@ class AsyncClient:
 
 
 class Transaction:
-    """Keys as a dictionary of texts. `await t[key]` raises KeyError where there is none."""
+    """The view of the store that a function decorated with `AsyncClient.transaction` receives.
+
+    It works like a dictionary of strings, and its reads see the transaction's own writes:
+
+    * `await t[key]` returns the value as UTF-8 text, and raises `KeyError` if the key does not exist.
+      To test whether a key exists, use `get`, because the `in` operator is not supported.
+    * `t[key] = value` buffers a write. Bytes are stored unchanged, and any other value is converted with `str`.
+    * `del t[key]` buffers a deletion. The key does not have to exist.
+    """
 
     def __init__(self, client: AsyncClient) -> None:
         self._client, self.draft = client, TxnBuffer()
 
     async def get(self, key: str, default: str | None = None) -> str | None:
+        """Returns the value of a key as UTF-8 text, or `default` if the key does not exist.
+
+        The first read fixes the revision of the transaction. A later read raises `Compacted` if that revision has been
+        compacted in the meantime.
+        """
         draft = self.draft
         if not draft.known(key):
             steps = self._client._calls.snapshot_of(key, draft.revision)

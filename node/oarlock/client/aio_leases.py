@@ -1,4 +1,4 @@
-"""The leases, locks and elections of `AsyncClient`.
+"""Implements the leases, locks and elections of `AsyncClient`.
 
 A release runs in its own task. A cancellation of the block is delayed until the release is complete, but for no longer
 than INTERRUPTED_SECONDS.
@@ -31,9 +31,11 @@ class AsyncStepRunner(Protocol):
 
 
 class Lease(LeaseBlock):
-    """A lease that is renewed in the background during its `async with` block, and revoked at the end.
+    """A lease that is renewed during an `async with` block, and revoked at its end. `AsyncClient.lease` creates it.
 
-    `lost` becomes true if the lease has expired or may have. The end of the block then raises Lost.
+    A background task sends a keepalive every third of the TTL. `lost` becomes true if the lease has expired or may
+    have, and leaving the block then raises `Lost`. Leaving the block raises `Error` if no member confirms the
+    revocation. Neither replaces an exception that is already propagating.
     """
 
     def __init__(self, client: AsyncStepRunner, ttl: float) -> None:
@@ -108,7 +110,12 @@ class Lease(LeaseBlock):
 
 
 class Lock(Lease, LockBlock):
-    """A lock that is held during its block. Give `token` to the protected system, or `fence=lock` to a write."""
+    """A lock that is held during an `async with` block. `AsyncClient.lock` creates it.
+
+    The lock is renewed like a `Lease`, and leaving the block raises `Lost` if the lock was lost in the meantime. The
+    block is not interrupted when that happens, so protect each write: pass `fence=lock` to writes to this cluster, and
+    pass `token` to an external system that rejects tokens lower than the highest one that it has seen.
+    """
 
     def __init__(
         self, client: AsyncStepRunner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
@@ -119,8 +126,11 @@ class Lock(Lease, LockBlock):
 
 
 class Term(Lock):
-    """The leadership of an election, during its block."""
+    """The leadership of an election, held during an `async with` block. `AsyncClient.election` creates it.
+
+    It works like a `Lock`, and is unrelated to Raft terms.
+    """
 
     async def proclaim(self, value: str) -> None:
-        """Changes the value that others see as the leader's."""
+        """Changes the value that `leader` returns to all clients. Raises `Lost` if the leadership has ended."""
         await self._client.run(self._client._calls.proclaim(self._place, value))

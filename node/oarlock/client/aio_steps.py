@@ -17,7 +17,10 @@ T = TypeVar("T")
 async def perform(
     steps: Steps[T], pools: Pools[httpx.AsyncClient], background: set[asyncio.Task[Any]], check: Callable[[], None]
 ) -> T:
-    """`check` is called before each step. Abandoned attempts stay in `background` until their connection is closed."""
+    """Runs the steps of a call, and returns its result.
+
+    `check` is called before each step. Abandoned attempts stay in `background` until their connection is closed.
+    """
     attempts: dict[asyncio.Task[httpx.Response | httpx.HTTPError], AttemptStep] = {}
     reply, call = None, None
 
@@ -77,7 +80,7 @@ def _drop_closed_loops(pools: Pools[httpx.AsyncClient]) -> None:
 
 
 async def cancellable(call: Awaitable[T]) -> T:
-    """httpx uses anyio, whose cancel scopes can swallow a cancellation that coincides with their own."""
+    """Awaits an httpx call, and re-raises a cancellation that anyio swallowed because it coincided with anyio's own."""
     task = asyncio.current_task()
     before = task.cancelling() if task else 0
     try:

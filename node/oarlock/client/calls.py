@@ -1,4 +1,4 @@
-"""Each call of the client as the requests that it takes, and what their responses mean. This module does no I/O."""
+"""Describes each client call as the requests that it sends, and interprets the responses. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ JSON = {"content-type": "application/json"}
 
 
 class FenceSource(Protocol):
-    """A lock or a won election."""
+    """A held lock or a won election, whose fencing token can guard a write."""
 
     @property
     def name(self) -> str: ...
@@ -95,7 +95,7 @@ class Calls:
         return count
 
     def listing(self, prefix: str, revision: int | None = None, *, only_first: bool = False) -> Steps[KeyListing]:
-        """Reads the keys below a prefix at one revision. Each page has the full timeout."""
+        """Reads the keys that start with a prefix, at one revision. Each page has the full timeout."""
         items: list[Item] = []
         path = "/v1/kv" + query_of({"prefix": prefix, **_at(revision), **({"limit": "1"} if only_first else {})})
         while True:
@@ -112,7 +112,7 @@ class Calls:
         return item_of(key, answer), revision or int(answer.headers["oarlock-revision"])
 
     def transact(self, body: dict[str, Any] | bytes) -> Steps[dict[str, Any]]:
-        """A body of bytes is sent unchanged."""
+        """Commits a transaction, and returns the decoded response. A `bytes` body is sent unchanged."""
         content = body if isinstance(body, bytes) else to_json(body)
         answer = yield from self.send("POST", "/v1/txn", content, JSON, write=WriteIdentity())
         result: dict[str, Any] = checked(answer).json()
@@ -195,13 +195,13 @@ class Calls:
 
 
 def conditions(if_revision: int | None, fence: FenceSource | None) -> dict[str, str]:
-    """An `if_revision` of 0 requires that the key does not exist."""
+    """Returns the headers of a conditional write. An `if_revision` of 0 requires that the key does not exist."""
     headers: dict[str, str] = {}
     if if_revision is not None:
         headers = {"if-match": f'"{if_revision}"'} if if_revision else {"if-none-match": "*"}
     if fence is not None:
         if not getattr(fence, "token", 0):
-            raise TypeError("fence takes a lock that is held: use it within its `with` block")
+            raise TypeError("fence must be a lock that is held; use the lock within its `with` block")
         headers["oarlock-fence"] = f"{quoted_name(fence.name)};{fence.token}"
     return headers
 

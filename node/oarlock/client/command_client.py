@@ -1,10 +1,10 @@
-"""The client that the commands of `oarlock` use. It is not part of the public API.
+"""Defines the client that the `oarlock` CLI commands use. It is not part of the public API.
 
 It is a `Client`, whose calls retry until their timeout. `read` and `write` add the retry rule that docs/cli.md
 documents for `get`, `put`, `delete`, `list` and `token`:
 
-* A write goes to the next member only if it was never sent, was certainly not applied (rule 8, truthful outcomes), or
-  has an idempotency key.
+* A write goes to the next member only if it was never sent, has an idempotency key, or was certainly not applied
+  according to safety rule 8 (write outcomes).
 * A request that may be repeated gets a fixed number of rounds.
 * With several endpoints, members are probed first, so a silent member costs only a second.
 * A wrong URL is reported immediately, because neither time nor another member corrects it.
@@ -25,8 +25,8 @@ from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
 
 SILENCE_SECONDS = 15.0  # the longest wait for the next bytes of a response
-ROUNDS = 4  # of a request that may be repeated
-PAUSE_SECONDS = 0.5  # grows with each round
+ROUNDS = 4  # how often all endpoints are tried for a request that may be repeated
+PAUSE_SECONDS = 0.5  # multiplied by the number of failed rounds
 RETRY_SECONDS = 30.0  # No further round starts after this time.
 PROBE_SECONDS = (1.0, 3.0)  # The second round is for slow networks, and runs only if no member responded in the first.
 RECORDED = (404, 409, 412)  # A repeated write gets these errors only if its first attempt changed nothing either.
@@ -43,7 +43,7 @@ class CommandClient(Client):
     def has_several_endpoints(self) -> bool:
         return len(self._urls) > 1
 
-    # -- calls that programs make through leases and transactions ---------------------------------------------------
+    # -- leases and transactions, which retry until the timeout -----------------------------------------------------
 
     def transact(self, body: bytes) -> dict[str, Any]:
         return self.run(self._calls.transact(body))
@@ -75,7 +75,7 @@ class CommandClient(Client):
         headers: Mapping[str, str] | None = None,
         idempotent: bool = False,
     ) -> httpx.Response:
-        """Retries after an unknown outcome only if the write is `idempotent` or has an Idempotency-Key."""
+        """Sends a write. An unknown outcome is retried only if the write is `idempotent` or has an idempotency key."""
         headers = headers or {}
         repeat = idempotent or "idempotency-key" in headers
         return self._request(method, path, content, headers, write=True, repeat=repeat)

@@ -1,7 +1,7 @@
-"""Explains a failed request to a person: a wrong port, scheme or certificate, a proxy, or a member's own error.
+"""Explains a failed request to the user: a wrong port, scheme or certificate, a proxy, or a member's own error.
 
-The commands and the admin client use these errors. Unlike `responses.py`, this module may open a further connection to
-find the cause. The error of a write always states whether the write may have been applied.
+The CLI commands and the admin client use these errors. Unlike `responses.py`, this module may open another connection
+to find the cause. The error for a write always states whether the write may have been applied.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from oarlock.tls import NOT_TLS, REMEDIES, TlsError, certificate_infos, trusted
 CONNECT_SECONDS = 3.0
 GATEWAY = (502, 503, 504)  # A proxy responds with these when it cannot reach the member.
 
-UNKNOWN_SENTENCE = "The write may have been applied: read before you repeat it."
+UNKNOWN_SENTENCE = "The write may have been applied. Check the current state before you retry it."
 NOT_APPLIED_SENTENCE = "Nothing was changed."
 
 
 def trusted_context() -> ssl.SSLContext:
-    """Trusts the CA in OARLOCK_CA_FILE, or else the system's CAs. Raises CallError."""
+    """Returns a TLS context that trusts the CA in OARLOCK_CA_FILE, or else the system's CAs. Raises CallError."""
     try:
         return trusted()
     except TlsError as error:
@@ -31,7 +31,7 @@ def trusted_context() -> ssl.SSLContext:
 
 
 def problem_of(response: httpx.Response) -> dict[str, Any]:
-    """The problem in an answer; for anything else one made of the status."""
+    """Returns the response's problem details (RFC 9457). If it has none, builds them from the HTTP status."""
     code = response.status_code
     made = {"status": code, "code": "http_error", "detail": f"HTTP {code}", "retryable": False, "outcome": "unknown"}
     return _problem(response) or made
@@ -48,21 +48,21 @@ def _problem(response: httpx.Response) -> dict[str, Any] | None:
 
 
 def check_port(url: str, response: httpx.Response, *, admin: bool = False, write: bool = False) -> None:
-    """Raises WrongEndpoint if the answer shows that `url` is another port of a member, or no member's at all.
+    """Raises WrongEndpoint if the response shows that `url` is the wrong port of a member, or not a member at all.
 
-    Raises CallError for the error page of a proxy that cannot reach the member.
-    `admin`: it should be a peer port, whose answers have no header of ours; else a client port.
+    Raises CallError for the error page of a proxy that cannot reach the member. With `admin`, `url` should be a peer
+    port, whose responses have no Oarlock-Member header. Otherwise it should be a client port.
     """
     problem = _problem(response) if response.status_code >= 400 else None
     code = problem["code"] if problem is not None else ""
     wanted = "the peer URL, port 2380 by default" if admin else "the client URL, port 2379 by default"
     if code in ("no_such_route", "method_not_allowed"):
-        text = f"{url} is another port of a member: this command takes {wanted}"
+        text = f"{url} is the wrong port of a member: this command takes {wanted}"
         if (path := httpx.URL(url).path) != "/":
             surplus = "/v1" if path.endswith("/v1") else path
             text = f"{url} has no such route: remove {surplus} from the URL, or check that the proxy removes it"
         elif not admin and problem is not None:
-            text += f". The member says: {problem.get('detail')}"
+            text += f". The member reports: {problem.get('detail')}"
         raise WrongEndpoint(text, reason="wrong_url")
     if code == "unauthorized" and not admin:
         raise WrongEndpoint(f"{url} is a member's peer URL: this command takes {wanted}", reason="wrong_url")
@@ -71,23 +71,23 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
 
 
 def foreign_server(url: str, response: httpx.Response, *, write: bool) -> CallError:
-    """Something else answers there: a web server, a proxy."""
-    kind = response.headers.get("content-type", "nothing").partition(";")[0]
-    text = f"{url} does not answer like a member of Oarlock, but with HTTP {response.status_code} and {kind}"
+    """Returns the error for a response that does not come from a member, but from a web server or a proxy."""
+    kind = response.headers.get("content-type", "no content type").partition(";")[0]
+    text = f"{url} did not respond like an Oarlock member: it returned HTTP {response.status_code} with {kind}"
     if "location" in response.headers:
-        text += f", and sends on to {response.headers['location']}"
+        text += f", and redirects to {response.headers['location']}"
     elif response.status_code == 400 and "https" in response.text.lower():
-        text += ": it wants https://"
+        text += ". The server requires https://"
     elif response.status_code == 413:
-        text += ": a proxy limits the size of requests (client_max_body_size in nginx)"
+        text += ". A proxy limits the size of requests (client_max_body_size in nginx)"
     end = f". {UNKNOWN_SENTENCE}" if write else ""
     if response.status_code in GATEWAY:
-        return CallError(f"{text}: a proxy got no response from the member{end}", reason="no_answer", unknown=write)
+        return CallError(f"{text}. A proxy got no response from the member{end}", reason="no_answer", unknown=write)
     return WrongEndpoint(text + end, reason="wrong_url", unknown=write)
 
 
 def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
-    """Nothing was sent, so that nothing was changed."""
+    """Returns the error for a failed connection attempt. The request was not sent, so nothing was changed."""
     end = f". {NOT_APPLIED_SENTENCE}" if write else ""
     text = f"{url} cannot be reached: {_why(error)}"
     cause: BaseException | None = error
@@ -95,24 +95,24 @@ def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> 
         if isinstance(cause, ssl.SSLCertVerificationError):
             return WrongEndpoint(f"{text}. {_not_trusted(url, cause)}{end}", reason="wrong_certificate")
         if isinstance(cause, ssl.SSLError) and cause.reason in NOT_TLS:
-            return WrongEndpoint(f"{text}. This member speaks http://, not https://{end}", reason="wrong_url")
+            return WrongEndpoint(f"{text}. This port does not use TLS; use http://{end}", reason="wrong_url")
         cause = cause.__context__
     return CallError(text + end, reason="unreachable")
 
 
 def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
-    """The request was sent, and what came of it is not known."""
+    """Returns the error for a request that was sent but got no response, so that its outcome is unknown."""
     end = f". {UNKNOWN_SENTENCE}" if write else ""
-    text = f"{url} did not answer: {_why(error)}"
+    text = f"{url} did not respond: {_why(error)}"
     if isinstance(error, (httpx.ReadError, httpx.RemoteProtocolError)) and speaks_tls(url):
-        return WrongEndpoint(f"{text}. It speaks https://{end}", reason="wrong_url", unknown=write)
+        return WrongEndpoint(f"{text}. This port uses TLS; use https://{end}", reason="wrong_url", unknown=write)
     return CallError(text + end, reason="no_answer", unknown=write)
 
 
 def _not_trusted(url: str, error: ssl.SSLCertVerificationError) -> str:
-    """What is there instead, and what to do."""
+    """Describes the certificate that the server presents, and how to fix the verification error."""
     place = httpx.URL(url)
-    remedy = REMEDIES.get(error.verify_code, "--ca-file, or OARLOCK_CA_FILE, names the authority's certificate")
+    remedy = REMEDIES.get(error.verify_code, "Pass the CA certificate with --ca-file or OARLOCK_CA_FILE")
     try:
         pem = ssl.get_server_certificate((place.host, place.port or 443), timeout=CONNECT_SECONDS)
         return f"Its certificate is {certificate_infos(pem.encode())[0]}. {remedy}"
@@ -125,7 +125,7 @@ def _why(error: httpx.HTTPError) -> str:
 
 
 def speaks_tls(url: str) -> bool:
-    """Such a server may cut a plain connection without a word."""
+    """Returns True if the port accepts a TLS handshake. Such a server may close a plaintext connection silently."""
     place = httpx.URL(url)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -139,7 +139,7 @@ def speaks_tls(url: str) -> bool:
 
 
 def another_member_may_apply(response: httpx.Response) -> bool:
-    """Is it sure that this member did nothing, and may another one do it? Even a write may go on to that one then."""
+    """Returns True if the member certainly did not apply the request, so that even a write can be retried elsewhere."""
     if response.status_code != 503:
         return False
     problem = problem_of(response)
@@ -147,7 +147,7 @@ def another_member_may_apply(response: httpx.Response) -> bool:
 
 
 def call_error(response: httpx.Response, *, write: bool, at: str = "") -> CallError:
-    """Returns the error for a member's problem. `at` is the member's URL, if it matters which one responded."""
+    """Returns the error for a member's error response. `at` is the member's URL, if the message should name it."""
     problem = problem_of(response)
     text = f"{at}{': ' if at else ''}{problem.get('detail') or problem.get('title')} ({problem['code']})"
     if not write:

@@ -1,4 +1,4 @@
-"""Puts the user's keys, names and values into URLs, headers and JSON so that they arrive unchanged. Pure functions.
+"""Encodes the user's keys, names and values for URLs, headers and JSON so that they arrive unchanged.
 
 Proxies decode and normalize paths, and httpx removes dot segments. Anything that they would change is sent as base64 in
 the query instead.
@@ -36,7 +36,7 @@ def to_base64(raw: bytes) -> str:
 
 
 def to_json(body: Any) -> bytes:
-    """Raises Error for values that JSON cannot represent."""
+    """Encodes a request body as JSON. Raises Error for values that JSON cannot represent."""
     try:
         encoded = msgspec.json.encode(body)
         if b"null" in encoded:  # msgspec also writes NaN and infinity as null

@@ -1,4 +1,4 @@
-"""The addresses of a cluster's members, and the order in which a client tries them. This module does no I/O."""
+"""Parses the members' URLs, and decides in which order a client tries them. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _CREDENTIALS = re.compile(r"(?<=//)[^/]*@|^[^/]*@")
 
 
 def without_credentials(url: str) -> str:
-    """Returns the URL as an error message may show it."""
+    """Returns the URL without its user name and password, for use in error messages."""
     return _CREDENTIALS.sub("", url)
 
 
@@ -35,12 +35,12 @@ def parse_urls(given: Iterable[str | Sequence[str]]) -> list[str]:
 
 
 class Endpoints:
-    """Threads may share it without a lock: a lost update only changes which member is tried first."""
+    """The URLs of one client. Threads share it without a lock, because a lost update only changes the order."""
 
     def __init__(self, urls: Sequence[str]) -> None:
         self.urls = list(dict.fromkeys(urls))
         self._first = 0  # the leader's position, if it is known
-        self._members: dict[str, str] = {}  # the URL of each node id
+        self._members: dict[str, str] = {}  # the URL of each node ID
         self._tried: set[str] = set()
         self._avoided_until: dict[str, float] = {}
 
@@ -59,7 +59,7 @@ class Endpoints:
         return sorted(rotated, key=lambda url: max(now, self._avoided_until.get(url, now)))
 
     def responded(self, url: str, headers: httpx.Headers) -> None:
-        """Prefers the leader from now on, because every other member would have to forward the request."""
+        """Records a response. The leader is preferred afterwards, because other members would forward the request."""
         self._tried.add(url)
         self._avoided_until.pop(url, None)
         member, leader = headers.get("oarlock-member"), headers.get("oarlock-leader", "")

@@ -1,4 +1,6 @@
-"""The life of a lease or a lock during one `with` block: acquiring, renewing and releasing. This module does no I/O.
+"""Acquires, renews and releases a lease or a lock during one `with` block. This module does no I/O.
+
+One such acquisition is called a claim. Invariants:
 
 * Acquiring may stop at any step. A claim records each write before it is sent, so `release` can always undo it: it
   repeats the write with the same idempotency key to learn the lease, and then revokes that lease.
@@ -37,19 +39,19 @@ RETRY_RELEASE_SECONDS = 60.0
 MAX_WAIT_SECONDS = 7 * 24 * 3600
 LEAST_WAIT_SECONDS = 0.001  # with 0, a repeat would be a different request under the same idempotency key
 OLD_MEMBER_WAIT_SECONDS = 4.0  # a member without heartbeats renews a queue entry after a request has waited for 3 s
-POLLS_PER_SECOND = 25  # of all waiters of a client together; more waiters ask for longer heartbeat intervals
+POLLS_PER_SECOND = 25  # the total for all waiters of a client; with more waiters, each asks for a longer interval
 LONGEST_HEARTBEAT_SECONDS = 60
 KEY_LIFETIME_SECONDS = 240.0  # a younger idempotency key is reported as expired only if a clock is wrong
 
 
 class LeaseLifecycle:
-    """A lease."""
+    """The claim on a lease."""
 
     def __init__(self, calls: Calls, ttl: float) -> None:
         self.lease, self.token = "", 0
         self.acquired = False
         self.ending = False  # set by the owner; nothing is acquired or renewed afterwards
-        self.failure: Error | None = None  # of the latest attempt to release
+        self.failure: Error | None = None  # the error of the latest release attempt
         self._calls, self._ttl = calls, ttl
         self._pid = os.getpid()
         self._acquiring = WriteIdentity()
@@ -90,7 +92,7 @@ class LeaseLifecycle:
         self.lease = yield from self._calls.grant(self._ttl, self._acquiring)
 
     def renew(self) -> Steps[bool]:
-        """Returns False if there is nothing left to renew."""
+        """Sends a keepalive. Returns False if there is nothing left to renew."""
         try:
             self._renewed((yield from self._calls.keep(self.lease, self._ttl)))
         except Lost:
@@ -108,7 +110,7 @@ class LeaseLifecycle:
         self._renewal_fails = False
 
     def end(self) -> None:
-        """Marks the end of the block. From now on, an expiry no longer counts against the block."""
+        """Marks the end of the block. If the lease expires after this, the block does not raise Lost."""
         if self.acquired and not self.ending:
             self._lost = self.lost
         self.ending = True
@@ -133,14 +135,14 @@ class LeaseLifecycle:
             self.failure = error
 
     def retry_release(self) -> Steps[None]:
-        """Continues after an outage: a request that a frozen member received may be applied when the member resumes."""
+        """Retries during an outage, because a frozen member may apply a request that it received when it resumes."""
         deadline = time.monotonic() + RETRY_RELEASE_SECONDS
         while self.failure is not None and is_temporary(self.failure) and time.monotonic() < deadline:
             yield PauseStep(LAST_PAUSE_SECONDS)
             yield from self.release()
 
     def _release_write(self) -> WriteIdentity:
-        """It is created on first use, because members reject an idempotency key that is older than five minutes."""
+        """Creates the release's identity on first use, because members reject idempotency keys after five minutes."""
         self._releasing = self._releasing or WriteIdentity()
         return self._releasing
 
@@ -151,7 +153,7 @@ class LeaseLifecycle:
         return (yield from self._calls.revoke(self.lease, self._release_write(), self._ttl))
 
     def check_ended_well(self, *, released: bool) -> None:
-        """Raises what the end of a block has to report. `released` is False if the release is still in progress."""
+        """Raises the error that leaving the block must report. `released` is False if the release is in progress."""
         if self._lost:
             what = "lock" if self.token else "lease"
             raise Lost(f"the {what} was lost, or may have been, during the block, so the work was not protected")
@@ -163,7 +165,7 @@ class LeaseLifecycle:
 
 
 class LockLifecycle(LeaseLifecycle):
-    """An entry in the queue of a lock or an election. The member creates its lease."""
+    """The claim on a lock or an election, which is an entry in its queue. The member creates the lease."""
 
     def __init__(
         self, calls: Calls, ttl: float, kind: str, name: str, fields: dict[str, Any], wait: float | None
@@ -235,7 +237,7 @@ class LockLifecycle(LeaseLifecycle):
         self.token, self.lease = entry["token"], entry["lease"]
 
     def _wait_out(self, error: Error) -> Steps[None]:
-        """A waiter outlasts an outage. Raises `error` if the time is up, or if no member has ever responded."""
+        """Keeps a waiter waiting through an outage. Raises `error` if the time is up or no member ever responded."""
         left = self._wait_until - time.monotonic()
         if not is_temporary(error) or left <= 0:
             raise error
@@ -260,7 +262,7 @@ class LockLifecycle(LeaseLifecycle):
         return True
 
     def _find_lease(self) -> Steps[None]:
-        """The repeated request does not wait, so the member removes the entry itself unless it holds the lock."""
+        """Repeats the request without waiting, so the member removes the queue entry unless it holds the lock."""
         self._wait_until = time.monotonic()
         answer = yield from self._request()
         if answer.is_success:

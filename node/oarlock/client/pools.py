@@ -1,4 +1,4 @@
-"""The idle HTTP connections of a client, separately for each process and event loop.
+"""Pools the idle HTTP connections of a client, separately for each process and event loop.
 
 Each attempt borrows an httpx client of its own, and closes it unless the attempt completes. A pool that httpx shares
 among requests takes quadratic time, leaks connections on cancellation, and can deadlock in a finalizer.
@@ -23,7 +23,7 @@ from oarlock.version import __version__
 H = TypeVar("H")
 
 USER_AGENT = f"oarlock-client/{__version__}"
-IDLE_SECONDS = 5.0  # after which httpx would not reuse the connection
+IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for longer
 
 inherited: list[object] = []
 """Objects of a parent process that hold its sockets."""
@@ -37,7 +37,7 @@ def default_headers(token: str | None) -> dict[str, str]:
 
 
 class Pools(Generic[H]):
-    """It uses no lock, because a lock that another thread holds at the time of a fork is never released."""
+    """The idle httpx clients. There is no lock, because a lock that another thread holds at a fork is never freed."""
 
     def __init__(self, create: Callable[[], H]) -> None:
         self.create = create
@@ -60,12 +60,12 @@ class Pools(Generic[H]):
             return self.create()
 
     def give_back(self, http: H, loop: Hashable = None) -> list[H]:
-        """Returns the httpx clients that the caller has to close."""
+        """Puts an httpx client back into the pool, and returns the httpx clients that the caller has to close."""
         self.own().setdefault(loop, deque()).append((time.monotonic(), http))
         return self.unused(loop)
 
     def unused(self, loop: Hashable = None) -> list[H]:
-        """Removes and returns the httpx clients that have been idle for long, or all of them after `close`."""
+        """Removes and returns the httpx clients that have been idle for too long, or all of them after `close`."""
         idle, found = self.own().get(loop, deque()), []
         with contextlib.suppress(IndexError):  # another thread may empty the pool
             while self.closed or idle[0][0] < time.monotonic() - IDLE_SECONDS:

@@ -24,7 +24,14 @@ _WRONG_ADDRESS_CODES = ("http_error", "no_such_route", "method_not_allowed", "un
 
 
 class Item(NamedTuple):
-    """A key as it was read. `revision`: of its last change; `version`: how often it was written."""
+    """A key and its value, as returned by `get` and `list`.
+
+    * `key`: the key. Bytes that are not valid UTF-8 are represented as surrogate escapes.
+    * `value`: the value, as bytes.
+    * `revision`: the revision at which the key was last modified. Pass it as `if_revision` for a compare-and-swap.
+    * `version`: the number of writes since the key was created, starting at 1.
+    * `lease`: the ID of the lease that the key is attached to, or an empty string.
+    """
 
     key: str
     value: bytes
@@ -34,11 +41,21 @@ class Item(NamedTuple):
 
     @property
     def text(self) -> str:
+        """The value decoded as UTF-8. Raises `UnicodeDecodeError` if the value is not valid UTF-8."""
         return self.value.decode()
 
 
 class Change(NamedTuple):
-    """Of one key. All changes of one revision come one after the other. `value` is empty for a deletion."""
+    """A change to one key, as yielded by `watch`. All changes of one revision are yielded consecutively.
+
+    * `type`: `"put"` or `"delete"`.
+    * `key`: the key. Bytes that are not valid UTF-8 are represented as surrogate escapes.
+    * `value`: the new value, as bytes. It is empty for a deletion.
+    * `revision`: the revision of the change.
+    * `version`: the number of writes since the key was created, or 0 for a deletion.
+    * `lease`: the ID of the lease that the key is attached to, or an empty string.
+    * `previous`: the value before the change, if the watch has `previous=True` and the key existed. Otherwise None.
+    """
 
     type: Literal["put", "delete"]
     key: str
@@ -46,10 +63,11 @@ class Change(NamedTuple):
     revision: int
     version: int = 0
     lease: str = ""
-    previous: bytes | None = None  # what was there before, if it was asked for
+    previous: bytes | None = None
 
     @property
     def text(self) -> str:
+        """The new value decoded as UTF-8. Raises `UnicodeDecodeError` if the value is not valid UTF-8."""
         return self.value.decode()
 
 
@@ -70,7 +88,7 @@ def found(answer: httpx.Response, absent: str) -> bool:
 
 
 def result_of(answer: httpx.Response) -> Any:
-    """Of a command or query."""
+    """Returns the result of a state machine's command or query. Raises Rejected or Error if it failed."""
     if answer.is_success:
         return answer.json()["result"]
     error = error_of(answer)
@@ -92,14 +110,14 @@ def item_of(key: str, answer: httpx.Response) -> Item | None:
 
 
 def item_in(envelope: dict[str, Any]) -> Item:
-    """Of a list, or of a transaction."""
+    """Decodes an item from the JSON of a list or a transaction response."""
     key = text_in(envelope, "key")
     value = _bytes(envelope, "value")
     return Item(key, value, envelope["mod_revision"], envelope["version"], envelope.get("lease", ""))
 
 
 def change_in(event: dict[str, Any]) -> Change:
-    """Of a watch."""
+    """Decodes a watch event."""
     key = text_in(event, "key")
     previous = _bytes(event["prev"], "value") if "prev" in event else None
     if event["type"] == "delete":
@@ -121,7 +139,7 @@ def _bytes(holder: dict[str, Any], name: str) -> bytes:
 
 
 def is_from_member(answer: httpx.Response) -> bool:
-    """Checks a successful response. Web servers and login pages also return 200."""
+    """Returns True if a successful response comes from a member. Web servers and login pages also return 200."""
     return "oarlock-member" in answer.headers
 
 
@@ -163,7 +181,12 @@ def _tls_remedy(error: BaseException | None) -> str:
 
 
 def error_of(answer: httpx.Response) -> Error:
-    """Returns the error that a response describes. Its code is `http_error` if the response is not a member's."""
+    """Returns the `Error` that an unsuccessful `httpx.Response` describes, for programs that call the HTTP API
+    directly.
+
+    The error is returned, not raised. It is a `Conflict`, `Held`, `Lost` or `Compacted` if its code has such a class.
+    Its code is `http_error` if the response does not come from a member, for example a proxy's error page.
+    """
     try:
         error = error_in(answer.json(), answer.status_code)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):

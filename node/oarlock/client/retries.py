@@ -1,4 +1,4 @@
-"""How one request is tried on the members until one of them responds, or the timeout expires.
+"""Retries a request on the members until one of them responds or the timeout expires.
 
 This module does no I/O: it yields steps, which `sync.py` and `aio.py` perform.
 
@@ -34,9 +34,9 @@ CONNECT_SECONDS = 2.0
 PATIENCE_SECONDS = 2.0
 """How long a member may stay silent before the next attempt starts. It grows, so that attempts do not pile up."""
 PATIENCE_GROWTH = 1.5
-LONGEST_SECONDS = 24 * 3600.0  # of any single wait, because the timeout may be infinite
+LONGEST_SECONDS = 24 * 3600.0  # the limit for any single wait, because the timeout may be infinite
 LATE_SECONDS = 0.05  # after the deadline, for open attempts to report whether they were sent at all
-LAST_ATTEMPT_SECONDS = 0.5  # the least time that is left for the retry of a write that was never applied
+LAST_ATTEMPT_SECONDS = 0.5  # a write that was certainly not applied is retried only if this much time is left
 FIRST_PAUSE_SECONDS = 0.05
 LAST_PAUSE_SECONDS = 1.0
 
@@ -59,7 +59,7 @@ class AttemptStep(NamedTuple):
     call: object = None  # a step of a different call abandons all open attempts
 
     def build(self, http: httpx.Client | httpx.AsyncClient, seconds: float | None = None) -> httpx.Request:
-        """The attempt fails after a silence of `seconds`, which defaults to the time until the deadline."""
+        """Builds the HTTP request. It times out after `seconds` of silence, by default the time until the deadline."""
         if seconds is None:
             seconds = min(max(self.deadline - time.monotonic(), 0.001), LONGEST_SECONDS)
         timeout = httpx.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
@@ -67,7 +67,7 @@ class AttemptStep(NamedTuple):
 
 
 class PauseStep(NamedTuple):
-    """Waits like a AttemptStep, without starting an attempt."""
+    """Waits like an AttemptStep, without starting an attempt."""
 
     seconds: float
     call: object = None
@@ -79,7 +79,7 @@ class AttemptResult(NamedTuple):
 
 
 Steps: TypeAlias = Generator[AttemptStep | PauseStep, AttemptResult | None, T]
-"""Yields what to do next. It is sent the end of an attempt, or None if the step's time has passed without one."""
+"""A generator that yields steps. It receives the result of an attempt, or None if no attempt ended during the step."""
 
 
 class WriteIdentity:
@@ -157,8 +157,9 @@ class _Call:
 
     def __init__(self, endpoints: Endpoints, write: WriteIdentity | None, patience: float) -> None:
         self._endpoints, self._write, self.patience = endpoints, write, patience
-        self.open: dict[int, tuple[AttemptStep, str, float]] = {}  # by the request's id: it, its endpoint and its start
-        self.errors: dict[str, Error] = {}  # the latest one of each endpoint, the newest last
+        # Maps the id() of a request to the request, its endpoint and its start time.
+        self.open: dict[int, tuple[AttemptStep, str, float]] = {}
+        self.errors: dict[str, Error] = {}  # the latest error of each endpoint, oldest first
         self._unknown = write is not None and write.may_be_applied
 
     def started(self, url: str, request: AttemptStep) -> None:
@@ -230,7 +231,11 @@ def jittered(seconds: float) -> float:
 
 
 def uuid7() -> str:
-    """Returns a UUID of version 7 (RFC 9562, 5.7), which contains its creation time and sorts by it."""
+    """Returns a new version 7 UUID (RFC 9562, section 5.7) as a string, for use as an `Idempotency-Key`.
+
+    The UUID contains its creation time, so a member can reject a retry that is too old to be checked instead of
+    applying it twice. The clients generate such a key for each write automatically.
+    """
     number = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
     number = number & ~(0xF << 76) | 7 << 76
     number = number & ~(0x3 << 62) | 2 << 62

@@ -1,4 +1,4 @@
-"""The leases, locks and elections of `Client`.
+"""Implements the leases, locks and elections of `Client`.
 
 Python raises KeyboardInterrupt only in the main thread, so each claim has a thread that renews and releases it. The
 block signals that thread through a SimpleQueue, whose operations are atomic even under a signal handler.
@@ -32,7 +32,7 @@ class StepRunner(Protocol):
 
 
 class RenewalThread:
-    """The thread of one claim."""
+    """The thread that renews and releases one claim."""
 
     def __init__(self, client: StepRunner, claim: LeaseLifecycle) -> None:
         self.client, self.claim, self.owner = client, claim, threading.get_ident()
@@ -47,7 +47,7 @@ class RenewalThread:
         self._wake.put(None)
 
     def end(self) -> None:
-        """Starts the release. It can be called again."""
+        """Starts the release. This method is idempotent."""
         self.claim.end()
         self.wake()
 
@@ -98,9 +98,11 @@ atexit.register(finish_releases, lambda keeper: keeper.claim.ending or not keepe
 
 
 class Lease(LeaseBlock):
-    """A lease that is renewed in the background during its `with` block, and revoked at the end.
+    """A lease that is renewed during a `with` block, and revoked at its end. `Client.lease` creates it.
 
-    `lost` becomes true if the lease has expired or may have. The end of the block then raises Lost.
+    A background thread sends a keepalive every third of the TTL. `lost` becomes true if the lease has expired or may
+    have, and leaving the block then raises `Lost`. Leaving the block raises `Error` if no member confirms the
+    revocation. Neither replaces an exception that is already propagating.
     """
 
     def __init__(self, client: StepRunner, ttl: float) -> None:
@@ -148,7 +150,12 @@ class Lease(LeaseBlock):
 
 
 class Lock(Lease, LockBlock):
-    """A lock that is held during its `with` block. Give `token` to the protected system, or `fence=lock` to a write."""
+    """A lock that is held during a `with` block. `Client.lock` creates it.
+
+    The lock is renewed like a `Lease`, and leaving the block raises `Lost` if the lock was lost in the meantime. The
+    block is not interrupted when that happens, so protect each write: pass `fence=lock` to writes to this cluster, and
+    pass `token` to an external system that rejects tokens lower than the highest one that it has seen.
+    """
 
     def __init__(
         self, client: StepRunner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
@@ -159,8 +166,11 @@ class Lock(Lease, LockBlock):
 
 
 class Term(Lock):
-    """The leadership of an election, during its `with` block."""
+    """The leadership of an election, held during a `with` block. `Client.election` creates it.
+
+    It works like a `Lock`, and is unrelated to Raft terms.
+    """
 
     def proclaim(self, value: str) -> None:
-        """Changes the value that others see as the leader's."""
+        """Changes the value that `leader` returns to all clients. Raises `Lost` if the leadership has ended."""
         self._client.run(self._client._calls.proclaim(self._place, value))

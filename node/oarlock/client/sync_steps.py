@@ -1,7 +1,7 @@
 """Performs the steps of a call (`retries.py`) for `Client`.
 
-An attempt can stay open beside the next one only if it has a thread. While responses are fast, the first attempt runs
-in the calling thread instead, and is closed if the member stays silent.
+An attempt can stay open alongside the next attempt only if it has its own thread. While responses are fast, the first
+attempt runs in the calling thread instead, and is closed if the member stays silent.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ T = TypeVar("T")
 class StepExecutor:
     def __init__(self, pools: Pools[httpx.Client]) -> None:
         self._pools = pools
-        self._latency = float("inf")  # in seconds, of the latest attempt; infinite if it timed out
+        self._latency = float("inf")  # the duration of the latest attempt in seconds; infinite if it timed out
 
     def run(self, steps: Steps[T], check: Callable[[], None]) -> T:
-        """`check` is called before each step. An abandoned attempt ends by its own deadline."""
+        """Runs the steps of a call, and calls `check` before each step. An abandoned attempt ends at its deadline."""
         replies: queue.SimpleQueue[AttemptResult | Exception] = queue.SimpleQueue()
         reply, call = None, None
         while True:
@@ -48,7 +48,7 @@ class StepExecutor:
             reply = _next(replies, step.seconds)
 
     def _start(self, request: AttemptStep, replies: queue.SimpleQueue[AttemptResult | Exception]) -> bool:
-        """Returns False if no thread can be started, as during the interpreter's shutdown."""
+        """Starts an attempt in a thread. Returns False if no thread can be started, as during interpreter shutdown."""
 
         def attempt() -> None:
             try:
@@ -92,7 +92,7 @@ def _next(replies: queue.SimpleQueue[AttemptResult | Exception], seconds: float)
 
 
 def _exchange(http: httpx.Client, request: AttemptStep, seconds: float | None) -> httpx.Response:
-    """httpx limits only the time between two reads, so the deadline is checked after each of them."""
+    """Sends a request and reads the response. httpx limits only each read, so the deadline is checked between reads."""
     answer, pieces = http.send(request.build(http, seconds), stream=True), []
     for piece in answer.iter_raw():
         pieces.append(piece)

@@ -1,4 +1,4 @@
-"""Client tokens as users supply them: from a file, a Secret or an environment variable. No error contains a token."""
+"""Normalizes a client token from a file, a Secret or an environment variable. No error message contains the token."""
 
 from __future__ import annotations
 

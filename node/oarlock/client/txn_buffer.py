@@ -1,4 +1,4 @@
-"""A transaction while a program writes it: what it has read, at one revision, and what it wants to write."""
+"""Buffers the reads and writes of a client-side transaction until it is committed. All reads are at one revision."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from oarlock.client.responses import Item
 
 class TxnBuffer:
     def __init__(self) -> None:
-        self.revision: int | None = None  # of the store, with the first read
+        self.revision: int | None = None  # the store's revision at the first read
         self.read: dict[str, Item | None] = {}
-        self.written: dict[str, bytes | None] = {}  # None: deleted
+        self.written: dict[str, bytes | None] = {}  # None marks a deletion
 
     def known(self, key: str) -> bool:
         return key in self.written or key in self.read
 
     def text(self, key: str) -> str | None:
-        """As the transaction sees it: with what it has written itself."""
+        """Returns the value of a known key, taking the transaction's own writes into account."""
         if key in self.written:
             value = self.written[key]
             return None if value is None else value.decode()
@@ -26,11 +26,11 @@ class TxnBuffer:
         return None if item is None else item.text
 
     def write(self, key: str, value: object) -> None:
-        """Numbers are written as text."""
+        """Buffers a write. A value that is neither text nor bytes, such as a number, is converted with `str`."""
         self.written[key] = to_bytes(value if isinstance(value, (bytes, bytearray, memoryview)) else _text(value))
 
     def body(self) -> dict[str, Any]:
-        """All of it, if nobody has changed what was read."""
+        """Returns the request body that applies all writes if none of the keys that were read has changed."""
         compares = [
             {"key_b64": _name(key), "mod_revision": item.revision if item else 0} for key, item in self.read.items()
         ]

@@ -1,4 +1,4 @@
-"""A watch across its connections: where it is in history, and what to do when a stream ends. This module does no I/O.
+"""Tracks the revision of a watch across connections, and decides what to do when a stream ends. It does no I/O.
 
 * If no member has ever responded to the client, a watch fails after the timeout. Otherwise it outlasts any outage.
 * A watch never continues in the history of a different cluster.
@@ -44,7 +44,7 @@ log = logging.getLogger("oarlock.client")
 
 QUIET_SECONDS = 3.0 * HEARTBEAT_SECONDS
 LONGEST_QUIET_SECONDS = 25.0
-"""The limit doubles up to this value, because members of an older version report progress only every ten seconds."""
+"""The silence limit doubles up to this value, because older members report progress only every ten seconds."""
 HEADERS = {"accept": "application/x-ndjson", "oarlock-heartbeat": str(HEARTBEAT_SECONDS)}
 
 
@@ -70,7 +70,7 @@ class WatchState:
         self._checked_start = False
         self._url, self._partial, self._lines, self._has_heartbeat = "", bytearray(), 0, False
         self._quiet, self._pause = QUIET_SECONDS, 0.0
-        self._errors: dict[str, Error] = {}  # of each endpoint since the last message
+        self._errors: dict[str, Error] = {}  # the latest error of each endpoint since the last message
         self._failing_since: float | None = time.monotonic()
         self._reached_cluster = self._warned = False
 
@@ -89,7 +89,7 @@ class WatchState:
         return self._listed((yield from self._calls.listing(self._key, only_first=not self._is_prefix)))
 
     def _verify(self, now: KeyListing) -> None:
-        """A member reported an earlier revision than expected. This linearizable read shows whether it only lags."""
+        """Checks a linearizable read after a member reported an old revision. Raises Compacted unless it only lags."""
         self._must_verify = False
         if now.revision < self._seen:
             raise self._changed(f"its revision went back from {self._seen} to {now.revision}")
@@ -105,7 +105,7 @@ class WatchState:
         return Compacted(f"{why}; read the keys again and start a new watch", code="cluster_changed")
 
     def _forget_revisions(self) -> None:
-        """In another cluster, an equal revision does not imply an equal value."""
+        """Marks all known keys as changed, because an equal revision in another cluster may have a different value."""
         if self._known is not None:
             self._known = dict.fromkeys(self._known, 0)
 
@@ -145,7 +145,7 @@ class WatchState:
     # -- during a connection ----------------------------------------------------------------------------------------
 
     def opened(self, answer: httpx.Response) -> None:
-        """The caller must have read the body of an unsuccessful response."""
+        """Checks the response that opens the stream. If it is an error, the caller must have read its body."""
         if not is_from_member(checked(answer)):
             raise foreign_response(answer)
         self._calls.endpoints.responded(self._url, answer.headers)

@@ -1,4 +1,8 @@
-"""What the leases and locks of both clients have in common: finding the claim of the current `with` block."""
+"""Provides the base classes for the leases and locks of both clients.
+
+A claim (`LeaseLifecycle`) is one acquisition of a lease or a lock. These classes find the claim that belongs to the
+current `with` block.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ _entered: ContextVar[tuple[tuple[LeaseBlock, LeaseLifecycle], ...]] = ContextVar
 
 
 class LeaseBlock:
-    """One object may be entered again, and by several threads or tasks. Each of them sees its own claim."""
+    """A lease object that can be entered repeatedly, also by several threads or tasks. Each sees its own claim."""
 
     def __init__(self, new_claim: Callable[[], LeaseLifecycle]) -> None:
         self._new_claim = new_claim
@@ -23,19 +27,25 @@ class LeaseBlock:
 
     @property
     def id(self) -> str:
-        """The lease ID. It is empty before the first block."""
+        """The lease ID, which has 16 hexadecimal digits. It is empty until the block is first entered."""
         claim = self._claim()
         return claim.lease if claim else ""
 
     @property
     def lost(self) -> bool:
-        """True if the lease has expired or been revoked, or may have. Also true in a forked child."""
+        """True if the lease has expired or been revoked, or may have. Stop the protected work when this is true.
+
+        It stays true for the rest of the block. It is also true before the first block, and in a forked child.
+        """
         claim = self._claim()
         return claim is None or claim.lost
 
     def _claim(self, *, open_only: bool = False) -> LeaseLifecycle | None:
-        """Outside of any block, such as in a worker thread, this is the oldest open claim. If a newer claim holds the
-        lock, the oldest is lost, so a fenced write is rejected instead of borrowing the newer token."""
+        """Returns the claim of the enclosing block.
+
+        Outside of any block, such as in a worker thread, this is the oldest open claim. If a newer claim holds the
+        lock, the oldest is lost, so a fenced write is rejected instead of borrowing the newer token.
+        """
         own = [claim for block, claim in _entered.get() if block is self and (claim in self._open or not open_only)]
         return own[-1] if own else next(iter(self._open.copy()), self._latest)
 
@@ -58,7 +68,7 @@ class LeaseBlock:
         return claim
 
     def _own_claim(self) -> LeaseLifecycle | None:
-        """Raises Lost in a forked child."""
+        """Returns the claim of the enclosing block. Raises Lost in a forked child."""
         claim = self._claim()
         if claim is not None and claim.inherited:
             raise Lost("this lock or lease belongs to the parent process; acquire another one after the fork")
@@ -67,10 +77,11 @@ class LeaseBlock:
 
 class LockBlock(LeaseBlock):
     name: str
+    """The name of the lock or the election."""
 
     @property
     def token(self) -> int:
-        """The fencing token, which grows with each holder. It is 0 before the first block."""
+        """The fencing token, which is larger for each new holder. It is 0 until the block is first entered."""
         claim = self._claim()
         return claim.token if claim else 0
 

@@ -140,10 +140,10 @@ def test_mistakes_are_named_at_once(tmp_path: pathlib.Path) -> None:
         _until_written(oarlock)
         wrong = {
             ("get", "a", "-e", one.peer_url): f"{one.peer_url} is a member's peer URL",
-            ("put", "a", "b", "-e", one.ops_url): f"{one.ops_url} is another port of a member",
+            ("put", "a", "b", "-e", one.ops_url): f"{one.ops_url} is the wrong port of a member",
             ("snapshot", "save", str(tmp_path / "x"), "-e", one.peer_url): f"{one.peer_url} is a member's peer URL",
-            ("member", "list", "--peer", one.client_url): f"{one.client_url} is another port of a member",
-            ("member", "add", two.ops_url): f"{two.ops_url} is another port of a member",
+            ("member", "list", "--peer", one.client_url): f"{one.client_url} is the wrong port of a member",
+            ("member", "add", two.ops_url): f"{two.ops_url} is the wrong port of a member",
             ("member", "list", "--token-file", str(tmp_path / "other")): f"rejected the token in {tmp_path}/other",
             ("member", "transfer", "m1"): "m1 is not a node ID: that member's node ID is m1-",
             ("member", "replace", "m1", two.peer_url): "m1 is not a node ID: that member's node ID is m1-",

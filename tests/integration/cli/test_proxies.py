@@ -95,4 +95,4 @@ def test_proxy_without_its_member_is_skipped(kind: str, members: Cluster, tmp_pa
         assert b"voter" in shell.output("member", "list")
         for command, code in (("get skipped", FAILED), ("put skipped again", UNKNOWN)):
             alone = direct.run(*command.split(), "-e", dead)
-            assert (alone.returncode, b"a proxy got no response from the member" in alone.stderr) == (code, True)
+            assert (alone.returncode, b"A proxy got no response from the member" in alone.stderr) == (code, True)

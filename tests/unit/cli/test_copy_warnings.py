@@ -52,7 +52,7 @@ def test_both_processes_with_one_id_are_shown(run):
 def test_recover_recognizes_a_client_url(run):
     wrong_port = httpx.Response(404, json={"code": "no_such_route", "detail": "?", "outcome": "not_applied"})
     result = run("cluster", "recover", "--yes", a=wrong_port)
-    assert "http://a is another port of a member" in result.stderr
+    assert "http://a is the wrong port of a member" in result.stderr
     assert "--gone" not in result.stderr
 
 

@@ -63,7 +63,7 @@ def test_error_page_of_a_proxy_leads_to_the_next_member(status: int) -> None:
 
 def test_json_error_of_a_gateway_is_not_taken_for_a_member() -> None:
     members = Members(lambda request: httpx.Response(404, json={"code": "not_found", "message": "no route"}))
-    with pytest.raises(WrongEndpoint, match="does not answer like a member"):
+    with pytest.raises(WrongEndpoint, match="did not respond like an Oarlock member"):
         members.endpoints.read("/v1/kv/a")
 
 

@@ -166,15 +166,15 @@ def test_refusal_after_an_unknown_outcome_does_not_make_it_certain(first: httpx.
 
 OTHER_PORT = [
     (problem(401, "unauthorized", "not_applied"), FAILED, "http://a is a member's peer URL"),
-    (problem(404, "no_such_route", "not_applied"), FAILED, "http://a is another port of a member"),
-    (problem(405, "method_not_allowed", "not_applied"), FAILED, "http://a is another port of a member"),
+    (problem(404, "no_such_route", "not_applied"), FAILED, "http://a is the wrong port of a member"),
+    (problem(405, "method_not_allowed", "not_applied"), FAILED, "http://a is the wrong port of a member"),
 ]
 NO_MEMBER = [
-    (httpx.Response(200, json={"revision": 3}), "HTTP 200 and application/json"),
-    (httpx.Response(404, html="<html>"), "HTTP 404 and text/html"),
-    (httpx.Response(503, html="<html>"), "HTTP 503 and text/html"),
-    (httpx.Response(308, headers={"location": "https://a/"}), "sends on to https://a/"),
-    (httpx.Response(400, text="The plain HTTP request was sent to HTTPS port"), "it wants https://"),
+    (httpx.Response(200, json={"revision": 3}), "HTTP 200 with application/json"),
+    (httpx.Response(404, html="<html>"), "HTTP 404 with text/html"),
+    (httpx.Response(503, html="<html>"), "HTTP 503 with text/html"),
+    (httpx.Response(308, headers={"location": "https://a/"}), "redirects to https://a/"),
+    (httpx.Response(400, text="The plain HTTP request was sent to HTTPS port"), "The server requires https://"),
 ]
 
 
@@ -191,7 +191,7 @@ def test_wrong_port_is_named_at_once(answer: httpx.Response, code: int, sentence
 def test_foreign_server_is_named_and_no_write_there_is_called_certain(answer: httpx.Response, sentence: str) -> None:
     """Rule 8: what stands before a member, and hides its answer, may have passed the write on."""
     members = Members(lambda request: answer)
-    with pytest.raises(CallError, match=f"http://a does not answer like a member.*{sentence}") as error:
+    with pytest.raises(CallError, match=f"http://a did not respond like an Oarlock member.*{sentence}") as error:
         members.endpoints.write("PUT", "/v1/kv/a")
     assert (exit_code(error.value), members.seen) == (UNKNOWN, ["PUT a"])
 
@@ -209,7 +209,7 @@ def test_https_is_named_at_once() -> None:
         thread = threading.Thread(target=answer)
         thread.start()
         url = f"https://127.0.0.1:{server.getsockname()[1]}"
-        with pytest.raises(WrongEndpoint, match=f"{url} cannot be reached.*This member speaks http://"):
+        with pytest.raises(WrongEndpoint, match=f"{url} cannot be reached.*This port does not use TLS; use http://"):
             CommandClient(url).read("/v1/kv/a")
         thread.join(20)
 
@@ -217,7 +217,7 @@ def test_https_is_named_at_once() -> None:
 def test_server_for_https_is_told_by_its_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diagnostics, "speaks_tls", lambda url: url == "http://a")
     members = Members(breaks)
-    with pytest.raises(WrongEndpoint, match=r"http://a did not answer: broken\. It speaks https://"):
+    with pytest.raises(WrongEndpoint, match=r"http://a did not respond: broken\. This port uses TLS; use https://"):
         members.endpoints.read("/v1/kv/a")
     assert members.seen == ["GET a"]
 

@@ -123,9 +123,9 @@ NO_ROUTE = httpx.Response(404, json={"code": "no_such_route", "detail": "a sente
     [
         ({"a": UNAUTHORIZED}, "http://a rejected the token in /etc/token"),
         ({"a": httpx.ConnectError, "b": UNAUTHORIZED}, "http://b rejected the token in /etc/token"),
-        ({"a": NO_ROUTE}, "http://a is another port of a member: this command takes the peer URL"),
-        ({"a": httpx.Response(200, html="<html>")}, "http://a does not answer like a member"),
-        ({"a": httpx.Response(200, json={"ok": True})}, "http://a does not answer like a member"),
+        ({"a": NO_ROUTE}, "http://a is the wrong port of a member: this command takes the peer URL"),
+        ({"a": httpx.Response(200, html="<html>")}, "http://a did not respond like an Oarlock member"),
+        ({"a": httpx.Response(200, json={"ok": True})}, "http://a did not respond like an Oarlock member"),
         (
             {"a": says("Idle"), "b": says("Idle")},
             "http://a is Idle and does not belong to a cluster yet: create one with `oarlock cluster bootstrap`",
