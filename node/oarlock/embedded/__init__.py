@@ -1,4 +1,7 @@
-"""A member in a program of one's own: `Member`, and what its calls raise as answers of that program."""
+"""Runs a cluster member inside your own ASGI application.
+
+`Member` is the member, and `problem` converts the errors of its methods to HTTP responses of the application.
+"""
 
 from oarlock.embedded.error_handler import problem
 from oarlock.embedded.events import Event

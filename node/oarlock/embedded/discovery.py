@@ -1,7 +1,8 @@
-"""How a member of a program finds its cluster.
+"""Finds the cluster of an embedded member, and joins or bootstraps it.
 
-An empty member joins any cluster that it finds at the URLs of its list. It makes a new one only where no other can: it
-has no list, or stands first in it, and every other member has answered that it belongs to none.
+A member with an empty data directory joins any cluster that it finds at the URLs in its `join` list. It bootstraps a
+new cluster only if no other member can: either the list is empty, or the member is first in the list and every other
+member has reported that it does not belong to a cluster.
 """
 
 from __future__ import annotations
@@ -20,18 +21,18 @@ from oarlock.event_logging import log
 from oarlock.runtime.node import Node
 from oarlock.wire.admin_models import State, StatusResponse
 
-PAUSE_SECONDS = 0.5  # after the first look for a cluster, and ...
-MAX_PAUSE_SECONDS = 3.0  # ... after later ones: the others may not be there for days
+PAUSE_SECONDS = 0.5  # the first pause between attempts to find a cluster
+MAX_PAUSE_SECONDS = 3.0  # The pause grows to this value, because the other members may be absent for days.
 CHANGE_SECONDS = 30.0
-JOIN_SECONDS = 3.0  # for one try: it is tried again, but not once the member stops
+JOIN_SECONDS = 3.0  # the limit for one attempt; attempts are repeated until the member stops
 
 
 class Stopped(Exception):
-    """The member ends: nobody waits for this any more."""
+    """The member is stopping, so the admin call in progress is abandoned."""
 
 
 def admin_of(urls: Sequence[str], client: httpx.Client, over: Event | None = None) -> AdminClient:
-    """Its calls block, so make them in a thread. They end soon after `over`."""
+    """Returns an admin client. Its calls block, so run them in a thread. They end soon after `over` is set."""
 
     def check_stopped() -> None:
         if over is not None and over.is_set():
@@ -44,14 +45,14 @@ def admin_of(urls: Sequence[str], client: httpx.Client, over: Event | None = Non
 
 
 def administer(urls: Sequence[str], token: str, call: Callable[[AdminClient], object]) -> None:
-    """Blocks until the change is made: call it in a thread."""
+    """Runs `call` with an admin client. It blocks until the change is complete, so run it in a thread."""
     with http_client(token, CHANGE_SECONDS) as client:
         call(admin_of(urls, client))
 
 
 async def join(node: Node, urls: Sequence[str], token: str, over: Event) -> None:
-    """Returns once this member belongs to a cluster."""
-    client = await asyncio.to_thread(http_client, token, JOIN_SECONDS)  # it reads the certificates: that takes a while
+    """Returns when this member belongs to a cluster, or when `over` is set."""
+    client = await asyncio.to_thread(http_client, token, JOIN_SECONDS)  # Loading the CA certificates is slow.
     with client:
         await _join(node, urls, client, over)
 
@@ -77,7 +78,7 @@ async def _join(node: Node, urls: Sequence[str], client: httpx.Client, over: Eve
 async def _step(node: Node, url: str, others: Sequence[str], client: httpx.Client, over: Event, *, first: bool) -> bool:
     mine = await asyncio.to_thread(admin_of([url], client, over).try_status, url)
     if mine is None or mine.state is State.REPLAYING:
-        return False  # the port is not open yet, or the log is being read
+        return False  # The port is not open yet, or the member is replaying its log.
     if mine.state is not State.IDLE:
         return await _stay(mine, client, over)
     admin = admin_of(others, client, over)
@@ -96,7 +97,7 @@ async def _step(node: Node, url: str, others: Sequence[str], client: httpx.Clien
 
 
 async def _stay(mine: StatusResponse, client: httpx.Client, over: Event) -> bool:
-    """It belongs to a cluster. Where it has moved, that is stored."""
+    """Handles a member that already has a cluster. If its URL has changed, stores the new URL in the configuration."""
     configuration = mine.configuration
     if configuration is None or mine.state not in (State.PARTICIPATING, State.LAGGING, State.ISOLATED):
         return mine.state is not State.ISOLATED

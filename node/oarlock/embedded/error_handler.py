@@ -1,7 +1,4 @@
-"""An error as an answer of the host program, in the shape that the members' own API gives it.
-
-app.add_exception_handler(oarlock.Error, oarlock.problem)
-"""
+"""Converts `oarlock.Error` to an HTTP response of the host application, in the format of Oarlock's own API."""
 
 from __future__ import annotations
 
@@ -14,6 +11,13 @@ from oarlock.errors import Error
 
 
 async def problem(request: Request, error: Exception) -> Response:
+    """A FastAPI or Starlette exception handler that returns an `Error` as problem details (RFC 9457).
+
+        app.add_exception_handler(oarlock.Error, oarlock.problem)
+
+    The response has the error's HTTP status. Its JSON body includes `code`, `detail`, `retryable` and `outcome`. Any
+    other exception is raised again.
+    """
     if not isinstance(error, Error):
         raise error
     response = ApiError(

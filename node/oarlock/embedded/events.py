@@ -1,4 +1,4 @@
-"""What a member tells its program: one value for each thing that has changed."""
+"""Defines the events that `Member.events` yields, and derives them from changes in the member's status."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ from oarlock.runtime.status import NodeStatus
 
 @dataclass(frozen=True, slots=True)
 class StateChanged:
-    """What this member is: Idle, Replaying, Participating, ... `reason`: a sentence, where it does not participate."""
+    """The state of this member, or the reason for that state, has changed.
+
+    * `state`: the state as the status API reports it, such as `Idle`, `Replaying`, `Lagging` or `Participating`.
+    * `reason`: explains why the member is in this state. It is empty while the member is `Participating`.
+    """
 
     state: str
     reason: str
@@ -20,14 +24,18 @@ class StateChanged:
 
 @dataclass(frozen=True, slots=True)
 class RoleChanged:
-    """leader, follower, candidate or pre_candidate."""
+    """This member's Raft role has changed. `role` is `leader`, `follower`, `candidate` or `pre_candidate`."""
 
     role: str
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderChanged:
-    """`leader`: the id of the member that leads, None while nobody does."""
+    """The leader or the Raft term has changed.
+
+    * `leader`: the node ID of the leader, or None if this member knows of no leader.
+    * `term`: this member's current Raft term.
+    """
 
     leader: str | None
     term: int
@@ -35,14 +43,18 @@ class LeaderChanged:
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """All up to `index` is committed. Of several at once, the last is told."""
+    """All log entries up to the log index `index` are committed. One event may cover several entries."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True)
 class MemberAdded:
-    """`voter`: False for one that copies the data first."""
+    """A member has been added to the cluster, or was already in it when the iteration started.
+
+    * `id`: the member's node ID.
+    * `voter`: True for a voter, and False for a learner, which has to catch up before it can vote.
+    """
 
     id: str
     voter: bool
@@ -50,21 +62,24 @@ class MemberAdded:
 
 @dataclass(frozen=True, slots=True)
 class MemberPromoted:
-    """It votes from now on."""
+    """The learner with the node ID `id` has become a voter."""
 
     id: str
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRemoved:
+    """The member with the node ID `id` has been removed from the cluster."""
+
     id: str
 
 
 Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | MemberAdded | MemberPromoted | MemberRemoved
+"""Any of the events that `Member.events` yields. Their classes are in `oarlock.embedded.events`."""
 
 
 def changes(before: NodeStatus | None, now: NodeStatus) -> Iterator[Event]:
-    """From one look to the next. `before` is None at the first: everything is new then."""
+    """Yields the events between two statuses. If `before` is None, the events describe all of `now`."""
     if before is None or (before.state, before.reason) != (now.state, now.reason):
         yield StateChanged(now.state, now.reason)
     if before is None or before.role != now.role:

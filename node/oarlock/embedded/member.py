@@ -1,7 +1,7 @@
-"""One member of a cluster inside a program of one's own.
+"""Defines `Member`, which runs one cluster member inside a host application.
 
-Rules of this module: it takes nothing of its host program: no signal handlers, no settings of the garbage collector or
-of logging; every error that a caller sees is an `oarlock.Error`, which says whether something was changed.
+The member installs no signal handlers, and does not change the application's garbage collector or logging settings.
+A failed operation raises `oarlock.Error`, whose `outcome` states whether anything may have been changed.
 """
 
 from __future__ import annotations
@@ -49,14 +49,20 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 REQUEST_SECONDS = 5.0
-WATCH_SECONDS = 0.5  # between two looks whether the host program still listens
+WATCH_SECONDS = 0.5  # the interval between checks that the host application is still listening
 PAUSE_SECONDS = 0.05
 _KEY = re.compile(r"[!-~]{1,255}")
-NO_TOKEN = "members without a token speak on loopback only"
+NO_TOKEN = "members without a token speak on loopback only"  # sent as the bearer token, so it must not change
 
 
 class Peer(NamedTuple):
-    """A member as the configuration has it."""
+    """A member in the cluster's configuration, as listed by `Member.members`.
+
+    * `id`: the node ID.
+    * `url`: the peer URL, at which the other members reach it.
+    * `voter`: True for a voter, and False for a learner.
+    * `leader`: True if the local member considers it to be the leader.
+    """
 
     id: str
     url: str
@@ -65,10 +71,17 @@ class Peer(NamedTuple):
 
 
 class Member(Generic[M]):
-    """`url`: where the others reach `asgi`, with its prefix. `join`: the URLs of all members, the same list everywhere.
+    """A cluster member that runs a custom state machine inside your own ASGI application.
 
-    app = FastAPI(lifespan=member.lifespan)
-    app.mount("/raft", member.asgi)
+    The application must run the member's lifespan, and serve `asgi` at the member's URL:
+
+        member = Member(Bank, name="b1", data_dir="data/b1", url="http://127.0.0.1:8000/raft")
+        app = FastAPI(lifespan=member.lifespan)
+        app.mount("/raft", member.asgi)
+
+    Run only one process for each data directory, and use the member only from the event loop that started it. Methods
+    and properties that need a running member raise `Error` with the code `not_started` before `start`, and with the
+    code `member_failed` after a fatal error such as a disk failure.
     """
 
     def __init__(
@@ -84,7 +97,23 @@ class Member(Generic[M]):
         timeout: float = REQUEST_SECONDS,
         scope: str = "",
     ) -> None:
-        """Raises ValueError for settings that cannot work. `scope` is that of `oarlock serve --scope`."""
+        """Configures the member. The data directory is not opened before `start`.
+
+        * `machine`: the `Machine` subclass to replicate. Pass the class, not an instance.
+        * `name`: a stable name for this member, from which its node ID is derived.
+        * `data_dir`: the directory for this member's log and state.
+        * `url`: the URL at which the other members reach `asgi`, including the port and the mount path.
+        * `token` or `token_file`: the cluster token, which must be the same on all members. It may be omitted only
+          if all URLs are loopback addresses.
+        * `join`: the URLs of all members, in the same order on each member. A member with an empty data directory
+          joins the cluster that it finds there. If all other members report that they have no cluster, the first
+          member in the list bootstraps one. With an empty list, the member bootstraps its own cluster.
+        * `timeout`: the time limit in seconds for each `do` and `read`.
+        * `scope`: names this installation of the cluster, like `oarlock serve --scope`.
+
+        Raises `ValueError` for an invalid scope or a missing or invalid token, and `OSError` if `token_file` cannot be
+        read.
+        """
         check_scope(scope)
         self._machine = TypedMachine(machine)
         self._url, self._join = url.rstrip("/"), [one.rstrip("/") for one in join]
@@ -98,13 +127,16 @@ class Member(Generic[M]):
         self._joined = asyncio.Event()
         self._over = threading.Event()
         self._failure = ""
-        self._reached = False  # the host program's port has been open
+        self._reached = False  # True once the host application's port has been seen open
 
-    # -- life ---------------------------------------------------------------------------------------------------------
+    # -- lifecycle ----------------------------------------------------------------------------------------------------
 
     @asynccontextmanager
     async def lifespan(self, app: Any = None) -> AsyncIterator[None]:
-        """Of the host program: the member lives as long as it."""
+        """An async context manager that calls `start` on entry and `stop` on exit. `app` is ignored.
+
+        Pass it as the `lifespan` of a FastAPI or Starlette application, or enter it within your own lifespan.
+        """
         await self.start()
         try:
             yield
@@ -112,19 +144,26 @@ class Member(Generic[M]):
             await self.stop()
 
     async def start(self) -> None:
-        """Opens the data directory. The member joins once its port answers. Raises Error."""
+        """Opens the data directory and starts the member. A `Member` can be started only once.
+
+        This method does not wait for the cluster. The member joins in the background as soon as the application serves
+        `asgi`, and `ready` waits for that.
+
+        Raises `Error` with the code `data_directory` if the directory cannot be used, for example because another
+        process has it open, and with the code `already_started` on a second call.
+        """
         if self._node is not None:
-            raise Error(f"{self._settings.name} has been started before", code="already_started")
+            raise Error(f"the member {self._settings.name} has already been started", code="already_started")
         host = Host(settled=lambda: None, rng=random.SystemRandom())
         opening = asyncio.ensure_future(Node.start(self._settings, self._machine, self._failed, host))
         try:
             node = await asyncio.shield(opening)
         except asyncio.CancelledError:
             with contextlib.suppress(StorageError, OSError):
-                await (await opening).stop()  # or the directory would stay in use
+                await (await opening).stop()  # releases the lock on the data directory
             raise
         except (StorageError, OSError) as error:
-            more = ": run the program in one process (--workers 1)" if "in use" in str(error) else ""
+            more = "; run the program in a single process (--workers 1)" if "in use" in str(error) else ""
             raise Error(f"{self._settings.data_dir} cannot be used: {error}{more}", code="data_directory") from None
         self._node = node
         start_watching(self._machine, self._settings.data_dir, self._over)
@@ -133,7 +172,11 @@ class Member(Generic[M]):
         self._tasks = [asyncio.create_task(self._find_cluster(node)), asyncio.create_task(self._watch_host(node))]
 
     async def stop(self) -> None:
-        """Hands the leadership over, and ends the streams to the others. Whoever calls it waits for the same end."""
+        """Stops the member. It transfers leadership if it is the leader, and closes its streams and data directory.
+
+        The member stays in the cluster's configuration, unless you call `leave` first. Repeated or concurrent calls
+        wait for the same shutdown, which continues even if the caller is cancelled.
+        """
         if self._stopping is None:
             self._stopping = asyncio.create_task(self._stop())
         await asyncio.shield(self._stopping)
@@ -146,13 +189,20 @@ class Member(Generic[M]):
             await self._node.stop()
 
     async def ready(self) -> None:
-        """Returns once this member belongs to a cluster and takes part."""
+        """Waits until this member is a voter that has caught up and accepts commands.
+
+        There is no time limit. The application must already be serving `asgi`, so do not await this method during the
+        startup phase of the lifespan.
+        """
         await self._joined.wait()
         while not self._working().ready:  # noqa: ASYNC110
             await asyncio.sleep(PAUSE_SECONDS)
 
     async def leave(self) -> None:
-        """Leaves the cluster for good. Its data directory can be deleted after that. Raises Error."""
+        """Permanently removes this member from the cluster. Its data directory can be deleted after `stop`.
+
+        Raises `Error` if the removal is rejected or is not confirmed within 30 seconds.
+        """
         node = self._working()
         await self._changing(self._urls(), lambda admin: admin.change(removing(node.node_id)))
 
@@ -161,8 +211,11 @@ class Member(Generic[M]):
         self._joined.set()
 
     async def _watch_host(self, node: Node) -> None:
-        """A server like uvicorn closes its port first, and then waits for open answers, which the streams to the other
-        members are: so the member stops as soon as nobody listens at its own URL any more."""
+        """Stops the member as soon as nothing listens at its own URL.
+
+        A server such as uvicorn closes its port first, and then waits for open responses before it ends the lifespan.
+        The streams to the other members are such responses, and they end only when the member stops.
+        """
         place = urlsplit(self._url)
         while not node.stopping:
             await asyncio.sleep(WATCH_SECONDS)
@@ -173,24 +226,30 @@ class Member(Generic[M]):
             except ConnectionRefusedError:
                 if self._reached:
                     await self.stop()
-            except OSError:  # no way there from here: its end is seen by `lifespan` alone
+            except OSError:  # The URL is unreachable from this host, so only `lifespan` can stop the member.
                 continue
 
     def _failed(self, why: str) -> None:
-        """Its disk, most often. The host program lives on without it."""
+        """Records a fatal error, usually a disk failure. The host application keeps running without the member."""
         self._failure = why
 
     def _working(self) -> Node:
         if self._node is None:
-            raise Error("the member has not been started: give the program its `lifespan`", code="not_started")
+            raise Error(
+                "the member has not been started; use `member.lifespan` as the application's lifespan",
+                code="not_started",
+            )
         if self._failure:
             raise Error(self._failure, code="member_failed", status=503)
         return self._node
 
-    # -- for the other members ----------------------------------------------------------------------------------------
+    # -- the peer port ------------------------------------------------------------------------------------------------
 
     async def asgi(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """To be mounted at the path of `url`."""
+        """The ASGI application that serves the other members and the admin API. Mount it at the path of `url`.
+
+        It requires the cluster token, and responds with status 503 until the member has been started.
+        """
         if scope["type"] != "http":
             return
         self._reached = True
@@ -206,18 +265,32 @@ class Member(Generic[M]):
     # -- commands and reads -------------------------------------------------------------------------------------------
 
     async def do(self, command: Callable[Concatenate[M, P], R], *arguments: P.args, **named: P.kwargs) -> R:
-        """Runs a command on every member, whichever leads, and returns its result.
+        """Replicates a command, waits until it has been applied, and returns its result.
 
-        Raises Rejected, MachineError, TypeError for arguments that do not fit, and Error, whose `outcome` says whether
-        the command may have been applied.
+        `command` is a `@command` method of the state machine's class, as in `await member.do(Bank.open, "ann", 100)`.
+        Any member accepts commands, because a follower forwards them to the leader.
+
+        Raises:
+
+        * `Rejected` if the command raises `Rejected`, and `MachineError` if it raises any other exception. In both
+          cases, nothing was changed.
+        * `TypeError` if `command` is not a command of the class, or the arguments do not match its parameters.
+        * `Error` for any other failure, such as a timeout. If its `outcome` is `unknown`, the command may have been
+          applied. Use `once` to make retries safe.
         """
         result: R = await self._do("", command, *arguments, **named)
         return result
 
     def once(self, key: str) -> Once[M]:
-        """`await member.once(KEY).do(...)`: a repeat with the same key within five minutes gets the first result."""
+        """Returns an object whose `do` method runs a command with the idempotency key `key`.
+
+        Use it as `await member.once(key).do(...)`. A retry with the same key within five minutes, on any member,
+        returns the first result instead of running the command again. `oarlock.client.uuid7` generates suitable keys.
+
+        Raises `ValueError` unless `key` is a string of 1 to 255 visible ASCII characters.
+        """
         if not isinstance(key, str) or not _KEY.fullmatch(key):
-            raise ValueError("an idempotency key is a str of 1 to 255 visible ASCII characters; a UUIDv7 is best")
+            raise ValueError("an idempotency key must be a str of 1 to 255 visible ASCII characters, ideally a UUIDv7")
         return Once(self, key)
 
     async def _do(self, key: str, command: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
@@ -233,19 +306,21 @@ class Member(Generic[M]):
                         return value_of(call, result)
                     await asyncio.sleep(PAUSE_SECONDS)
         except TimeoutError:
-            why = f"no answer within {self._timeout:g} s; the command may have been applied"
+            why = f"the cluster did not respond within {self._timeout:g} s; the command may have been applied"
             raise Error(why, code="timeout", outcome="unknown", status=504) from None
 
     async def _in_cluster(self) -> float:
-        """Waits for it, and returns when the caller's time is over. Raises Error where there is none in time: nothing
-        has been sent then."""
+        """Waits until the member belongs to a cluster, and returns the deadline of the call on the event loop's clock.
+
+        Raises Error if the deadline passes first. Nothing has been sent in that case.
+        """
         deadline = asyncio.get_running_loop().time() + self._timeout
         self._working()
         try:
             async with asyncio.timeout_at(deadline):
                 await self._joined.wait()
         except TimeoutError:
-            why = "this member belongs to no cluster yet: it waits for the others in its `join` list"
+            why = "this member does not belong to a cluster yet; it is waiting for the other members in its `join` list"
             raise Error(why, code="no_cluster", retryable=True, status=503) from None
         return deadline
 
@@ -256,8 +331,18 @@ class Member(Generic[M]):
             raise _error(refused) from None
 
     def read(self, *, stale: bool = False) -> AbstractAsyncContextManager[M]:
-        """`async with member.read() as bank: ...`: the state, at least as new as all that was answered before. `stale`:
-        as this member has it, also without a leader. No `await` inside."""
+        """Returns an async context manager that provides a read-only instance of the state machine.
+
+            async with member.read() as bank:
+                balance = bank.balance("ann")
+
+        The read is linearizable, so it sees every command that was acknowledged before the block was entered. With
+        `stale=True`, it sees this member's local state instead, which works without a leader but may be out of date.
+
+        Do not `await` inside the block. The view closes when control returns to the event loop, and reading a table or
+        a value after that raises `RuntimeError`. Entering the block raises `Error` if the member has no cluster or the
+        read cannot be confirmed within the timeout.
+        """
 
         async def confirmed() -> Environment:
             deadline = await self._in_cluster()
@@ -271,7 +356,7 @@ class Member(Generic[M]):
             except RequestError as refused:
                 raise _error(refused) from None
             except TimeoutError:
-                why = f"no majority confirmed the read within {self._timeout:g} s"
+                why = f"a majority of the voters did not confirm the read within {self._timeout:g} s"
                 raise Error(why, code="timeout", retryable=True, status=504) from None
 
         return StateView(self._machine, confirmed)
@@ -280,11 +365,12 @@ class Member(Generic[M]):
 
     @property
     def id(self) -> str:
+        """The node ID of this member."""
         return self._working().node_id
 
     @property
     def members(self) -> list[Peer]:
-        """As this member knows them."""
+        """The voters and learners in this member's latest configuration. The list is empty until it joins a cluster."""
         status = self._working().status()
         if status.placed is None:
             return []
@@ -293,7 +379,11 @@ class Member(Generic[M]):
         return [Peer(m.id, m.peer_url, votes, m.id == status.leader) for group, votes in groups for m in group]
 
     async def events(self) -> AsyncIterator[Event]:
-        """What changes from now on, after what is."""
+        """Yields events that describe the member's current status, and then an `Event` for each change.
+
+        Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
+        iteration ends when the member stops.
+        """
         seen = None
         while True:
             node = self._working()
@@ -308,18 +398,25 @@ class Member(Generic[M]):
                     await node.changed.wait()
 
     async def transfer(self, target: str = "") -> None:
-        """Hands the leadership to the member with this id, or to the best one. Raises Error."""
+        """Transfers leadership to the voter with the node ID `target`, by default the first voter that is not leading.
+
+        It can be called on any member. Raises `Error` if the target is not a suitable voter or does not become the
+        leader in time.
+        """
         leader = next((peer.url for peer in self.members if peer.leader), self._url)
 
         def call(admin: AdminClient) -> object:
             others = [peer.id for peer in self.members if peer.voter and not peer.leader]
             body = {"target": target or (others[0] if others else "")}
-            return admin.post(leader, "/admin/transfer", body, TransferResponse, what="the transfer of leadership")
+            return admin.post(leader, "/admin/transfer", body, TransferResponse, what="the leadership transfer")
 
         await self._changing([leader], call)
 
     async def snapshot(self) -> int:
-        """Takes one now. The index of the last log entry in it."""
+        """Takes a snapshot of this member's state, and returns the index of the last log entry that it includes.
+
+        Members also take snapshots automatically. Raises `Error` if the snapshot cannot be taken.
+        """
         try:
             return (await self._working().take_snapshot()).index
         except RequestError as refused:
@@ -338,18 +435,25 @@ class Member(Generic[M]):
 
 
 class Once(Generic[M]):
+    """A member together with an idempotency key, as returned by `Member.once`."""
+
     def __init__(self, member: Member[M], key: str) -> None:
         self._member, self._key = member, key
 
     async def do(self, command: Callable[Concatenate[M, P], R], *arguments: P.args, **named: P.kwargs) -> R:
-        """As `Member.do`."""
+        """Works like `Member.do`, but returns the first result if the key was used within the last five minutes.
+
+        It also raises `Error` with the code `idempotency_key_reused` if the key was used for a different command or
+        different arguments, and `idempotency_expired` if the key is a UUIDv7 that is too old to be checked. The command
+        is rejected with the code `result_too_large` if its encoded result exceeds 64 KiB.
+        """
         result: R = await self._member._do(self._key, command, *arguments, **named)
         return result
 
 
 def _token(token: str | None, file: str | Path | None, urls: Sequence[str]) -> str:
     if token is not None and file is not None:
-        raise ValueError("give token or token_file, not both")
+        raise ValueError("pass either token or token_file, not both")
     if file is not None:
         return decode_token(Path(file).read_bytes())
     if token:
@@ -361,7 +465,10 @@ def _token(token: str | None, file: str | Path | None, urls: Sequence[str]) -> s
         except ValueError:
             local = host == "localhost"
         if not local:
-            raise ValueError(f"{url} is not on loopback: every member needs the same token= or token_file=")
+            raise ValueError(
+                f"{url} is not a loopback address, so a cluster token is required; pass the same token= or token_file="
+                " to every member"
+            )
     return NO_TOKEN
 
 

@@ -1,7 +1,8 @@
-"""A read of the state within one turn of the loop (rule 25).
+"""Provides the view of the state for `Member.read`, which lasts for one iteration of the event loop.
 
-What stands behind it is a transaction, and while one is open, the file keeps every page that it could see. So the view
-closes by itself as soon as the loop turns, and a read after an `await` says so.
+The view is backed by an LMDB read transaction, and the state file keeps every page that an open transaction could see.
+To uphold safety rule 25 (short read transactions), the view closes automatically in the next iteration of the event
+loop. A read after an `await` raises an error that explains this.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from oarlock.typed import Machine, TypedMachine
 
 M = TypeVar("M", bound=Machine)
 
-TOO_LATE = "the state was read in an earlier turn of the loop: no `await` inside `async with member.read()`"
+TOO_LATE = "this view of the state is closed; read it only inside `async with member.read()`, and do not `await` there"
 
 
 class StateView(Generic[M]):
-    """`async with` gives the machine, for reading."""
+    """An async context manager that provides a read-only instance of the state machine."""
 
     def __init__(self, machine: TypedMachine, confirmed: Callable[[], Awaitable[Environment]]) -> None:
         self._machine, self._confirmed = machine, confirmed
@@ -32,7 +33,7 @@ class StateView(Generic[M]):
         self._reader = environment.reader()
         self._state = state = self._machine.view(self._reader.__enter__(), environment.applied.time_ms)
         asyncio.get_running_loop().call_soon(self._close)
-        return state  # type: ignore[return-value]  # it is of the class that the member was made with
+        return state  # type: ignore[return-value]  # it is an instance of the class that was passed to Member
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

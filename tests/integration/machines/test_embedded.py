@@ -111,7 +111,7 @@ def test_three_programs_are_a_cluster(programs: Programs) -> None:
     assert programs.ask(2, "POST", "/open?who=ann&amount=5") == (409, "account_exists")
     assert [programs.ask(0, "POST", "/once/k?who=bob&amount=7") for _ in range(2)] == [7, 7]
     assert [programs.ask(n, "GET", "/balance/bob") for n in range(3)] == [7, 7, 7]
-    assert "no `await` inside" in programs.ask(0, "GET", "/late")
+    assert "do not `await` there" in programs.ask(0, "GET", "/late")
 
     (programs.home / "token").write_text(TOKEN)
     about = {**os.environ, "OARLOCK_TOKEN_FILE": str(programs.home / "token")}
@@ -185,7 +185,7 @@ async def test_another_machines_data_is_left_alone(tmp_path: pathlib.Path) -> No
             if "Outdated" in str(event):
                 assert "belongs to the state machine 'Bank'" in str(event)
                 break
-    with pytest.raises(ValueError, match="needs the same token"):
+    with pytest.raises(ValueError, match="pass the same token"):
         Member(Bank, name="b", data_dir=tmp_path, url="http://10.0.0.1:8000")
     with pytest.raises(oarlock.Error, match="has not been started"):
         await Member(Bank, name="b", data_dir=tmp_path, url=url).do(Bank.open, "ann", 1)
