@@ -1,4 +1,7 @@
-"""State machines of one's own: a class with typed tables, commands and queries."""
+"""Defines custom state machines as Python classes with typed tables, commands and queries.
+
+Subclass `Machine`, declare its state with `Table` and `Value`, and mark its methods with `@command` or `@query`.
+"""
 
 from oarlock.typed.adapter import TypedMachine
 from oarlock.typed.command_context import Context

@@ -1,9 +1,12 @@
-"""A user's machine in one write transaction: each command changes all that it says, or nothing.
+"""Applies the commands of a custom state machine within one write transaction. Each command is atomic.
 
-Rules of this module:
-* Whatever a command raises, it has changed nothing, and the next one is applied. Only the storage may fail a member.
-* What a result holds is the same on every member: no traceback, no text of an exception that is not `Rejected`.
-* Each command has an instance of its own: nothing that one leaves there is seen by the next.
+Invariants:
+* A command that raises any exception changes nothing, and the next command is still applied. Only a storage error may
+  stop the member.
+* A result is identical on every member, so it contains no traceback, and no exception text except that of `Rejected`.
+  Results are kept in idempotency records, so the texts in them must also be identical across releases. That includes
+  the text of any exception that a command can catch and pass on.
+* Each command gets a new instance of the class, so it cannot see anything that the previous command left in memory.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ SLOW_SECONDS = 0.1
 
 
 class SessionOwner(Protocol):
-    """The machine that a session belongs to."""
+    """The state machine that a session belongs to."""
 
     @property
     def cls(self) -> type[Machine]: ...
@@ -49,7 +52,7 @@ class SessionOwner(Protocol):
 
 
 class TypedSession:
-    """See machine.protocol.Session."""
+    """Implements `oarlock.machine.interface.Session` for a subclass of `Machine`."""
 
     def __init__(self, machine: SessionOwner, trees: Trees) -> None:
         self._machine, self._trees = machine, trees
@@ -79,7 +82,7 @@ class TypedSession:
             try:
                 try:
                     body, changes = with_equal_frames(self._call, call, called, context, index)
-                except KeyboardInterrupt:  # a person's, or the command's own? The second try tells; the log goes on
+                except KeyboardInterrupt:  # Ctrl-C must not change the result. If the command raised it, it recurs.
                     body, changes = with_equal_frames(self._call, call, called, context, index)
             except BaseException as error:
                 return self._raised(called.name, index, error)
@@ -98,14 +101,14 @@ class TypedSession:
         result = call.run(self._state(index, context, self._version), arguments)
         body = pack(result)
         call.decode_result(body)
-        msgspec.json.encode(result)  # or no HTTP client could be told
+        msgspec.json.encode(result)  # The HTTP API must be able to return the result.
         if called.keyed and len(body) > KEPT_RESULT_BYTES:
             why = f"a result that is kept for its Idempotency-Key has at most {KEPT_RESULT_BYTES >> 10} KiB"
             raise Rejected(why, code="result_too_large")
         return body, self._rows.changes()
 
     def _known(self, called: CommandEntry) -> bytes:
-        """The arguments that the version in force has: those of a newer class are nothing yet."""
+        """Returns the encoded arguments without those that the active version of the class does not have yet."""
         schema = self._schema.get(called.name)
         if schema is None or self._version == self._machine.cls.version:
             return called.arguments
@@ -128,7 +131,7 @@ class TypedSession:
         if isinstance(error, Rejected):
             code = error.code if isinstance(error.code, str) else "rejected"
             return self._refused(Status.REJECTED, code, error.message, index)
-        with suppress(BaseException):  # an exception may not even be shown
+        with suppress(BaseException):  # Even formatting the exception for the log may fail.
             self._machine.failed(name, index, error)
         return self._refused(Status.FAILED, "machine_error", type(error).__name__, index)
 
@@ -150,8 +153,10 @@ class TypedSession:
         return length if length is not None else metadata.read_length(self._trees, table)
 
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
-        """A version comes into force, or its migration fails and changes nothing. Raises CannotApply, before anything
-        else, where this member's class is older, or another one under the same number."""
+        """Activates a version of the class. If its migration fails, the rows and the active version do not change.
+
+        Raises CannotApply, before it changes anything, if this member's class is older or has an incompatible schema.
+        """
         raised = decode_version_entry(data)
         if raised.version <= max(self._version, self._failed):
             return

@@ -1,6 +1,6 @@
-"""A user's state machine as a class: `Machine`, `@command`, `@query`, and what is read off them once.
+"""Defines `Machine`, `@command` and `@query`, and inspects each subclass of `Machine` when it is defined.
 
-Rule of this module: a class that cannot work is refused where it is defined, in a sentence that says what to change.
+A class that cannot work is rejected at its definition, with an error message that states what to change.
 """
 
 from __future__ import annotations
@@ -36,13 +36,28 @@ def command(function: F, /) -> F: ...
 @overload
 def command(*, since: int = 1) -> Callable[[F], F]: ...
 def command(function: Callable[..., Any] | None = None, /, *, since: int = 1) -> Any:
-    """Marks a method that may change the state. `since`: the version of the class that has it first; it is refused
-    until every member runs that version."""
+    """Marks a method of a `Machine` as a command, which may change the state. Use `@command` or `@command(since=N)`.
+
+    Every member runs each command, in log order, so a command must be deterministic. A command is atomic: if it raises
+    an exception, none of its changes are applied. Raise `Rejected` to return a message and a code to the caller. Any
+    other exception is logged, and reported as a `MachineError`.
+
+    The method cannot be `async` or a generator, and cannot take `*args` or `**kwargs`. Its arguments and its result are
+    validated against its type annotations, and the result must be encodable as JSON. A member does no other work while
+    a command runs, so keep commands short.
+
+    `since` is the `Machine.version` that introduced the command. Until every member runs that version, calls fail with
+    the code `version_not_in_force`.
+    """
     return _marked("command", function, since)
 
 
 def query(function: F, /) -> F:
-    """Marks a method that only reads the state."""
+    """Marks a method of a `Machine` as a query, which reads the state.
+
+    A query runs only on the member that receives it, and is not written to the log. It may raise `Rejected`. Writing to
+    a table or a value in a query raises `TypeError`. Its signature has the same restrictions as that of a `command`.
+    """
     return typing.cast(F, _marked("query", function, 1))
 
 
@@ -55,12 +70,12 @@ def _marked(kind: str, function: Callable[..., Any] | None, since: int) -> Any:
 
 
 class Call:
-    """A command or query: its name, and its arguments as one value."""
+    """A command or query of a class, with the codecs for its arguments and its result."""
 
     def __init__(self, name: str, function: Callable[..., Any], mark: MethodMark, scope: Mapping[str, Any]) -> None:
         self.name, self.function, self.since = name, function, mark.since
         if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
-            raise TypeError("it must be a plain function: no `async`, no `yield`")
+            raise TypeError("a command or query must be a regular function, without `async` or `yield`")
         hints = typing.get_type_hints(function, localns=dict(scope), include_extras=True)
         self.signature = inspect.signature(function)
         parameters = list(self.signature.parameters.values())[1:]
@@ -69,12 +84,12 @@ class Call:
         self.by_name: list[str] = []
         for one in parameters:
             if one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD):
-                raise TypeError(f"*{one.name} has no type that a caller could see: name each parameter")
+                raise TypeError(f"variadic parameters such as *{one.name} are not supported; name each parameter")
             (self.by_name if one.kind is one.KEYWORD_ONLY else self.positional).append(one.name)
             field = (one.name, hints.get(one.name, Any))
             fields.append(field if one.default is one.empty else (*field, _default(one.default)))
         self.arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
-        logged = msgspec.defstruct(name, fields, kw_only=True)  # the log may have what a newer class knows
+        logged = msgspec.defstruct(name, fields, kw_only=True)  # Log entries may have arguments of a newer class.
         self.returns = hints.get("return", Any)
         self.decode = msgspec.msgpack.Decoder(logged).decode
         self.decode_result = msgspec.msgpack.Decoder(self.returns).decode
@@ -82,7 +97,7 @@ class Call:
         schema_of(self.returns)
 
     def bind(self, *arguments: Any, **named: Any) -> bytes:
-        """Raises TypeError for arguments that do not fit."""
+        """Returns the encoded arguments. Raises TypeError if they do not match the parameters."""
         bound = self.signature.bind(None, *arguments, **named)
         given = {name: bound.arguments[name] for name in list(bound.arguments)[1:]}
         data = pack(self.arguments(**given))
@@ -99,21 +114,27 @@ class Call:
 
 def _default(value: Any) -> Any:
     if is_immutable(type(value)):
-        return value  # which the schema shows
+        return value  # Unlike a factory, a plain default appears in the schema.
     return msgspec.field(default_factory=lambda: copy.deepcopy(value))
 
 
 class Machine:
-    """A replicated state machine. Its state are the tables and values that it declares; its commands change them.
+    """A replicated state machine. Its state consists of the tables and values that it declares.
 
-    An instance is the state in one transaction. Commands must come to the same result on every member: no clock, no
-    random number, no file and no network, but `self.context`.
+    Subclass it, declare the state with `Table` and `Value` annotations, and mark methods with `@command` or `@query`.
+    Oarlock creates a new instance for each command or read, so a subclass cannot define `__init__` or set attributes.
+    Defining an invalid subclass raises `TypeError`.
+
+    A command must produce the same result on every member. It must not use the clock, `random`, files, the network,
+    global variables or the iteration order of a set. Use `self.context` for time and random numbers.
     """
 
     version: ClassVar[int] = 1
-    """Raise it with every change of what commands do; see docs/machines.md."""
+    """The version of the class. Increase it whenever a command, a table or a value changes; see docs/machines.md."""
 
     context: Context
+    """The time, the index and the random numbers of the current command, which are the same on every member."""
+
     _fields: ClassVar[dict[str, TableField | ValueField]] = {}
     _commands: ClassVar[dict[str, Call]] = {}
     _queries: ClassVar[dict[str, Call]] = {}
@@ -124,9 +145,9 @@ class Machine:
         super().__init_subclass__(**kwargs)
         scope = sys._getframe(1).f_locals
         if "__init__" in cls.__dict__:
-            raise TypeError(f"{cls.__name__}: a Machine has no __init__: its state are its tables and values")
+            raise TypeError(f"{cls.__name__}: a Machine cannot define __init__; declare its state as tables and values")
         if not isinstance(cls.version, int) or cls.version < 1:
-            raise TypeError(f"{cls.__name__}.version is a whole number from 1 on, not {cls.version!r}")
+            raise TypeError(f"{cls.__name__}.version must be a positive integer, not {cls.version!r}")
         cls._fields = dict(cls._fields)
         cls._commands, cls._queries = dict(cls._commands), dict(cls._queries)
         for name, declared in _annotations(cls, scope).items():
@@ -139,19 +160,21 @@ class Machine:
                 with _naming(cls, name):
                     calls[name] = Call(name, member, mark, scope)
             elif isinstance(member, Value) and name not in cls._fields:
-                raise TypeError(f"{cls.__name__}.{name} needs its type: {name}: Value[int] = {member!r}")
+                raise TypeError(
+                    f"{cls.__name__}.{name} needs a type annotation, such as `{name}: Value[int] = {member!r}`"
+                )
 
     @classmethod
     def _declare(cls, name: str, declared: Any) -> None:
         origin = typing.get_origin(declared) or declared
         if origin is Table:
             if name in cls.__dict__:
-                raise TypeError("a table begins empty: leave out what it is set to")
+                raise TypeError("a table starts empty and cannot have an initial value; remove the assignment")
             cls._fields[name] = TableField(name, declared)
         elif origin is Value:
             default = cls.__dict__.get(name)
             if not isinstance(default, Value):
-                raise TypeError(f"it needs a first value: {name}: {show(declared)} = Value(...)")
+                raise TypeError(f"a Value needs an initial value; write `{name}: {show(declared)} = Value(...)`")
             cls._fields[name] = ValueField(name, declared, default.default)
         else:
             return
@@ -159,7 +182,7 @@ class Machine:
 
     @classmethod
     def _at(cls, rows: Rows, length: Callable[[bytes], int]) -> typing.Self:
-        """The state in one transaction."""
+        """Returns an instance that accesses the state through the rows of one transaction."""
         machine = object.__new__(cls)
         machine.__dict__.update(_rows=rows, _length=length)
         return machine
@@ -174,25 +197,33 @@ class Machine:
         raise AttributeError(f"{name} cannot be deleted")
 
     def migrate(self, from_version: int) -> Any:
-        """Brings the state from one version to the next. It is called for each in turn when a newer one comes into
-        force, and may `yield` now and then, where it takes long."""
+        """Converts the state from `from_version` to the next version. Override it if a new version needs a migration.
+
+        Every member calls it when a higher `version` becomes active, once for each step: an upgrade from 1 to 3 calls
+        `migrate(1)` and then `migrate(2)`. The leader also calls it beforehand as a dry run. It is not called for a new
+        cluster, and its return value is ignored.
+
+        A migration must be deterministic, like a command. All steps are applied atomically, and if one raises an
+        exception, the old version stays active. A long migration should `yield` periodically, so that the member
+        remains responsive.
+        """
 
     @classmethod
     def _schema(cls) -> dict[str, str]:
-        """What members of one version must have in common: names and types, but not what commands do."""
+        """Returns the schemas of the tables, values and commands, which must be equal on all members of one version."""
         fields = {name: field.schema for name, field in cls._fields.items()}
         return fields | {name: call.schema for name, call in cls._commands.items()}
 
 
 def _annotations(cls: type, scope: Mapping[str, Any]) -> dict[str, Any]:
-    """Those of the class itself that are tables or values, resolved."""
+    """Returns the class's own annotations. String annotations are evaluated if they may declare a table or a value."""
     found = {}
     for name, declared in _own_annotations(cls).items():
         if isinstance(declared, str):
             if "Table" not in declared and "Value" not in declared:
                 continue
             module = sys.modules.get(cls.__module__)
-            with _naming(cls, name):  # The program's own source, as `typing.get_type_hints` reads it.
+            with _naming(cls, name):  # This evaluates the program's own source, as `typing.get_type_hints` does.
                 declared = eval(declared, dict(vars(module)) if module else {}, dict(scope))  # noqa: S307
         found[name] = declared
     return found
@@ -218,7 +249,7 @@ def _is_unresolved(declared: Any) -> bool:
 
 @contextmanager
 def _naming(cls: type, name: str) -> Iterator[None]:
-    """What is wrong in this block says where."""
+    """Converts an error in the block to a TypeError that names the class and the attribute."""
     try:
         yield
     except (TypeError, ValueError, NameError, msgspec.ValidationError) as error:

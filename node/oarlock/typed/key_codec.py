@@ -1,9 +1,9 @@
-"""Keys of tables as bytes whose order is the keys' own order.
+"""Encodes table keys as bytes that sort in the same order as the keys.
 
-Each element begins with a byte for its kind and ends where its encoding says, so that a tuple is its elements in a row:
+Each encoded element starts with a byte for its kind and is self-delimiting, so a tuple is a sequence of its elements:
 
-    bytes, str    kind, the bytes with 0x00 as 0x00 0xff, 0x00
-    int           kind and length in one byte, the magnitude; negative numbers as complements
+    bytes, str    kind, the bytes with 0x00 escaped as 0x00 0xff, 0x00
+    int           kind and length in one byte, the magnitude (complemented for a negative number)
     UUID          kind, 16 bytes
     datetime      kind, microseconds since 1970 in UTC, shifted to be positive
     tuple         kind, the elements, 0x00
@@ -21,12 +21,12 @@ from uuid import UUID
 from oarlock.errors import Rejected
 
 BYTES, STR, TUPLE = 0x01, 0x02, 0x05
-ZERO = 0x14  # plus the length of a positive int, minus that of a negative one, up to 8
-LARGE, LARGE_NEGATIVE = ZERO + 9, ZERO - 9  # then a byte with the length, or its complement
+ZERO = 0x14  # The kind of an int of up to 8 bytes is ZERO plus its length, or minus its length if it is negative.
+LARGE, LARGE_NEGATIVE = ZERO + 9, ZERO - 9  # followed by a length byte, which is complemented for a negative int
 UUID_KIND, DATETIME = 0x30, 0x31
 END = b"\x00"
 ESCAPED = b"\x00\xff"
-MAX_BYTES = 1800  # LMDB takes 1,978, with the table's name
+MAX_BYTES = 1800  # including the table's name; LMDB's own limit is 1,978
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
@@ -35,14 +35,14 @@ KINDS: dict[type, str] = {str: "str", bytes: "bytes", int: "int", UUID: "UUID", 
 
 
 class KeyTooLong(Rejected):
-    """No table has such a key."""
+    """A key exceeds the size limit. The message is stored in the command's result, so its wording must not change."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, code="key_too_long")
 
 
 def encode(key: object) -> bytes:
-    """Raises TypeError for what is no key, ValueError for a datetime without a time zone."""
+    """Encodes a key. Raises TypeError for an unsupported type, and ValueError for a datetime without a time zone."""
     if type(key) is str:
         return b"\x02" + key.encode().replace(END, ESCAPED) + END
     if isinstance(key, int):
@@ -63,23 +63,23 @@ def encode(key: object) -> bytes:
 
 
 def between(table: bytes, prefix: object) -> tuple[bytes, bytes]:
-    """From where, and before what, the keys of a table stand that begin with `prefix`: a str, bytes or a tuple."""
+    """Returns the half-open range of a table's encoded keys that start with `prefix`: a str, bytes or a tuple."""
     if not isinstance(prefix, (str, bytes, tuple)):
         raise TypeError(f"a prefix is a str, bytes or a tuple, not {type(prefix).__name__}")
     low = table + encode(prefix)[:-1]
-    # What follows in a tuple is another element: 0xff would go on with the last one, behind a zero in it.
+    # A tuple prefix must be followed by a new element. 0xff would continue its last element, as an escaped zero byte.
     return low, low + b"\xff" if isinstance(prefix, tuple) else after(low)
 
 
 def after(prefix: bytes) -> bytes:
-    """The first bytes that are larger than all that begin with `prefix`."""
+    """Returns the smallest byte string that is greater than every byte string that starts with `prefix`."""
     kept = prefix.rstrip(b"\xff")
     return kept[:-1] + bytes([kept[-1] + 1])
 
 
 def decode(data: bytes) -> Any:
     key, end = _decode(data, 0)
-    assert end == len(data), "a key with something behind it"
+    assert end == len(data), "the encoded key has trailing bytes"
     return key
 
 
@@ -126,7 +126,7 @@ def _decode(data: bytes, at: int) -> tuple[Any, int]:
 
 
 def checker(declared: Any) -> Callable[[object], bool]:
-    """Whether an object is a key of the declared type. Raises TypeError for a type that has no order here."""
+    """Returns a function that tests whether a key has the declared type. Raises TypeError for an unsupported type."""
     if declared is Any:
         return lambda key: True
     origin, arguments = typing.get_origin(declared), typing.get_args(declared)

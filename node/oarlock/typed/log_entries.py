@@ -1,6 +1,6 @@
-"""What stands in the log for a user's machine, and what its results hold.
+"""Defines the log entries of a custom state machine, and the result of a failed command.
 
-Every value is a msgspec Struct encoded as an array: a field may be added at the end, never moved or removed.
+Each is a msgspec Struct that is encoded as an array, so a field may be added at the end, but never moved or removed.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from msgspec import Struct
 
 
 class CommandEntry(Struct, frozen=True, array_like=True, gc=False):
-    """A command. `arguments`: a MessagePack map. `keyed`: it came with an Idempotency-Key, so its result is kept."""
+    """A command. `arguments` is a MessagePack map. `keyed` is True if its result is kept for an idempotency key."""
 
     name: str
     arguments: bytes
@@ -20,19 +20,22 @@ class CommandEntry(Struct, frozen=True, array_like=True, gc=False):
 
 
 class VersionEntry(Struct, frozen=True, array_like=True):
-    """A version of the class comes into force. `schema`: of each table, value and command of that version; empty where
-    the leader's own class is a newer one."""
+    """Activates a version of the class.
+
+    `schema` has the schema of each table, value and command of that version. It is empty if the leader's own class is
+    newer than that version.
+    """
 
     version: int
     schema: Mapping[str, str] = {}
 
 
 class CommandFailure(Struct, frozen=True, array_like=True, gc=False):
-    """The body of a result that is none: why the command changed nothing."""
+    """The result body of a command that was rejected or failed, and therefore changed nothing."""
 
     code: str
     message: str
-    index: int = 0  # of the command
+    index: int = 0  # the command's `Context.index`
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -46,7 +49,7 @@ def encode(value: CommandEntry | VersionEntry | CommandFailure) -> bytes:
 
 
 def decode_command_entry(data: bytes) -> CommandEntry:
-    """Raises msgspec.DecodeError, UnicodeDecodeError and RecursionError."""
+    """Raises msgspec.DecodeError, UnicodeDecodeError or RecursionError for malformed data."""
     return _called.decode(data)
 
 

@@ -1,4 +1,4 @@
-"""What a user's machine remembers beside its rows: one record, and how many rows each table has."""
+"""Stores the metadata of a custom state machine: its counters, its active schema, and the row count of each table."""
 
 from __future__ import annotations
 
@@ -20,8 +20,12 @@ _LENGTH = b"length "
 
 
 class TypedMetadata(Struct, frozen=True, array_like=True, gc=False):
-    """`revision` rises with each command that changes something, `commands` with each. `version` of the class is in
-    force, 0 before the first; the migration to `failed` did not succeed. `digest`: the sum of the rows' digests."""
+    """The counters and the digest of the state.
+
+    `revision` increases with each command that changes something, and `commands` increases with every command.
+    `version` is the active version of the class, or 0 before the first version. `failed` is the latest version whose
+    migration failed. `digest` is the sum of the digests of all rows.
+    """
 
     revision: int = 0
     commands: int = 0
@@ -41,7 +45,7 @@ def read_metadata(trees: Trees) -> TypedMetadata:
 
 
 def summary(trees: Trees) -> StateSummary:
-    """For the protocol of machines."""
+    """Returns the summary that the `StateMachine` protocol requires."""
     now = read_metadata(trees)
     rest = b"%d %d %d" % (now.commands, now.version, now.failed)
     return StateSummary(now.revision, now.digest + rest, max(now.version, now.failed))
@@ -60,7 +64,7 @@ def write_length(trees: Trees, table: bytes, length: int) -> None:
 
 
 def read_schema(trees: Trees) -> dict[str, str]:
-    """Of the version in force; empty where nobody has said it."""
+    """Returns the schema of the active version. It is empty if the entry that activated the version had none."""
     data = trees.txn.get(_SCHEMA, db=trees.named[HEAD])
     return {} if data is None else _schema.decode(data)
 

@@ -1,4 +1,4 @@
-"""From one version of a class to a later one: `migrate` for each version in turn, as one change."""
+"""Migrates the state to a later version of a class, by calling `migrate` for each version as one atomic change."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from oarlock.typed.row_buffer import Changes, Rows
 
 
 def migrated(new_state: Callable[[], Machine], rows: Rows, old: int, new: int) -> Iterator[Changes | None]:
-    """Yields None where the loop may turn, and at the end what has changed. Raises what a migration does; a person's
-    Ctrl-C in the middle of it is not one of those."""
+    """Yields None whenever the migration yields to the event loop, and finally yields the changed rows.
+
+    Raises any exception that the migration raises. After a KeyboardInterrupt, the migration is restarted once, so that
+    Ctrl-C does not count as a failed migration.
+    """
     try:
         yield from _once(new_state, rows, old, new)
     except KeyboardInterrupt:
@@ -32,7 +35,7 @@ def _once(new_state: Callable[[], Machine], rows: Rows, old: int, new: int) -> I
 
 
 def _step(steps: Any) -> bool:
-    """False at its end. A GeneratorExit of its own must not be taken for the end of whoever runs it."""
+    """Runs one step, and returns False at the end. The migration's own GeneratorExit must not look like a `close`."""
     try:
         next(steps)
     except StopIteration:

@@ -1,7 +1,7 @@
-"""The same number of frames for a command on every member, so that a RecursionError strikes all of them or none.
+"""Gives a command the same number of stack frames on every member, so that all or none raise a RecursionError.
 
-How deep the stack is differs from member to member: a leader applies in another place than a follower, and a program
-that embeds a member has frames of its own below.
+The stack depth differs between members: a leader applies commands from a different call site than a follower, and an
+application that embeds a member adds its own frames.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ def with_equal_frames(function: Callable[P, R], /, *args: P.args, **kwargs: P.kw
 
 
 def _depth() -> int:
-    """As the interpreter counts it: it says so when it refuses a limit that is too low."""
+    """Returns the stack depth as the interpreter counts it, from its error message for a limit that is too low."""
     try:
         sys.setrecursionlimit(1)
     except RecursionError as refused:
         return int(re.findall(r"\d+", str(refused))[1])
-    raise AssertionError("there is no stack without a frame")
+    raise AssertionError("the interpreter accepted a recursion limit of 1")

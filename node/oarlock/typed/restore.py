@@ -1,6 +1,6 @@
-"""The rows of a user's machine in a backup: whether they are whole, and how another cluster begins with them.
+"""Verifies the rows of a custom state machine in a backup, and prepares them for a new cluster.
 
-Rule of this module: it needs no class, so that a backup can be looked at without the program that it belongs to.
+This module does not need the user's class, so a backup can be inspected without the program that wrote it.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from oarlock.typed.row_buffer import DIGEST_BYTES, add_digests, digest
 
 
 def survey(trees: Trees, prefix: bytes) -> ContentSummary:
-    """See machine.protocol.Inspector."""
+    """Verifies and summarizes all rows. See `oarlock.machine.interface.Inspector.survey`."""
     if prefix:
-        raise CannotRestore("a machine of your own has no keys to choose by a prefix: restore all of it")
+        raise CannotRestore("a custom state machine has no keys to select by prefix; restore it without a prefix")
     count = total = 0
     content = sha256()
     with trees.txn.cursor(trees.named[ROWS]) as cursor:
@@ -25,19 +25,19 @@ def survey(trees: Trees, prefix: bytes) -> ContentSummary:
             count, total = count + 1, add_digests(total, digest(key, value))
             content.update(hashed(key, value))
     if total.to_bytes(DIGEST_BYTES, "big") != read_metadata(trees).digest:
-        raise StateDamaged("its rows do not match their digest")
+        raise StateDamaged("the state machine's rows do not match their digest")
     return ContentSummary(count, content.hexdigest())
 
 
 def renew(trees: Trees, later: Callable[[int], int]) -> None:
-    """See machine.protocol.StateMachine. Commands count on from there, too: their numbers are given to users."""
+    """Advances the revision for a new cluster. The command index advances too, because applications use it as an ID."""
     before = read_metadata(trees)
     revision, commands = later(before.revision), later(before.commands)
     write_metadata(trees, type(before)(revision, commands, before.version, before.failed, before.digest))
 
 
 class AnyMachine:
-    """A machine of which nothing is known but its name. See machine.protocol.Inspector."""
+    """Implements `oarlock.machine.interface.Inspector` for a custom state machine of which only the name is known."""
 
     version = 2
     trees = TREES
@@ -46,7 +46,7 @@ class AnyMachine:
         self.name = name
 
     def check(self, trees: Trees) -> None:
-        """Whether a class can go on with it, that class says."""
+        """Accepts every state, because only the user's class can check compatibility."""
 
     def head(self, trees: Trees) -> StateSummary:
         return summary(trees)

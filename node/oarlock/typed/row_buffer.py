@@ -1,9 +1,9 @@
-"""The rows of one transaction, and what one command makes of them before it has succeeded.
+"""Reads the rows of one transaction, and buffers the writes of a command until it has succeeded.
 
-Rules of this module:
-* A command's writes stay in memory until it has succeeded; then they go to the tree together, or not at all.
-* Nothing decoded outlives its command: the next one decodes the bytes again, on every member alike.
-* An error of the storage is remembered: a command that swallows it must not go on as if the row were not there.
+Invariants:
+* A command's writes stay in memory until it has succeeded. They are then written to LMDB together.
+* No decoded object outlives its command. The next command decodes the bytes again, so all members see the same value.
+* A storage error is recorded, so that a command that catches it cannot continue as if the row did not exist.
 """
 
 from __future__ import annotations
@@ -24,12 +24,15 @@ _MODULUS = 1 << (8 * DIGEST_BYTES)
 ABSENT: Any = object()
 
 Changes = list[tuple[bytes, bytes | None, bytes | None]]
-"""(key, before, after) of each row; None where there is none."""
+"""The key, the old bytes and the new bytes of each changed row. None means that the row does not exist."""
 
 
 class Cell:
-    """One row that a command has touched. `before`: as it is in the tree; `value`: as the command sees it; `origin`:
-    what the value was decoded from, None once it is another."""
+    """A row that the current command has accessed.
+
+    `before` is the stored bytes, and `value` is the object that the command sees. `origin` is the bytes from which
+    `value` was decoded, or None once the command has assigned a new value.
+    """
 
     __slots__ = ("before", "codec", "origin", "value")
 
@@ -38,22 +41,22 @@ class Cell:
 
 
 class Rows:
-    """Of every table and value, by whole key (`tables.py`). `writable`: inside a command."""
+    """The rows of all tables and values, by their full key (see `tables.py`). `writable` is False for reads."""
 
     def __init__(self, trees: Trees, tree: Tree, writable: bool) -> None:
         self.writable = writable
         self.failure: lmdb.Error | None = None
-        self.over = ""  # why nothing can be read any more
+        self.over = ""  # the error message for reads after the transaction has been closed
         self._txn, self._tree = trees.txn, tree
         self._cursor = trees.txn.cursor(tree)
         self._cells: dict[bytes, Cell] = {}
-        self._new: list[bytes] = []  # sorted: keys that a command has written and the tree does not have
-        self._grown: dict[bytes, int] = {}  # by table: rows more than before the command
+        self._new: list[bytes] = []  # the sorted keys that the command has written and that are not stored yet
+        self._grown: dict[bytes, int] = {}  # the command's change to the row count of each table
 
     # -- reading ----------------------------------------------------------------------------------------------------
 
     def get(self, key: bytes, codec: Codec[Any], default: bytes | None = None) -> Any:
-        """The value, or that of `default`, or ABSENT."""
+        """Returns the row's value. If the row does not exist, returns the decoded `default`, or else ABSENT."""
         cell = self._cells.get(key)
         if cell is not None:
             return cell.value
@@ -71,7 +74,7 @@ class Rows:
         return cell.value is not ABSENT if cell is not None else self._read(key) is not None
 
     def next(self, key: bytes, stop: bytes) -> bytes | None:
-        """The first key from `key` on, before `stop`."""
+        """Returns the lowest key that is at least `key` and less than `stop`, or None."""
         while True:
             found = self._seek(key)
             at = bisect_left(self._new, key)
@@ -85,7 +88,7 @@ class Rows:
             key = found + b"\0"
 
     def previous(self, key: bytes, start: bytes) -> bytes | None:
-        """The last key before `key`, from `start` on."""
+        """Returns the highest key that is less than `key` and at least `start`, or None."""
         while True:
             found = self._seek_before(key)
             at = bisect_left(self._new, key)
@@ -127,9 +130,9 @@ class Rows:
     # -- writing ----------------------------------------------------------------------------------------------------
 
     def put(self, table: bytes, key: bytes, value: Any, codec: Codec[Any]) -> None:
-        """`value`: ABSENT deletes."""
+        """Buffers a write. The value ABSENT deletes the row."""
         if not self.writable:
-            raise TypeError("a query cannot change the state: make it a @command")
+            raise TypeError("a query or a read cannot change the state; make the change in a @command")
         cell = self._cells.get(key)
         if cell is None:
             before = self._read(key)
@@ -145,7 +148,7 @@ class Rows:
         return self._grown.get(table, 0)
 
     def changes(self) -> Changes:
-        """What the command has changed, also in place. Raises what `encode` does."""
+        """Returns the command's changes, including those made in place. Raises if a value cannot be encoded."""
         changed: Changes = []
         for key, cell in self._cells.items():
             codec, origin = cell.codec, cell.origin
@@ -153,7 +156,7 @@ class Rows:
             if after == cell.before:
                 continue
             if origin is not None and after in (origin, codec.encode(codec.decode(origin))):
-                continue  # it was only read: a newer class may write the same value in another way
+                continue  # The value was only read, but a newer class may encode the same value differently.
             changed.append((key, cell.before, after))
         return changed
 
@@ -162,14 +165,14 @@ class Rows:
         return grown
 
     def forget(self) -> None:
-        """The next command begins."""
+        """Discards the buffer before the next command."""
         if self._cells:
             self._cells.clear()
             self._new.clear()
             self._grown.clear()
 
     def write(self, changes: Changes) -> int:
-        """Brings them to the tree. What the sum of all rows' digests grows by; the order of rows does not matter."""
+        """Writes the changes to LMDB. Returns the change in the sum of all row digests, which ignores row order."""
         sum_of_digests = 0
         for key, before, after in changes:
             if before is not None:
@@ -182,7 +185,7 @@ class Rows:
         return sum_of_digests
 
     def scan(self) -> Iterator[tuple[bytes, bytes]]:
-        """Every row of the tree, for tests and checks."""
+        """Yields every stored row, for tests and checks."""
         with self._txn.cursor(self._tree) as cursor:
             yield from cursor
 

@@ -1,7 +1,7 @@
-"""What two members must have in common of a user's class: names and types, as JSON schemas.
+"""Describes the types of a custom state machine as JSON schemas, and checks whether two schemas are compatible.
 
-Members of one version have equal schemas. While an older version is in force, a newer class may only have grown: what
-that version wrote must still be read, and what it is called with must still fit.
+Members that run the same version of a class must have equal schemas. While an older version is active, a newer class
+may only add to its schema, because it must still read the data and accept the arguments of the older version.
 """
 
 from __future__ import annotations
@@ -11,31 +11,33 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-_SAID = ("title", "description", "examples")  # for people
+_SAID = ("title", "description", "examples")  # documentation keywords, which do not affect compatibility
 
 
 def schema_of(declared: Any) -> str:
-    """Equal for types that take the same values. Raises TypeError for one that msgspec does not know."""
+    """Returns a type's canonical schema, without documentation. Raises TypeError if msgspec does not support it."""
     return json.dumps(_bare(msgspec.json.schema(declared)), sort_keys=True, default=str)
 
 
 def _bare(schema: Any) -> Any:
     if isinstance(schema, dict):
-        # A property may have the name of one of those.
+        # A property or a type may itself be named "title", for example, and must be kept.
         kept = {
             key: {name: _bare(one) for name, one in value.items()} if key in ("properties", "$defs") else _bare(value)
             for key, value in schema.items()
             if key not in _SAID or not isinstance(value, (str, list))
         }
-        if isinstance(kept.get("default"), list):  # of a set, perhaps, which has no order
+        if isinstance(kept.get("default"), list):  # The default may be a set, whose order is arbitrary.
             kept["default"] = sorted(kept["default"], key=lambda one: json.dumps(one, sort_keys=True, default=str))
         return kept
     return [_bare(one) for one in schema] if isinstance(schema, list) else schema
 
 
 def has_grown(old: str, new: str) -> bool:
-    """Does the newer schema differ in new fields alone, all of which may be left out? The names of types do not
-    matter. One that cannot be read is another one."""
+    """Returns True if `new` differs from `old` at most by additional optional fields.
+
+    The names of types are ignored. A schema that cannot be parsed counts as incompatible.
+    """
     if old == new:
         return True
     try:
@@ -49,14 +51,14 @@ def is_same(one: str, other: str) -> bool:
 
 
 def parameters(schema: str) -> frozenset[str]:
-    """Of a command."""
+    """Returns the parameter names in the schema of a command."""
     found = json.loads(schema)
     named = found.get("$defs", {}).get(found.get("$ref", "").rpartition("/")[2], found)
     return frozenset(named.get("properties", {}))
 
 
 class _Types(NamedTuple):
-    """What `$ref` names, in the older and in the newer schema; and the pairs that are being compared already."""
+    """The `$ref` targets of the old and the new schema, and the pairs of targets that have already been visited."""
 
     old: dict[str, Any]
     new: dict[str, Any]

@@ -1,6 +1,6 @@
-"""The state of a user's machine as its commands see it: tables and single values.
+"""Defines `Table` and `Value`, through which commands and queries access the state of a custom state machine.
 
-A row's key in the tree is `<name of the field> 0x00 <encoded key>`; a `Value` is the row with an empty key.
+The LMDB key of a row is `<field name> 0x00 <encoded key>`. A `Value` is stored as a row with an empty encoded key.
 """
 
 from __future__ import annotations
@@ -24,11 +24,20 @@ D = TypeVar("D")
 
 
 class Table(MutableMapping[K, V]):
-    """Rows in the order of their keys: a dict that is replicated and durable. Declare it in a `Machine`:
+    """A replicated, durable mapping that is sorted by key. Declare it as an annotation in a `Machine`:
 
         accounts: Table[str, int]
 
-    A value that a command changes in place (`self.carts[who].append(x)`) is written when the command succeeds.
+    A table starts empty, and supports the operations of a `MutableMapping`, such as `table[key]`, `del`, `in`, `len`
+    and `pop`. Only commands and migrations can change it. A value that a command modifies in place, as in
+    `self.carts[who].append(x)`, is also written when the command succeeds.
+
+    Keys can be `str`, `bytes`, `int`, `UUID`, `datetime` with a time zone, or tuples of these. A key of the wrong type
+    raises `TypeError`. An encoded key and the table's name together can have about 1,800 bytes, and writing a longer
+    key raises `Rejected` with the code `key_too_long`.
+
+    Values can have any type that msgspec supports, nested in up to 100 levels. They are checked against the declared
+    type when the command returns.
     """
 
     __slots__ = ("_field", "_length", "_rows")
@@ -49,6 +58,7 @@ class Table(MutableMapping[K, V]):
     @overload
     def get(self, key: K, default: D, /) -> V | D: ...
     def get(self, key: K, default: object = None, /) -> object:
+        """Returns the value for `key`, or `default` if the table has no such row."""
         value = self._find(key)
         return default if value is ABSENT else value
 
@@ -87,7 +97,7 @@ class Table(MutableMapping[K, V]):
     def __repr__(self) -> str:
         return f"<Table {self._field.name} with {len(self)} rows>"
 
-    def items(  # type: ignore[override]  # as of a dict, and of a part of it
+    def items(  # type: ignore[override]  # unlike Mapping.items, it can select a range
         self,
         *,
         prefix: str | bytes | tuple[Any, ...] | None = None,
@@ -95,20 +105,25 @@ class Table(MutableMapping[K, V]):
         stop: K | None = None,
         limit: int | None = None,
     ) -> Iterator[tuple[K, V]]:
-        """Rows in the order of their keys: those whose key begins with `prefix`, from `start` on, before `stop`, and at
-        most `limit`. Rows may be changed and deleted meanwhile."""
+        """Yields `(key, value)` pairs in ascending key order. Rows may be changed or deleted during the iteration.
+
+        * `prefix`: yields only the keys that start with this string, these bytes, or these tuple elements.
+        * `start`: the lowest key to include.
+        * `stop`: the key at which to stop, which is not included.
+        * `limit`: the maximum number of rows.
+        """
         field, rows = self._field, self._rows
         for key, whole in self._range(prefix, start, stop, limit):
             yield key, rows.get(whole, field.codec)
 
     def first(self) -> tuple[K, V] | None:
-        """The row with the lowest key; None if there is none."""
+        """Returns the `(key, value)` pair with the lowest key, or None if the table is empty."""
         for item in self.items(limit=1):
             return item
         return None
 
     def last(self) -> tuple[K, V] | None:
-        """The row with the highest key; None if there is none."""
+        """Returns the `(key, value)` pair with the highest key, or None if the table is empty."""
         field = self._field
         whole = self._rows.previous(key_codec.after(field.prefix), field.prefix)
         if whole is None:
@@ -116,6 +131,7 @@ class Table(MutableMapping[K, V]):
         return key_codec.decode(whole[len(field.prefix) :]), self._rows.get(whole, field.codec)
 
     def clear(self) -> None:
+        """Deletes all rows. The time that this takes is proportional to the number of rows."""
         for key in self:
             del self[key]
 
@@ -139,9 +155,12 @@ class Table(MutableMapping[K, V]):
 
 
 class Value(Generic[T]):
-    """One replicated value. Declare it in a `Machine`, with what it is at first:
+    """A single replicated, durable value. Declare it in a `Machine`, with its type and its initial value:
 
-    transfers: Value[int] = Value(0)
+        transfers: Value[int] = Value(0)
+
+    Read it with `get`, and change it with `set`. Assigning to the attribute raises `AttributeError`. It can have the
+    same types as the values of a `Table`. The initial value must stay the same in later versions of the class.
     """
 
     __slots__ = ("_field", "_rows", "default")
@@ -152,10 +171,15 @@ class Value(Generic[T]):
         self._rows: Rows
 
     def get(self) -> T:
+        """Returns the current value, or the initial value if it has never been set.
+
+        If a command modifies the returned object in place, the change is written when the command succeeds.
+        """
         field = self._field
         return typing.cast(T, self._rows.get(field.prefix, field.codec, field.default))
 
     def set(self, value: T) -> None:
+        """Replaces the value when the command succeeds. Raises `TypeError` outside of a command or a migration."""
         field = self._field
         self._rows.put(field.prefix, field.prefix, value, field.codec)
 
@@ -164,7 +188,7 @@ class Value(Generic[T]):
 
 
 class TableField:
-    """A declared table. As a descriptor it makes the table of an instance when that is first asked for."""
+    """The descriptor for a declared table. It creates the `Table` of an instance on first access."""
 
     def __init__(self, name: str, declared: Any) -> None:
         """Raises TypeError for types that cannot be stored."""
@@ -195,10 +219,10 @@ class TableField:
 
 
 class ValueField:
-    """A declared value, in the same way."""
+    """The descriptor for a declared value. It creates the `Value` of an instance on first access."""
 
     def __init__(self, name: str, declared: Any, default: object) -> None:
-        """Raises TypeError, or what msgspec raises, for a type that cannot be stored or a default that does not fit."""
+        """Raises TypeError or a msgspec error if the type cannot be stored, or the default does not have that type."""
         (value_type,) = typing.get_args(declared) or (Any,)
         self.name, self.declared = name, declared
         self.prefix = name.encode() + b"\0"
@@ -216,5 +240,5 @@ class ValueField:
 
 
 def show(declared: Any) -> str:
-    """A type as its user wrote it."""
+    """Formats a type for an error message, in the way that a user would write it."""
     return declared.__name__ if isinstance(declared, type) and not typing.get_args(declared) else str(declared)

@@ -1,8 +1,8 @@
-"""Values, arguments and results as bytes: MessagePack, the same for equal values in every process.
+"""Encodes values, arguments and results as MessagePack, so that equal values have equal bytes in every process.
 
-* Sets and dicts are written in the order of their items' own bytes, as Python's differs from process to process.
-* A field that has its default is left out: so a class that has gained one writes the same as the one before it.
-* What is nested too deeply is refused: how deep an encoder can go differs between versions of Python.
+* Sets and dicts are sorted by the encoding of their elements or keys, because Python's order can differ by process.
+* A field that has its default value is omitted, so a class that has gained a field writes the same bytes as before.
+* Values that are nested too deeply are rejected, because the encoder's own limit depends on the Python version.
 """
 
 from __future__ import annotations
@@ -34,16 +34,16 @@ _SCALAR = frozenset(_SCALARS)
 
 
 def pack(value: object) -> bytes:
-    """Raises TypeError, ValueError and OverflowError for what has no encoding."""
+    """Encodes a value. Raises TypeError, ValueError or OverflowError if it cannot be encoded."""
     return _encoder.encode(value if type(value) in _SCALAR else _plain(value, DEEPEST))
 
 
 def _plain(value: Any, deeper: int) -> Any:
-    """The same value of lists, dicts and scalars, in the order in which it is written."""
+    """Converts a value to lists, dicts and scalars in canonical order. `deeper` is the remaining nesting depth."""
     if type(value) in _SCALAR:
         return value
     if not deeper:
-        raise ValueError(f"a value is nested in at most {DEEPEST} levels")
+        raise ValueError(f"a value can be nested in at most {DEEPEST} levels")
     deeper -= 1
     if isinstance(value, (list, tuple)):
         return [_plain(item, deeper) for item in value]
@@ -66,7 +66,7 @@ def _plain(value: Any, deeper: int) -> Any:
 
 
 def _key(key: Any, deeper: int) -> Any:
-    """As a key of a dict, which no list can be."""
+    """Works like `_plain` for a dict key. Lists become tuples, because a key must be hashable."""
     plain = _plain(key, deeper)
     return _hashable(plain) if isinstance(plain, list) else plain
 
@@ -78,11 +78,11 @@ def _hashable(value: Any) -> Any:
 class _Field(NamedTuple):
     name: str
     encoded: str
-    default: bytes | None  # encoded; None: there is none
+    default: bytes | None  # the encoded default, or None if the field has no default
 
 
 class _Fields(NamedTuple):
-    """Of a Struct, a dataclass or an attrs class."""
+    """The fields and the encoding options of a Struct, a dataclass or an attrs class."""
 
     all: tuple[_Field, ...]
     as_list: bool = False
@@ -99,7 +99,7 @@ def _attributes(value: Any, fields: tuple[_Field, ...]) -> Iterator[tuple[_Field
 
 @functools.cache
 def _fields(kind: type) -> _Fields | None:
-    """None for any other class."""
+    """Returns the fields of a Struct, a dataclass or an attrs class, and None for any other class."""
     if issubclass(kind, msgspec.Struct):
         config = kind.__struct_config__
         found = [
@@ -124,24 +124,24 @@ def _default(value: Any, factory: Any, missing: object) -> bytes | None:
 
 
 class Codec(Generic[T]):
-    """Bytes of one declared type."""
+    """Encodes and decodes the values of one declared type."""
 
     __slots__ = ("decode", "mutable")
 
     def __init__(self, declared: Any) -> None:
-        """Raises TypeError for a type that msgspec does not know."""
+        """Raises TypeError for a type that msgspec does not support."""
         self.decode: Callable[[bytes], T] = msgspec.msgpack.Decoder(declared).decode
         self.mutable = not is_immutable(declared)
 
     def encode(self, value: T) -> bytes:
-        """Raises also where `value` is not of the declared type: it could be written, and never read again."""
+        """Encodes a value. Also raises if it does not have the declared type, because it could never be read back."""
         data = pack(value)
         self.decode(data)
         return data
 
 
 def is_immutable(declared: Any) -> bool:
-    """Can nobody change a value of this type in place? False if in doubt."""
+    """Returns True if values of this type certainly cannot be modified in place."""
     arguments = typing.get_args(declared)
     if arguments:
         safe = typing.get_origin(declared) in (typing.Union, types.UnionType, tuple, frozenset)

@@ -1,7 +1,7 @@
-"""A command that does not end stops the member in the middle of it, and every other one: nothing answers any more.
+"""Detects a command that never finishes. Such a command blocks every member, so the cluster stops responding.
 
-A thread sees that. It logs the command, and leaves a note for the next start, which waits for a moment before it comes
-to the command again, so that a person can read in the status what to do.
+A background thread logs the command, and records it in a file in the data directory. At the next start, the member
+pauses before it replays that command, so that an administrator can read the remedy in the member's status.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NOTE = "stuck-command"
 
 
 def start_watching(machine: TypedMachine, data_dir: Path, over: threading.Event) -> None:
-    """Reads the last process's note, and watches this one's commands until `over`."""
+    """Reads the record that the previous process left, and monitors this process's commands until `over` is set."""
     note = data_dir / NOTE
     machine.hold = _noted(note, machine)
     threading.Thread(target=_watch, args=(machine, note, over), name="commands", daemon=True).start()
@@ -34,7 +34,10 @@ def _noted(note: Path, machine: TypedMachine) -> str:
         return ""
     if index in machine.skip:
         return ""
-    return f"the command {command} did not end here before (index {index}): start all members with --skip {index}"
+    return (
+        f"the command {command} (index {index}) did not finish before the last restart; to skip it, start all members"
+        f" with --skip {index}"
+    )
 
 
 def _watch(machine: TypedMachine, note: Path, over: threading.Event) -> None:
@@ -42,7 +45,7 @@ def _watch(machine: TypedMachine, note: Path, over: threading.Event) -> None:
     while not over.wait(LOOK_SECONDS):
         running = machine.running
         if told and (running is None or running[1] != told):
-            note.unlink(missing_ok=True)  # it has ended after all
+            note.unlink(missing_ok=True)  # The command has finished after all.
             told = 0
         if running is None or told or time.perf_counter() - running[2] < STUCK_SECONDS:
             continue

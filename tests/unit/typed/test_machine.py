@@ -142,7 +142,7 @@ def test_a_table_is_a_mapping_in_the_order_of_its_keys(shop: LocalMember[Shop]) 
         assert stock.get(("a", 11), 7) == 7
         with pytest.raises(KeyError):
             stock["a", 11]
-        with pytest.raises(TypeError, match="a query cannot change"):
+        with pytest.raises(TypeError, match="a query or a read cannot change"):
             stock["a", 11] = 1
     # Within one command: what it has changed is in its place, and rows may go while it looks at them.
     pops = "[self.stock.pop(key) for key, size in self.stock.items() if size > 4]"
@@ -209,7 +209,7 @@ def test_what_a_command_takes_and_returns_has_its_type(shop: LocalMember[Shop]) 
         shop.do(Shop.put, "ann")  # type: ignore[call-arg]
     with pytest.raises(TypeError, match="Expected `str`"):
         shop.do(Shop.put, "ann", 5)  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match="no @command of Shop"):
+    with pytest.raises(TypeError, match="not a @command of Shop"):
         shop.do(Shop.things, "ann")
 
 
@@ -311,13 +311,13 @@ def _class(body: str) -> None:
     [
         ("rows: Table[list, int]", "Wrong.rows: a key cannot be of type list"),
         ("rows: Table[str, object]", "Wrong.rows: "),
-        ("rows: Table[str, int] = {}", "a table begins empty"),
-        ("count: Value[int]", "it needs a first value"),
+        ("rows: Table[str, int] = {}", "a table starts empty"),
+        ("count: Value[int]", "a Value needs an initial value"),
         ("count: Value[int] = Value('a')", "Wrong.count: Expected `int`"),
-        ("count = Value(0)", "needs its type"),
-        ("__init__ = lambda self: None", "a Machine has no __init__"),
-        ("version = 0", "a whole number from 1 on"),
-        ("@command\n    async def go(self): pass", "Wrong.go: it must be a plain function"),
+        ("count = Value(0)", "needs a type annotation"),
+        ("__init__ = lambda self: None", "a Machine cannot define __init__"),
+        ("version = 0", "must be a positive integer"),
+        ("@command\n    async def go(self): pass", "Wrong.go: a command or query must be a regular function"),
         ("@command\n    def go(self, *many: int): pass", "name each parameter"),
     ],
 )
