@@ -1,5 +1,10 @@
-"""Messages between members over long-lived HTTP streams, and the transfer of snapshots. See docs in each module:
+"""Carries messages between members over long-lived HTTP streams, and transfers snapshots.
 
-messages (what is said) -> frames (how it is cut) -> hello (who speaks) -> outgoing / incoming (one stream's two ends)
--> snapshot_serve / snapshot_fetch -> transport (all of it, for one member).
+The modules build on each other in this order:
+
+* `messages` defines the messages, and `frames` delimits them on a stream.
+* `handshake` identifies the members at both ends of a request.
+* `outgoing` and `incoming` are the sending and the receiving end of a stream.
+* `snapshot_serve` and `snapshot_fetch` transfer snapshot files.
+* `transport` combines all of these for one member.
 """

@@ -1,8 +1,8 @@
-"""Where a member may be found: the address that the configuration gives it; and, while nobody answers there under its
-id, where it said itself that it is, and where the person who started this member said that others may be.
+"""Tracks the addresses at which a peer may be reached.
 
-Two rules: the configuration's address comes first, always; nothing here is kept, since only a change of the
-configuration moves a member for good.
+The URL in the configuration is always tried first. If the peer does not respond there under its node ID, the URL that
+it has advertised is tried next, and then the additional peer URLs that this member was started with. None of this is
+persisted, because only a configuration change moves a member permanently.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ from oarlock.peers.handshake import BadHandshake
 
 @dataclass(slots=True)
 class PeerAddresses:
-    """Of one member. `peer_url` is the configuration's; a guest's is what its hello says."""
+    """The addresses of one peer. `peer_url` comes from the configuration, or from the handshake of a guest."""
 
     peer_url: str
-    ip: str = ""  # of its last hello
-    said: str = ""  # its URL, by its own last hello or a third member's word
+    ip: str = ""  # the IP address in the peer's last handshake
+    said: str = ""  # the advertised URL, from the peer's last handshake or from that of a third member
 
     def all(self, further: Sequence[str] = ()) -> list[DialAddress]:
-        """In the order in which to try them, each once. A URL that is none has no address."""
+        """Returns the distinct addresses in the order in which to try them. Invalid URLs are skipped."""
         found: list[DialAddress] = []
         for url, ip in ((self.peer_url, self.ip), (self.moved_to, self.ip), *((url, "") for url in further)):
             try:
                 found += [address for address in addresses(url, ip) if address not in found] if url else []
-            except BadHandshake:  # a configuration with a URL that is none
+            except BadHandshake:  # The configuration contains an invalid URL.
                 continue
         return found
 
     @property
     def moved_to(self) -> str:
-        """Another URL than the configuration's, which may also have been told wrongly, and after it spoke."""
+        """The advertised URL if it differs from the configured URL, which may have changed since the handshake."""
         return self.said if self.said != self.peer_url else ""
 
     def heard(self, peer_url: str) -> bool:
-        """It says that it is there. Is that news?"""
+        """Records the URL that the peer advertises. Returns True if this changes `moved_to`."""
         before, self.said = self.moved_to, peer_url
         return self.moved_to != before

@@ -1,9 +1,10 @@
-"""What a member answers on /raft/*: streams, hellos, snapshot files. A plain ASGI app; the API mounts it on port 2380.
+"""Serves streams, handshakes and snapshot files at /raft/*, as a raw ASGI application on the peer port.
 
-Rules of this module:
-* The token comes first, compared in constant time: without it nothing is parsed, nothing changes, nobody is told.
-* Then the hello (rule 31): its format, its identity, and only then what the runtime thinks of the opener.
-* A request has no body, and none is read.
+Invariants:
+* The token is checked first, in constant time. Without it, nothing is parsed, changed or reported to the runtime.
+* The handshake is checked next, as safety rule 31 (peer handshake) requires: first its format, then the identities,
+  and only then the runtime's decision on the sender.
+* Requests have no body, and any body is ignored.
 """
 
 from __future__ import annotations
@@ -45,24 +46,28 @@ Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 _SNAPSHOT = re.compile(r"/raft/snapshot/([0-9a-f]{64})\Z")
 
 _WHY = {
-    HandshakeResult.WRONG_CLUSTER: "this member belongs to another cluster, or the opener to none",
-    HandshakeResult.WRONG_TARGET: "this is another member than the one that was meant; its own hello tells which",
+    HandshakeResult.WRONG_CLUSTER: "this member belongs to a different cluster, or the sender has no cluster",
+    HandshakeResult.WRONG_TARGET: (
+        "the request is addressed to a different node ID; the oarlock-hello response header has this member's node ID"
+    ),
     HandshakeResult.WRONG_SENDER: (
-        "the opener has this member's id; two processes must not run on copies of one data directory"
+        "the sender has this member's node ID; two processes must not run on copies of one data directory"
     ),
-    HandshakeResult.WRONG_MACHINE: "this member runs another state machine than the opener",
+    HandshakeResult.WRONG_MACHINE: "this member runs a different state machine than the sender",
     HandshakeResult.WRONG_SCOPE: (
-        "the opener is in a different scope than this member; check --scope, or detach the copy"
+        "the sender is in a different scope than this member; check --scope, or detach the copy"
     ),
-    HandshakeResult.DUPLICATE: "another process is connected under the opener's id; stop the one that runs on a copy",
-    HandshakeResult.REMOVED: "the opener was removed from this cluster; its id never returns",
-    HandshakeResult.TOO_MANY: "too many members that no configuration names are connected; try again later",
+    HandshakeResult.DUPLICATE: (
+        "another process is connected with the sender's node ID; stop the process that runs on a copied data directory"
+    ),
+    HandshakeResult.REMOVED: "the sender was removed from this cluster, and its node ID cannot be used again",
+    HandshakeResult.TOO_MANY: "too many peers that are not in the configuration are connected; try again later",
     HandshakeResult.NOT_READY: "this member is not ready yet; try again later",
 }
 
 
 class TransportEndpoint(Protocol):
-    """What the app asks of the transport that it speaks for."""
+    """The interface that the ASGI application needs from its transport."""
 
     options: PeerOptions
     counters: PeerCounters
@@ -91,10 +96,12 @@ class RaftStreamApp:
             return
         headers: dict[bytes, bytes] = dict(scope["headers"])
         if not self._tokens.admits(headers.get(b"authorization", b"")):
-            await self._refuse(send, 401, "unauthorized", "the cluster's bearer token is needed", handshake=None)
+            await self._refuse(
+                send, 401, "unauthorized", "the cluster's bearer token is missing or wrong", handshake=None
+            )
             return
         if scope["method"] != "GET":
-            await self._refuse(send, 405, "method_not_allowed", "only GET", extra=[(b"allow", b"GET")])
+            await self._refuse(send, 405, "method_not_allowed", "only GET is allowed", extra=[(b"allow", b"GET")])
             return
         path: str = scope["path"]
         if path == "/raft/stream":
@@ -118,12 +125,13 @@ class RaftStreamApp:
             await self._refuse(send, 404, "not_found", "no such path")
 
     async def _admit(self, headers: dict[bytes, bytes], kind: HandshakeKind, send: Send) -> Handshake | None:
-        """The opener's hello, or None after it was refused."""
+        """Returns the sender's handshake if it is accepted. Otherwise sends an error response, and returns None."""
         try:
             handshake = decode_handshake(headers.get(HEADER_NAME.encode(), b""))
             if handshake.kind is not kind:
                 raise BadHandshake(
-                    HandshakeResult.BAD_HELLO, f"the hello is for {handshake.kind}, the request for {kind}"
+                    HandshakeResult.BAD_HELLO,
+                    f"the handshake has the kind {handshake.kind}, but this path needs {kind}",
                 )
         except BadHandshake as error:
             self._served.counters.rejected[error.verdict.value] += 1
@@ -133,7 +141,7 @@ class RaftStreamApp:
         if verdict is HandshakeResult.OK:
             verdict = await self._served.judge(handshake)
         elif verdict is HandshakeResult.WRONG_TARGET and self._served.is_removed(handshake.node_id):
-            verdict = HandshakeResult.REMOVED  # or it would never hear it: all that it knew may have been replaced
+            verdict = HandshakeResult.REMOVED  # All members that the sender knows may have been replaced.
         if verdict is HandshakeResult.OK:
             return handshake
         self._served.counters.rejected[verdict.value] += 1
@@ -166,7 +174,7 @@ class RaftStreamApp:
                 self._served.register_pump(outbox, timeout)
                 await outbox.pump(send)
         except TimeoutError:
-            # The peer takes nothing. Returning without the response's end makes the server close the connection.
+            # The peer is not reading. Returning without completing the response makes the server close the connection.
             self._served.counters.streams_stalled += 1
         finally:
             self._served.close_outbox(outbox)
@@ -178,7 +186,8 @@ class RaftStreamApp:
         served = self._served
         path = served.snapshot_path(digest)
         if path is None:
-            await self._refuse(send, 404, "not_found", "no such snapshot; a newer one was offered", handshake=handshake)
+            why = "this member does not have the snapshot; a newer snapshot may have replaced it"
+            await self._refuse(send, 404, "not_found", why, handshake=handshake)
             return
         if self._snapshot_streams >= served.options.max_snapshot_streams:
             served.counters.rejected[HandshakeResult.TOO_MANY.value] += 1
@@ -208,11 +217,10 @@ class RaftStreamApp:
         except FileNotFoundError:
             await self._refuse(send, 404, "not_found", "the snapshot has just been deleted", handshake=handshake)
         except OSError as error:
-            if error.errno not in (errno.EMFILE, errno.ENFILE):  # which only opening it meets: nothing is sent yet
+            if error.errno not in (errno.EMFILE, errno.ENFILE):  # Only `open` raises these, before anything is sent.
                 raise
-            await self._refuse(
-                send, 503, HandshakeResult.NOT_READY.value, "no file to spare; try again later", handshake=handshake
-            )
+            why = "this member has run out of file descriptors; try again later"
+            await self._refuse(send, 503, HandshakeResult.NOT_READY.value, why, handshake=handshake)
         finally:
             self._snapshot_streams -= 1
             watcher.cancel()
@@ -231,7 +239,7 @@ class RaftStreamApp:
         handshake: Handshake | None = None,
         extra: list[tuple[bytes, bytes]] | None = None,
     ) -> None:
-        """A problem (RFC 9457). Our own hello goes with it where the opener has shown one."""
+        """Sends problem details (RFC 9457). If the sender's `handshake` is given, includes this member's handshake."""
         if status == 401:
             self._served.counters.rejected["unauthorized"] += 1
         problem = {
@@ -272,6 +280,6 @@ def _text(value: bytes | None) -> str | None:
 
 
 async def _until_gone(receive: Receive) -> None:
-    """Returns when the opener has closed its connection; what it sends is thrown away."""
+    """Returns when the peer has closed its connection. Any data that it sends is discarded."""
     while (await receive())["type"] != "http.disconnect":
         pass

@@ -1,8 +1,8 @@
-"""Opening a peer: the addresses to try, the two ways to ask, and what a refusal says.
+"""Sends requests to a peer: chooses the addresses to try, opens streams and other requests, and decodes rejections.
 
-Rules of this module:
-* Every request carries the bearer token and a hello, and goes to the member itself: no proxy, no redirect.
-* An answer is bounded in time (the caller's time-out) and in size before it is believed.
+Invariants:
+* Every request carries the bearer token and a handshake, and goes directly to the member, without proxies or redirects.
+* Every response is limited in time, by the caller's timeout, and in size before it is parsed.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ _CODES = frozenset(
 
 
 class PeerUnreachable(Exception):
-    """No connection, no answer in time, or an answer that is not ours."""
+    """The connection failed, the response timed out, or the response did not come from a member."""
 
 
 class PeerGone(PeerUnreachable):
-    """Its machine answers that nobody listens there: the process has ended."""
+    """The peer's host refused the connection, so the peer's process is not running there."""
 
 
 class PeerDisconnected(PeerUnreachable):
@@ -52,8 +52,11 @@ class PeerDisconnected(PeerUnreachable):
 
 
 class HandshakeRejected(Exception):
-    """The peer answered and said no. `code` is the problem's (a HandshakeResult's value, or `unauthorized`, ...);
-    `hello` is the answering member's own where it told it."""
+    """The peer responded with an error.
+
+    `code` is the error code, such as a value of HandshakeResult or `unauthorized`. `handshake` is the responding
+    member's own handshake, if it sent one.
+    """
 
     def __init__(self, status: int, code: str, why: str, handshake: Handshake | None) -> None:
         super().__init__(f"{status} {code}: {why}")
@@ -64,19 +67,22 @@ class HandshakeRejected(Exception):
 
 @dataclass(frozen=True, slots=True)
 class DialAddress:
-    """Where to connect, and whom to ask for there: the name in `host` is also what TLS verifies."""
+    """An address to connect to, and the host name to request there. TLS verifies the certificate against that name."""
 
     base_url: str
-    connect_to: str  # an IP or a name
+    connect_to: str  # an IP address or a host name
     port: int
-    host: str  # value of the Host header
-    name: str  # for TLS
-    path: str = ""  # below which the member is
+    host: str  # the value of the Host header
+    name: str  # the TLS server name
+    path: str = ""  # the path prefix at which an embedded member is mounted
 
 
 def addresses(peer_url: str, ip: str) -> list[DialAddress]:
-    """The IP of the peer's last hello first, then the name: DNS caches negative answers for 30 s in real clusters, and
-    a restarted member says hello sooner than that. Raises BadHandshake for a URL that is none."""
+    """Returns the addresses of a peer: first the IP address from its last handshake, and then its host name.
+
+    DNS in real clusters caches negative results for 30 s, and a restarted member sends a handshake sooner than that.
+    Raises BadHandshake for an invalid URL.
+    """
     scheme, host, port, path = split_url(peer_url)
     quoted = f"[{host}]" if ":" in host else host
     authority = f"{quoted}:{port}"
@@ -93,16 +99,16 @@ class _Problem(msgspec.Struct):
 
 
 class PeerClient:
-    """What is common to all openings of this member."""
+    """The tokens, the TLS context and the connection pool that all requests to peers share."""
 
     def __init__(self, tokens: ClusterTokens, tls: ssl.SSLContext | None = None) -> None:
         self._tokens = tokens
         self._tls = tls if tls is not None else trusting(None)
         self._http = _http(self._tls)
-        self._before: httpx.AsyncClient | None = None  # what is under way goes on there
+        self._before: httpx.AsyncClient | None = None  # the previous client, kept for its requests in flight
 
     def show(self, tls: ssl.SSLContext) -> None:
-        """From now on, for new connections."""
+        """Uses this TLS context for new connections."""
         self._tls = tls
         self._before, self._http = self._http, _http(tls)
 
@@ -115,9 +121,9 @@ class PeerClient:
     async def open_stream(
         self, address: DialAddress, path: str, handshake: Handshake
     ) -> AsyncIterator[tuple[StreamConnection, Handshake]]:
-        """A response without an end, its headers read, and the answering member's hello.
+        """Opens a stream. Yields the connection, whose response headers have been read, and the peer's handshake.
 
-        Raises HandshakeRejected, PeerGone and PeerUnreachable.
+        Raises HandshakeRejected, PeerGone or PeerUnreachable.
         """
         request = b"GET %s HTTP/1.1\r\nhost: %s\r\nauthorization: %s\r\n%s: %s\r\n\r\n" % (
             (address.path + path).encode(),
@@ -142,7 +148,7 @@ class PeerClient:
             if connection.status != 200:
                 raise await _stream_refusal(connection, answer)
             if answer is None:
-                raise PeerUnreachable(f"{address.base_url}: no hello in the answer; not a member's peer port")
+                raise PeerUnreachable(f"{address.base_url} is not a member's peer port: its response has no handshake")
             yield connection, answer
         finally:
             connection.close()
@@ -151,9 +157,9 @@ class PeerClient:
     async def open(
         self, address: DialAddress, path: str, handshake: Handshake, headers: Mapping[str, str] | None = None
     ) -> AsyncIterator[tuple[httpx.Response, Handshake]]:
-        """A response with its headers read (200 or 206) and the answering member's hello.
+        """Sends a GET. Yields the response (200 or 206), whose headers have been read, and the peer's handshake.
 
-        Raises HandshakeRejected and PeerUnreachable; the body is the caller's to read, and to bound.
+        Raises HandshakeRejected or PeerUnreachable. The caller reads the body, and must limit its size.
         """
         request = self._http.build_request(
             "GET",
@@ -178,7 +184,7 @@ class PeerClient:
             if response.status_code not in (200, 206):
                 raise await _refusal(response, answer)
             if answer is None:
-                raise PeerUnreachable(f"{address.base_url}: no hello in the answer; not a member's peer port")
+                raise PeerUnreachable(f"{address.base_url} is not a member's peer port: its response has no handshake")
             yield response, answer
         finally:
             await response.aclose()
@@ -189,23 +195,29 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
         verify=tls,
         trust_env=False,
         follow_redirects=False,
-        timeout=None,  # each caller has a time-out of its own around the whole opening
+        timeout=None,  # Each caller applies its own timeout to the entire request.
         limits=httpx.Limits(max_connections=None, max_keepalive_connections=16, keepalive_expiry=5.0),
     )
 
 
 def check_response(asked: Handshake, answer: Handshake) -> None:
-    """An accepting answer must come from the member that was meant, and not from its copy in another scope, which
-    an older release would not reject by itself. Raises HandshakeRejected (wrong_scope, wrong_target)."""
+    """Raises HandshakeRejected (wrong_scope or wrong_target) unless a successful response is from the intended member.
+
+    The scope is checked here too, because a copy in another scope accepts the request if it runs an older release.
+    """
     if in_other_scope(asked, answer):
         raise HandshakeRejected(409, HandshakeResult.WRONG_SCOPE, f"{answer.peer_url} is in a different scope", answer)
     if answer.node_id != asked.target_node_id:
-        raise HandshakeRejected(409, "wrong_target", f"{answer.node_id} answered for {asked.target_node_id}", answer)
+        why = f"the response came from {answer.node_id} instead of {asked.target_node_id}"
+        raise HandshakeRejected(409, "wrong_target", why, answer)
 
 
 def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
-    """The member that told us that we are removed; None unless it is one of our own cluster, whichever: those that we
-    knew may all have been replaced. A 410 of anybody else proves nothing: `Removed` is for good."""
+    """Returns the node ID of the member that reported this member's removal, or None if there is no valid report.
+
+    Any member of the same cluster and scope counts, because all members that this member knows may have been replaced.
+    A 410 from any other server is ignored, because the state `Removed` is permanent.
+    """
     handshake = rejection.handshake
     if rejection.status != 410 or rejection.code != "removed" or handshake is None:
         return None
@@ -215,7 +227,7 @@ def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
 
 
 def stale_by(asked: Handshake, rejection: HandshakeRejected) -> bool:
-    """Did the very member that was meant say that it belongs to another cluster, and to which?"""
+    """Returns True if the intended member itself reported that it belongs to a different cluster, and sent that ID."""
     handshake = rejection.handshake
     return (
         rejection.code == HandshakeResult.WRONG_CLUSTER
@@ -235,7 +247,7 @@ def _decode_answer(value: bytes | None) -> Handshake | None:
 
 async def _refusal(response: httpx.Response, handshake: Handshake | None) -> HandshakeRejected:
     body = bytearray()
-    with suppress(httpx.HTTPError):  # a body that breaks off takes the explanation, not the refusal
+    with suppress(httpx.HTTPError):  # A response with a truncated body is still a rejection.
         async for piece in response.aiter_raw():
             body += piece
             if len(body) > _MAX_REFUSAL_BYTES:
@@ -249,7 +261,7 @@ async def _stream_refusal(connection: StreamConnection, handshake: Handshake | N
     def keep(piece: bytes) -> None:
         body.extend(piece)
         if len(body) > _MAX_REFUSAL_BYTES:
-            raise StreamBroken("a refusal that long explains nothing")
+            raise StreamBroken("the body of the error response is too long")
 
     with suppress(StreamBroken):
         await connection.read(keep)
@@ -261,6 +273,6 @@ def _refused(status: int, body: bytes, handshake: Handshake | None) -> Handshake
         problem = msgspec.json.decode(body, type=_Problem)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         problem = _Problem()
-    # Codes become labels of a counter, and whoever listens at a peer's address may answer what it likes (rule 33).
+    # Codes become metric labels, and any server at the address can send arbitrary codes: rule 33 (bounded resources).
     code = problem.code if problem.code in _CODES else f"http_{status}"
     return HandshakeRejected(status, code, problem.detail, handshake)

@@ -1,10 +1,10 @@
-"""Second processes that use a member's node id, and members of other scopes (rule 39).
+"""Detects a second process that uses a member's node ID, for safety rule 39 (duplicate processes).
 
 A process that is rejected once is not yet a duplicate. It may be the restarted member, whose previous process lost
 power and left a stream open. That stream falls silent within an election timeout. If it is still open after two, both
-processes were alive at the same time.
+processes were alive at the same time. Rejected members of other scopes are recorded here too.
 
-Time is counted in the transport's ticks, as the silence of a stream is.
+Time is counted in the transport's ticks, like the silence of a stream.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 from oarlock.peers.handshake import Handshake, Process
 from oarlock.raft.types import NodeId
 
-MAX_TRACKED = 64  # Rule 33: the oldest record is dropped for a new one.
+MAX_TRACKED = 64  # A new record replaces the oldest one: rule 33 (bounded resources).
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -28,8 +28,11 @@ class _Suspect(NamedTuple):
 
 
 class Duplicates:
-    """`connected(id)` returns the process from which a stream is open, if any. `on_found(hello)` is called once for
-    each duplicate process, however often that process retries."""
+    """Tracks suspected and confirmed duplicate processes.
+
+    `connected(id)` returns the process from which a stream is open, if any. `on_found(handshake)` is called once for
+    each duplicate process, however often that process retries.
+    """
 
     def __init__(
         self,
@@ -47,14 +50,14 @@ class Duplicates:
 
     @property
     def recent(self) -> tuple[NodeId, ...]:
-        """The node ids for which a duplicate was rejected within `keep_ticks`."""
+        """The node IDs for which a duplicate was rejected within the last `keep_ticks`."""
         return tuple(sorted({node_id for node_id, _ in self._found}))
 
     def rejects(self, handshake: Handshake) -> bool:
-        """Returns True if the sender must be rejected, because a different process has its node id.
+        """Returns True if the sender must be rejected, because a different process has its node ID.
 
         A known duplicate stays rejected while the first process restarts, because it lacks the entries that the first
-        process has acknowledged. An older release sends no process id, so its record also matches a later process at
+        process has acknowledged. An older release sends no process ID, so its record also matches a later process at
         that address. Such a record is only renewed while the first process is connected.
         """
         key = handshake.node_id, handshake.process
@@ -78,7 +81,7 @@ class Duplicates:
             self._on_found(handshake)
 
     def tick(self) -> None:
-        """Call this once per heartbeat."""
+        """Advances the time. Call this once per heartbeat interval."""
         self._now += 1
         if self._suspects:
             for key, suspect in list(self._suspects.items()):

@@ -1,14 +1,14 @@
-"""How messages are cut on a stream: `length (4) | CRC32C of the payload (4) | payload`, big endian.
+"""Delimits messages on a stream with frames: `length (4) | CRC32C of the payload (4) | payload`, big-endian.
 
-Rules of this module:
-* Sans-IO: bytes in, payloads out.
-* A length is checked before anything is kept for it: a reader never holds more than one frame of MAX_FRAME_BYTES and
-  the chunk that it was given last.
-* After a FrameError the place in the stream is lost: the stream must be closed, the reader thrown away.
+Invariants:
+* This module does no I/O.
+* A frame's length is checked before its payload is buffered, so a reader never holds more than one frame of
+  MAX_FRAME_BYTES and the latest chunk.
+* After a FrameError, the frame boundaries are unknown. The caller must close the stream and discard the reader.
 
-An empty frame (length 0) says only that the sender lives. TCP's own checksum has 16 bits; a flipped bit in an entry
-would be made durable on one member and not on the others, so frames bring a better one (0.1 µs for a small frame).
-The format of frames is named by the hello's `format_version`.
+An empty frame (length 0) only shows that the sender is alive. Frames have their own checksum because TCP's has only 16
+bits, and a flipped bit in a log entry would become durable on one member but not on the others. The checksum costs
+0.1 µs for a small frame. The handshake's `format_version` identifies the frame format.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import struct
 import google_crc32c
 
 MAX_FRAME_BYTES = 4 * 1024 * 1024
-"""The longest payload. The largest append is one entry of 1 MiB, or a single command of at most 1.5 MiB (rule 32)."""
+"""The largest payload. By rule 32 (entry batching), an append has at most 1 MiB, or one command of up to 1.5 MiB."""
 
 HEADER = struct.Struct(">II")
 HEADER_BYTES = HEADER.size
@@ -26,7 +26,7 @@ EMPTY_FRAME = bytes(HEADER_BYTES)
 
 
 class FrameError(Exception):
-    """The stream cannot be read on. `code` is `oversized` or `damaged`."""
+    """The stream contains an invalid frame, and cannot be read any further. `code` is `oversized` or `damaged`."""
 
     def __init__(self, code: str, why: str) -> None:
         super().__init__(why)
@@ -34,28 +34,31 @@ class FrameError(Exception):
 
 
 def encode_frame(payload: bytes) -> bytes:
-    """One frame. Raises ValueError for a payload that no reader would take."""
+    """Returns the frame for a payload. Raises ValueError if the payload exceeds MAX_FRAME_BYTES."""
     if len(payload) > MAX_FRAME_BYTES:
         raise ValueError(f"a frame holds at most {MAX_FRAME_BYTES} bytes, not {len(payload)}")
     return HEADER.pack(len(payload), google_crc32c.value(payload)) + payload
 
 
 class FrameReader:
-    """Cuts one stream into payloads; empty frames are swallowed."""
+    """Splits one stream into payloads, and skips empty frames."""
 
     __slots__ = ("_missing", "_tail")
 
     def __init__(self) -> None:
-        self._tail = bytearray()  # the beginning of a frame that is not whole yet
-        self._missing = 0  # bytes of it still to come, as far as known; spares a parse for each chunk of a long frame
+        self._tail = bytearray()  # the start of an incomplete frame
+        self._missing = 0  # the bytes that it is known to lack; this avoids parsing a long frame for each chunk
 
     @property
     def buffered_bytes(self) -> int:
         return len(self._tail)
 
     def feed(self, chunk: bytes) -> list[bytes]:
-        """The payloads that `chunk` completes, in order. Raises FrameError; payloads before the bad frame are lost
-        with it, as a broken connection may lose them too."""
+        """Returns the payloads that `chunk` completes, in order.
+
+        Raises FrameError for an invalid frame. Earlier payloads in the same chunk are then lost, which could also
+        happen with a broken connection.
+        """
         if self._tail:
             self._tail += chunk
             if len(chunk) < self._missing:
@@ -69,7 +72,7 @@ class FrameReader:
         while end - at >= HEADER_BYTES:
             length, checksum = HEADER.unpack_from(chunk, at)
             if length > MAX_FRAME_BYTES:
-                raise FrameError("oversized", f"a frame of {length} bytes; the bound is {MAX_FRAME_BYTES}")
+                raise FrameError("oversized", f"a frame of {length} bytes exceeds the limit of {MAX_FRAME_BYTES} bytes")
             start = at + HEADER_BYTES
             if end - start < length:
                 self._missing = length + HEADER_BYTES

@@ -1,9 +1,9 @@
-"""Who speaks to whom: the hello that every opening request carries, and what the opened member makes of it (rule 31).
+"""Encodes and checks the handshake that identifies both members in every peer request: rule 31 (peer handshake).
 
-Rules of this module:
-* Pure: no clock, no network; the bytes of a header in, a verdict out.
-* `format_version` is read before anything else, so that a hello of an unknown format is refused for that reason.
-* Unknown fields are ignored: a newer member may say more.
+Invariants:
+* This module uses neither the clock nor the network.
+* `format_version` is read first, so that a handshake in an unknown format is rejected for that reason.
+* Unknown fields are ignored, because a newer member may send more fields.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from oarlock.cluster_scope import scopes_differ
 from oarlock.raft.types import NodeId
 
 FORMAT_VERSION = 1
-"""Of frames, messages and this hello together (rule 34)."""
+"""The version of the format of frames, messages and the handshake. See safety rule 34 (mixed versions)."""
 
 HEADER_NAME = "oarlock-hello"
 MAX_HELLO_BYTES = 4096
@@ -29,34 +29,34 @@ _MAX_ID = 256
 _PATH = re.compile(r"(/[A-Za-z0-9._~-]+)*")
 
 
-STORE = "kv"  # the machine of every member that does not name one
+STORE = "kv"  # the state machine of a member whose handshake does not name one
 
 
 class HandshakeKind(StrEnum):
-    """What the request opens. The first two are StreamKind's."""
+    """The purpose of a request. The first two values are the same as those of StreamKind."""
 
     CONTROL = "control"
     DATA = "data"
-    HELLO = "hello"  # nothing: only the answer's hello is wanted
+    HELLO = "hello"  # only requests the peer's handshake
     SNAPSHOT = "snapshot"
 
 
 Process = tuple[str, str, str]
-"""The peer URL, IP and process id of a hello. Older releases send no process id, so only their addresses differ."""
+"""The peer URL, IP address and process ID of a handshake. Older releases send an empty process ID."""
 
 
 class Handshake(Struct, frozen=True):
-    """`cluster_id` is the effective one (rule 16), "" when Idle. `version`: the highest cluster version this member can
-    speak (rule 34). `ip` is tried before the name in `peer_url`; "" when unknown.
+    """The identity that a member sends in the `oarlock-hello` header of a request or a response.
 
-    `known` and `moved` tell of those that hear the sender now: their IPs, and the peer URLs of those that are not where
-    the configuration has them. So two members that have both moved find each other by a third.
-
-    `machine`: the name of the state machine; `class_version`: of a user's one, else 0. `access_at`: the entry that
-    turned access rights on or off last, as far as the sender knows; 0 for none.
-
-    `scope` is the sender's scope (rule 38), and `process_id` is random for each start (rule 39). Older releases send
-    neither.
+    * `cluster_id` is the effective cluster ID, or "" while the sender is Idle. See safety rule 16 (cluster ID binding).
+    * `ip` is tried before the host name in `peer_url`. It is "" if it is unknown.
+    * `version` is the highest cluster version that the sender supports. See safety rule 34 (mixed versions).
+    * `known` has the IP addresses of the peers that are connected to the sender. `moved` has the URLs of those peers
+      that are not at their configured URL. Two members that have both moved can thus find each other through a third.
+    * `machine` is the name of the state machine. `class_version` is the version of a custom state machine, or else 0.
+    * `access_at` is the index of the last entry known to the sender that enabled or disabled authentication, or 0.
+    * `scope` is the sender's scope, for safety rule 38 (copy isolation). `process_id` is generated randomly at each
+      start, for safety rule 39 (duplicate processes). Older releases send neither.
     """
 
     format_version: int
@@ -81,7 +81,7 @@ class Handshake(Struct, frozen=True):
 
 
 class LocalIdentity(Struct, frozen=True):
-    """What this member says of itself; asked anew for each hello, because an Idle member's changes."""
+    """This member's identity. It is requested again for each handshake, because an Idle member's identity changes."""
 
     node_id: NodeId
     cluster_id: str
@@ -96,7 +96,7 @@ class LocalIdentity(Struct, frozen=True):
 
 
 class HandshakeResult(StrEnum):
-    """The opened member's answer; the values are the `code` of the problem that a refused opener reads."""
+    """The decision on a handshake. Each value except OK is the `code` of the error response."""
 
     OK = "ok"
     BAD_HELLO = "bad_hello"
@@ -129,7 +129,7 @@ STATUS = {
 
 
 class BadHandshake(Exception):
-    """`verdict` is BAD_HELLO or UNKNOWN_FORMAT."""
+    """A handshake or a peer URL is malformed or has an unknown format. `verdict` is BAD_HELLO or UNKNOWN_FORMAT."""
 
     def __init__(self, verdict: HandshakeResult, why: str) -> None:
         super().__init__(why)
@@ -172,9 +172,9 @@ def make_handshake(
 
 
 def encode_handshake(handshake: Handshake) -> bytes:
-    """A header's value: one line of JSON, so that a person can read it in a dump.
+    """Returns the header value, which is one line of JSON so that it is readable in a packet capture.
 
-    If it is too long, it leaves out what it tells of other members.
+    If the value would be too long, the addresses of other members are omitted.
     """
     value = _encoder.encode(handshake)
     if len(value) <= MAX_HELLO_BYTES:
@@ -183,23 +183,25 @@ def encode_handshake(handshake: Handshake) -> bytes:
 
 
 def decode_handshake(value: bytes) -> Handshake:
-    """Raises BadHandshake, and nothing else, whatever the bytes are."""
+    """Decodes and validates a header value. Raises only BadHandshake, whatever the input is."""
     if len(value) > MAX_HELLO_BYTES:
-        raise BadHandshake(HandshakeResult.BAD_HELLO, f"a hello has at most {MAX_HELLO_BYTES} bytes, not {len(value)}")
+        why = f"the handshake has {len(value)} bytes, but at most {MAX_HELLO_BYTES} are allowed"
+        raise BadHandshake(HandshakeResult.BAD_HELLO, why)
     try:
         version = _format.decode(value).format_version
         if version != FORMAT_VERSION:
             raise BadHandshake(
-                HandshakeResult.UNKNOWN_FORMAT, f"format version {version}; this member speaks {FORMAT_VERSION}"
+                HandshakeResult.UNKNOWN_FORMAT,
+                f"the handshake has format version {version}, but this member supports only version {FORMAT_VERSION}",
             )
         handshake = _hello.decode(value)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise BadHandshake(HandshakeResult.BAD_HELLO, f"not a hello: {error}") from error
+        raise BadHandshake(HandshakeResult.BAD_HELLO, f"the handshake is missing or malformed: {error}") from error
     named = [("node_id", handshake.node_id), ("target_node_id", handshake.target_node_id)]
     for name, node_id in [*named, *(("known or moved", node_id) for node_id in (*handshake.known, *handshake.moved))]:
         if not 0 < len(node_id) <= _MAX_ID or not node_id.isascii() or not node_id.isprintable() or " " in node_id:
             raise BadHandshake(
-                HandshakeResult.BAD_HELLO, f"{name} must be 1 to {_MAX_ID} printable ASCII characters, no spaces"
+                HandshakeResult.BAD_HELLO, f"{name} must be 1 to {_MAX_ID} printable ASCII characters without spaces"
             )
     for url in (handshake.peer_url, *handshake.moved.values()):
         split_url(url)
@@ -212,8 +214,10 @@ def decode_handshake(value: bytes) -> Handshake:
 
 
 def split_url(url: str) -> tuple[str, str, int, str]:
-    """Scheme, host, port and path of a peer URL: a member that is part of another program is found below a path. Raises
-    BadHandshake for anything else than `http[s]://host:port[/path]`."""
+    """Returns the scheme, host, port and path of a peer URL. Only the URL of an embedded member has a path.
+
+    Raises BadHandshake unless the URL has the form `http[s]://host:port[/path]`.
+    """
     try:
         parts = urlsplit(url)
         host, port, path = parts.hostname, parts.port, parts.path.rstrip("/")
@@ -222,7 +226,11 @@ def split_url(url: str) -> tuple[str, str, int, str]:
     if parts.scheme not in ("http", "https") or not host or port is None or not url.isascii() or not url.isprintable():
         raise BadHandshake(HandshakeResult.BAD_HELLO, f"peer_url {url!r} must be http://host:port or https://host:port")
     if not _PATH.fullmatch(path) or parts.query or parts.fragment or "@" in parts.netloc:
-        raise BadHandshake(HandshakeResult.BAD_HELLO, f"peer_url {url!r} has more than an address and a path")
+        why = (
+            f"peer_url {url!r} must not contain a query, a fragment or credentials, and its path may contain only"
+            " letters, digits and the characters ._~-/"
+        )
+        raise BadHandshake(HandshakeResult.BAD_HELLO, why)
     return parts.scheme, host, port, path
 
 
@@ -231,18 +239,18 @@ def in_other_scope(own: LocalIdentity | Handshake, other: Handshake) -> bool:
 
 
 def is_duplicate(own: LocalIdentity | Handshake, other: Handshake) -> bool:
-    """Returns True if `other` comes from a different process with the same node id and cluster id."""
+    """Returns True if `other` comes from a different process with the same node ID and cluster ID."""
     same_member = (own.node_id, own.cluster_id) == (other.node_id, other.cluster_id)
     return same_member and other.process != (own.peer_url, own.ip, own.process_id)
 
 
 def check_identity(local: LocalIdentity, handshake: Handshake) -> HandshakeResult:
-    """What follows from the two identities alone; the runtime's own judgement (tombstones, readiness) comes after OK.
+    """Checks a handshake against this member's identity. After OK, the runtime checks tombstones and readiness.
 
-    The scope is compared first, so that a member of another scope is not even told that its id was removed.
+    The scope is compared first, so that a member of another scope is never told that its ID was removed.
 
-    The target is compared next: an Idle member, whose cluster id is "", takes any cluster's word, but only when it is
-    the very member that was meant (rule 16). An opener without a cluster has nothing to say to anybody.
+    The target is compared next. An Idle member has no cluster ID and accepts any cluster, but only if the request is
+    addressed to its own node ID: safety rule 16 (cluster ID binding). A sender without a cluster is always rejected.
     """
     if in_other_scope(local, handshake):
         return HandshakeResult.WRONG_SCOPE

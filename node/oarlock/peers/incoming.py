@@ -1,9 +1,10 @@
-"""The receiving end of one stream: open it on the peer, read it, and open it again when it breaks.
+"""Implements the receiving end of a stream: opens it on the peer, reads it, and reopens it when it breaks.
 
-Rules of this module:
-* Nothing that a peer sends raises out of here: a bad frame costs the peer its stream, a bad message only itself.
-* Everything that waits on the peer is bounded: the opening by a time-out, the reading by silence.
-* Silence is counted in the transport's ticks, so that a late wake-up of our own never looks like a silent peer.
+Invariants:
+* No data from a peer causes an exception outside this module. An invalid frame closes the stream, and an invalid
+  message is dropped.
+* Every wait for the peer is limited: opening by a timeout, and reading by the silence limit.
+* Silence is counted in the transport's ticks, so that a pause of this process is not mistaken for a silent peer.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from oarlock.raft.types import NodeId
 
 
 class LinkOwner(Protocol):
-    """What a link asks of the transport that holds it."""
+    """The interface that a link needs from its transport."""
 
     client: PeerClient
     options: PeerOptions
@@ -52,19 +53,19 @@ class LinkOwner(Protocol):
 
 
 class Link:
-    """One of the two streams on which we hear `peer`. Runs from `start` to `stop`."""
+    """One of the two streams on which this member receives from `peer`. It reconnects from `start` until `stop`."""
 
     def __init__(self, owner: LinkOwner, peer: NodeId, kind: StreamKind) -> None:
         self.peer = peer
         self.kind = kind
         self.connected = False
-        self.process: Process | None = None  # that sends on the stream, while `connected`
-        self.last_failure = ""  # for status: why there is no stream
+        self.process: Process | None = None  # the process that sends on the stream, valid while `connected`
+        self.last_failure = ""  # why the stream is not open, for the transport's status
         self._owner = owner
         self._reader = FrameReader()
         self._heard = False
         self._quiet_ticks = 0
-        self._opened_at = -1.0  # of the last stream that was open
+        self._opened_at = -1.0  # when the latest stream was opened
         self._silence: asyncio.Timeout | None = None
         self._opening: asyncio.Timeout | None = None
         self._nudged = asyncio.Event()
@@ -74,21 +75,23 @@ class Link:
         self._task = asyncio.create_task(self._run(), name=f"hear-{self.kind}-{self.peer}")
 
     def stop(self) -> asyncio.Task[None]:
-        """Ends the link, from inside one of its own deliveries too; the task returned is the one to wait for."""
+        """Stops the link, and returns the task to wait for. It may be called while the link delivers a message."""
         assert self._task is not None, "stop() follows start()"
         self._task.cancel()
         return self._task
 
     def nudge(self, moved: bool) -> None:
-        """The peer has just been heard of: do not sit out the back-off; nor, if it has `moved` to another IP, the
-        opening under way to one where nobody is any more."""
+        """Ends the backoff early, because the peer is known to be alive.
+
+        If the peer has `moved`, this also aborts the connection attempt to its old address.
+        """
         self._nudged.set()
         if moved and self._opening is not None:
             self._opening.reschedule(asyncio.get_running_loop().time())
-            self._opening = None  # a time-out expires once
+            self._opening = None  # An expired timeout cannot be rescheduled.
 
     def tick(self, silence_ticks: int) -> None:
-        """Once each heartbeat; closes the stream after `silence_ticks` without a byte."""
+        """Runs once per heartbeat interval, and closes the stream after `silence_ticks` ticks without data."""
         if self._silence is None:
             return
         if self._heard:
@@ -98,7 +101,7 @@ class Link:
         self._quiet_ticks += 1
         if self._quiet_ticks >= silence_ticks:
             self._silence.reschedule(asyncio.get_running_loop().time())
-            self._silence = None  # a time-out expires once
+            self._silence = None  # An expired timeout cannot be rescheduled.
 
     async def _run(self) -> None:
         options, rng, loop = self._owner.options, self._owner.rng, asyncio.get_running_loop()
@@ -109,16 +112,16 @@ class Link:
             try:
                 await self._attempts()
             except Exception as error:
-                # Ours, not the peer's: a callback raised. The stream was given up with it; say so, and open another.
+                # A local callback raised, which has closed the stream. Report the error, and open a new stream.
                 loop.call_exception_handler(
-                    {"message": f"hearing {self.peer} failed", "exception": error, "task": self._task}
+                    {"message": f"receiving from {self.peer} failed", "exception": error, "task": self._task}
                 )
             if self._opened_at != opened_at:
                 self._owner.counters.reconnects += 1
                 if loop.time() - self._opened_at > options.backoff_max_seconds:
-                    backoff = options.backoff_min_seconds  # it had worked; one that breaks at once is not hurried
-            # Jittered, so that members that lost each other at once do not meet again in step. A nudge ends the pause,
-            # but for its first part: two members that break each other's streams must not do so as fast as they can.
+                    backoff = options.backoff_min_seconds  # Only a stream that lasted resets the backoff.
+            # The jitter keeps members that were disconnected together from reconnecting in lockstep. A nudge cannot
+            # skip the first sleep, so two members that break each other's streams do not do so in a tight loop.
             await asyncio.sleep(options.backoff_min_seconds * rng.uniform(0.5, 1.0))
             with suppress(TimeoutError):
                 async with asyncio.timeout(backoff * rng.uniform(0.5, 1.0)):
@@ -126,7 +129,7 @@ class Link:
             backoff = min(backoff * 2, options.backoff_max_seconds)
 
     async def _attempts(self) -> None:
-        """Try each address once, until one has worked, or the peer has moved."""
+        """Tries each address once, until a stream has been opened or the peer's addresses have changed."""
         addresses = self._owner.addresses_of(self.peer)
         refused = []
         for address in addresses:
@@ -152,7 +155,7 @@ class Link:
         self._owner.nobody_at(refused, self.peer)
 
     async def _hear(self, address: DialAddress, handshake: Handshake) -> bool:
-        """Open the stream and read it to its end; True if it was ever open."""
+        """Opens the stream, and reads it until it ends. Returns True if it was opened."""
         opened = False
         timeout = self._opening = asyncio.timeout(self._owner.options.dial_timeout_seconds)
         try:
@@ -171,9 +174,9 @@ class Link:
                 self.last_failure = "the peer ended the stream"
         except TimeoutError:
             if not opened:
-                raise PeerUnreachable(f"{address.base_url}: no answer in time") from None
+                raise PeerUnreachable(f"{address.base_url}: no response within the timeout") from None
             self._owner.counters.streams_silent += 1
-            self.last_failure = "the peer fell silent"
+            self.last_failure = "the peer stopped sending data"
         except FrameError as error:
             self._owner.counters.rejected[error.code] += 1
             self.last_failure = str(error)
@@ -187,7 +190,7 @@ class Link:
         return opened
 
     def _opened(self, timeout: asyncio.Timeout, answer: Handshake) -> None:
-        timeout.reschedule(None)  # from here on tick() decides
+        timeout.reschedule(None)  # From here on, `tick` decides when the timeout expires.
         self._opening, self._silence = None, timeout
         self._reader = FrameReader()
         self._heard = True
@@ -199,7 +202,7 @@ class Link:
         self._owner.received_handshake(answer)
 
     def _take_chunk(self, chunk: bytes) -> None:
-        """In the turn of the loop in which it arrived. Raises FrameError."""
+        """Delivers the messages in a chunk, in the event loop iteration in which it arrived. Raises FrameError."""
         self._heard = True
         self._owner.counters.bytes_received += len(chunk)
         for payload in self._reader.feed(chunk):
@@ -210,7 +213,7 @@ class Link:
         try:
             message = decode_message(payload)
         except Undecodable:
-            # A newer member may know more messages than we do: it loses this one, not the stream (rule 34).
+            # A newer member may send unknown message types, so the stream stays open: rule 34 (mixed versions).
             counters.rejected["undecodable"] += 1
             return
         if message.sender != self.peer:

@@ -1,9 +1,7 @@
-"""Everything one member says to another: the core's messages, and forwarded commands with their results.
+"""Defines the messages between members: Raft messages, forwarded commands and their results, and status reports.
 
-Rules of this module:
-* One union, one codec: msgpack arrays that start with the message's tag. Tags and places never change; a field may be
-  added at the end, with a default.
-* Nothing here knows of a stream or of a socket.
+All messages form one tagged union, and are encoded as MessagePack arrays that start with the tag. Tags and field
+positions never change, but a field with a default may be added at the end. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -18,30 +16,33 @@ from msgspec import Meta, Struct
 from oarlock.raft.messages import DATA_MESSAGES, RaftMessage
 from oarlock.raft.types import NodeId, SnapshotMeta
 
-StateHash: TypeAlias = Annotated[str, Meta(max_length=64)]  # what a broken peer makes others remember is bounded
+StateHash: TypeAlias = Annotated[str, Meta(max_length=64)]  # limits the memory that a faulty peer can occupy
 
 
 class StreamKind(StrEnum):
-    """The two streams of a direction (rule 11): what keeps leadership never waits behind what carries data."""
+    """The two streams in each direction. Heartbeats never wait behind data: rule 11 (heartbeats before data)."""
 
     CONTROL = "control"
     DATA = "data"
 
 
 class ForwardedCommand(Struct, frozen=True, array_like=True, gc=False):
-    """A client's command as its first member received it; opaque here."""
+    """A client's command, as the forwarding member received it. The payload is opaque to this package."""
 
     payload: bytes
     key: str = ""
     fingerprint: bytes = b""
-    grows: bool = True  # it may need disk space, so a cluster that is low on it refuses it (rule 5)
-    asks: bool = False  # it is a question to the leader's memory, for no log (cluster version 2)
-    by: int = 0  # these two: see Command
+    grows: bool = True  # may need disk space, so it is rejected if space is low: rule 5 (disk failures and full disks)
+    asks: bool = False  # a leader-only request, such as a keepalive, that bypasses the log (cluster version 2)
+    by: int = 0  # For `by` and `of_access`, see `oarlock.machine.command.Command`.
     of_access: bool = False
 
 
 class Forward(Struct, frozen=True, array_like=True, tag=14):
-    """Propose these for me. `request` is the sender's own number; a Forward is never sent twice (rule 8)."""
+    """Asks the leader to propose commands. `request` is a number that the sender chooses.
+
+    A Forward is never sent twice, because of safety rule 8 (write outcomes).
+    """
 
     sender: NodeId
     to: NodeId
@@ -53,8 +54,11 @@ RESULT, ERROR = 0, 1
 
 
 class ForwardResult(Struct, frozen=True, array_like=True, gc=False):
-    """One command's fate. `kind` RESULT: `status`, `revision`, `body` count; ERROR: `status` is HTTP's, and `code`,
-    `outcome`, `why`, `retryable` say the rest."""
+    """The outcome of one forwarded command.
+
+    If `kind` is RESULT, `status`, `revision` and `body` are the command's result. If it is ERROR, `status` is an HTTP
+    status, and `code`, `outcome`, `why` and `retryable` describe the error.
+    """
 
     kind: int
     status: int = 0
@@ -67,7 +71,7 @@ class ForwardResult(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ForwardReply(Struct, frozen=True, array_like=True, tag=15):
-    """The results of Forward `request`, in the order of its commands."""
+    """The results for the Forward with the number `request`, in the order of its commands."""
 
     sender: NodeId
     to: NodeId
@@ -76,11 +80,17 @@ class ForwardReply(Struct, frozen=True, array_like=True, tag=15):
 
 
 class Report(Struct, frozen=True, array_like=True, tag=16):
-    """A follower tells its leader about its disk (rule 5), and the hashes of its state at some indices (rule 26): those
-    that it came to by itself, having begun with the state of index `since`; None: it has none to tell yet. `outgrown`:
-    its machine has hardly an address left for a larger state. `asks`: it wants to hear a Compared. `origin`: the
-    version of a user's class that is in force, and the hash of the state that it found. (Members that do not know these
-    fields pass them over.)"""
+    """A follower's report to the leader about its disk space and its state hashes.
+
+    * `low_on_space` is for safety rule 5 (disk failures and full disks).
+    * `states` has pairs of a log index and a state hash, for safety rule 26 (state hash comparison). The follower
+      computed them itself, starting from the state at the log index `since`. That is None if it has no hashes yet.
+    * `outgrown` is True if the follower's host has almost no address space left for a larger state.
+    * `asks` is True if the follower wants to receive a Compared message.
+    * `origin` is the active version of a custom state machine, and the hash of the state when it became active.
+
+    Older members ignore the fields that they do not know.
+    """
 
     sender: NodeId
     to: NodeId
@@ -93,7 +103,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
 
 
 class Diverged(Struct, frozen=True, array_like=True, tag=17):
-    """The leader of `term` tells a member what a majority of the voters has at `index`, where it has another state."""
+    """Sent by the leader of `term` to a member whose state at `index` differs from the majority's `state_hash`."""
 
     sender: NodeId
     to: NodeId
@@ -103,8 +113,11 @@ class Diverged(Struct, frozen=True, array_like=True, tag=17):
 
 
 class Compared(Struct, frozen=True, array_like=True, tag=18):
-    """The leader of `term` has compared states, and none that it knows of differs from its own, or one does. It is for
-    those that ask: older members do not know this message."""
+    """Sent by the leader of `term` after it has compared states. `alike` is True if no known state differs from its
+    own.
+
+    It is sent only to members that ask for it, because older members do not know this message.
+    """
 
     sender: NodeId
     to: NodeId
@@ -113,8 +126,11 @@ class Compared(Struct, frozen=True, array_like=True, tag=18):
 
 
 class TakeState(Struct, frozen=True, array_like=True, tag=19):
-    """The leader of `term` tells a member of another origin to take the state of this snapshot, and the log after it.
-    Only members that run a user's machine hear it, and all of them know it."""
+    """Sent by the leader of `term` to a member whose `Report.origin` differs from the leader's.
+
+    The member replaces its state with this snapshot, and applies the log after it. Only members that run a custom state
+    machine receive this message, and every release that can run one knows it.
+    """
 
     sender: NodeId
     to: NodeId
@@ -129,21 +145,21 @@ _decoder: msgspec.msgpack.Decoder[PeerMessage] = msgspec.msgpack.Decoder(PeerMes
 
 
 class Undecodable(Exception):
-    """A whole, undamaged frame holds no message that this member knows."""
+    """A complete frame with a valid checksum does not contain a message that this member knows."""
 
 
 KINDS = {
     message: StreamKind.DATA if message in (*DATA_MESSAGES, Forward, ForwardReply) else StreamKind.CONTROL
     for message in get_args(PeerMessage)
 }
-"""Commands travel on the data stream, whichever way they go; everything else is control."""
+"""The stream for each message type. Commands and their results use the data stream, and the rest the control stream."""
 
 
 encode_message: Callable[[PeerMessage], bytes] = _encoder.encode
 
 
 def decode_message(payload: bytes) -> PeerMessage:
-    """Raises Undecodable, and nothing else, whatever the bytes are."""
+    """Decodes a message. Raises only Undecodable, whatever the input is."""
     try:
         return _decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -1,4 +1,4 @@
-"""What may be set about peers, and what is counted. Plain values: no behaviour."""
+"""Defines the settings and the counters of the peer transport."""
 
 from __future__ import annotations
 
@@ -8,29 +8,35 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class PeerOptions:
-    """Seconds and bytes. Heartbeat and silence follow the core's heartbeat and election time-out (rule 31)."""
+    """Timeouts and size limits of the transport.
+
+    The heartbeat interval and the silence limit follow Raft's heartbeat interval and election timeout. See safety rule
+    31 (peer handshake).
+    """
 
     heartbeat_seconds: float = 0.1  # an idle stream carries an empty frame this often
-    silence_seconds: float = 1.0  # a stream that says nothing, or takes nothing, for so long is closed
-    dial_timeout_seconds: float = 1.0  # connecting and the answer's headers together, for one address
+    silence_seconds: float = 1.0  # a stream is closed if the peer sends or reads nothing for this long
+    dial_timeout_seconds: float = 1.0  # for connecting to one address and receiving the response headers
     backoff_min_seconds: float = 0.05
     backoff_max_seconds: float = 1.0
-    data_window_bytes: int = 8 * 1024 * 1024  # queued for one peer and not yet taken by the connection
+    data_window_bytes: int = 8 * 1024 * 1024  # the most that may be queued for one peer's connection
     control_window_bytes: int = 1024 * 1024
-    chunk_bytes: int = 256 * 1024  # one write (rule 31)
-    range_bytes: int = 16 * 1024 * 1024  # one request of a snapshot's fetch
-    fetch_stall_seconds: float = 30.0  # a fetch without a new byte for so long fails
-    max_guests: int = 64  # openers that no configuration names yet
+    chunk_bytes: int = 256 * 1024  # the size of one write to a connection; see rule 31 (peer handshake)
+    range_bytes: int = 16 * 1024 * 1024  # the size of one range request for a snapshot
+    fetch_stall_seconds: float = 30.0  # a snapshot fetch fails if it receives no data for this long
+    max_guests: int = 64  # the limit for connected peers that are not in the configuration yet
     max_snapshot_streams: int = 8
     duplicate_seconds: float = 300.0  # how long a rejected duplicate is remembered and reported
 
 
 @dataclass(slots=True)
 class PeerCounters:
-    """Plain integers, read when metrics are scraped; they only grow.
+    """Monotonic counters, which are read when metrics are scraped.
 
-    `dropped` by reason: no_stream, window, oversized. `rejected` by what was wrong with a peer: `unauthorized` and the
-    values of HandshakeResult (openings we refused); oversized, damaged, undecodable, misaddressed, wrong_stream (what
+    * `dropped` counts outgoing messages by reason: no_stream, window or oversized.
+    * `rejected` counts what this member rejected. The reason for a request is `unauthorized` or a HandshakeResult. The
+      reason for a frame or a message is oversized, damaged, undecodable, misaddressed or wrong_stream.
+    * `refused` counts this member's stream requests that a peer rejected, by error code.
     arrived on a stream). `refused`: openings of ours that a peer refused, by its code.
     """
 
@@ -38,11 +44,11 @@ class PeerCounters:
     frames_received: int = 0
     bytes_sent: int = 0
     bytes_received: int = 0
-    streams_opened: int = 0  # ours, to hear a peer
-    streams_accepted: int = 0  # a peer's, to hear us
-    streams_silent: int = 0  # closed because a peer said nothing
-    streams_stalled: int = 0  # closed because a peer took nothing
-    reconnects: int = 0  # ours, after a stream that had worked broke
+    streams_opened: int = 0  # opened by this member, to receive from a peer
+    streams_accepted: int = 0  # opened by a peer, to receive from this member
+    streams_silent: int = 0  # closed because a peer sent nothing
+    streams_stalled: int = 0  # closed because a peer read nothing
+    reconnects: int = 0  # by this member, after an established stream ended
     dial_failures: int = 0
     snapshot_bytes_sent: int = 0
     snapshot_bytes_received: int = 0

@@ -1,13 +1,14 @@
-"""The sending end of one stream: a bounded queue that a peer's GET empties.
+"""Implements the sending end of a stream: a bounded queue that is written to the response of a peer's GET request.
 
-Rules of this module:
-* `put` never waits: it takes a payload or says no (rule 33). What was taken is sent once or lost with the stream;
-  nothing is ever sent again on another stream (a forwarded command must not be doubled).
-* While nothing waits, a message goes to the connection at once (`direct`). A task that wakes up to send it would cost
-  as much as the message, and a turn of the loop on the way of every commit.
-* What the connection does not take is queued. All of that leaves in one write, cut at `chunk_bytes` so that the
-  connection's flow control is asked between pieces.
-* Time is counted in the transport's ticks, so that a late wake-up of our own never looks like a stalled peer.
+Invariants:
+* `put` never waits. It accepts a payload or drops it, as safety rule 33 (bounded resources) requires. An accepted
+  payload is sent once or lost with the stream. It is never resent on another stream, because a forwarded command must
+  not be duplicated.
+* While the queue is empty, a message is written to the connection immediately (`direct`). Waking a task to send it
+  would cost as much as the message itself, and would add an event loop iteration to every commit.
+* Messages that the connection cannot accept are queued. They are sent as one batch, which is split at `chunk_bytes` so
+  that the connection's flow control applies between the pieces.
+* Time is counted in the transport's ticks, so that a pause of this process is not mistaken for a stalled peer.
 """
 
 from __future__ import annotations
@@ -26,8 +27,10 @@ from oarlock.raft.types import NodeId
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 
 DIRECT_KEY = "oarlock.direct"
-"""Where the scope of a request may have a function that writes a part of the answer's body, after `send` has begun it.
-It says no, and has done nothing, where the client takes nothing now."""
+"""The ASGI scope key of an optional function that synchronously writes body data after the response has started.
+
+The function returns False, and writes nothing, if the connection cannot accept data at the moment.
+"""
 
 
 class Outbox:
@@ -62,7 +65,7 @@ class Outbox:
         self._queued_bytes = 0  # in _frames and in the chunk that is being written
         self._waiter: asyncio.Future[None] | None = None
         self._closed = False
-        self._wrote = False  # anything since the last tick?
+        self._wrote = False  # True if anything was written since the last tick
         self._sending = False
         self._stalled_ticks = 0
 
@@ -75,8 +78,11 @@ class Outbox:
         return self._closed
 
     def put(self, payload: bytes) -> bool:
-        """Queue one message. False: the window is full, the message too long, or the stream closed; it is dropped,
-        and the core finds out by its heartbeats. The window lets one frame pass when it is empty, however long."""
+        """Sends or queues one message. An empty queue accepts a frame even if it is larger than the window.
+
+        Returns False, and drops the message, if the window is full, the message is too long, or the stream is closed.
+        The Raft core detects the loss through its heartbeats.
+        """
         length = len(payload)
         size = HEADER_BYTES + length
         if self._closed:
@@ -100,22 +106,22 @@ class Outbox:
         return True
 
     def close(self) -> None:
-        """Send what is queued, then end the stream."""
+        """Ends the stream after the queued messages have been sent."""
         self._closed = True
         self._wake()
 
     def abandon(self) -> None:
-        """Nobody reads it any more, or another stream has replaced it: what is queued is lost."""
+        """Discards the queue and ends the stream, because the peer has disconnected or opened a newer stream."""
         self._frames.clear()
         self.close()
 
     def greet(self) -> None:
-        """The first bytes of a stream: proof to the opener that it is open, whatever stands between."""
+        """Queues an empty frame, which shows the peer that the stream works end to end."""
         self._frames.append(EMPTY_FRAME)
         self._queued_bytes += HEADER_BYTES
 
     def tick(self) -> int:
-        """Once each heartbeat. An idle stream gets an empty frame; returns for how many ticks one write has hung."""
+        """Queues an empty frame if the stream is idle. Returns the number of ticks for which a write has blocked."""
         if self._sending:
             self._stalled_ticks += 1
         elif not self._wrote and not self._frames and not self._closed:
@@ -125,7 +131,7 @@ class Outbox:
         return self._stalled_ticks
 
     async def pump(self, send: Send) -> None:
-        """Write the response's body until the stream is closed; `send` is ASGI's."""
+        """Writes the response body with the ASGI function `send` until the stream is closed."""
         while True:
             frames = self._frames
             if not frames:
@@ -152,11 +158,11 @@ class Outbox:
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
     def _wake(self) -> None:
-        """The pump."""
+        """Wakes `pump` if it is waiting for frames."""
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
 
 def _nothing(_: bytes) -> bool:
-    """A connection that takes nothing but by `pump`."""
+    """The default for `direct`. It accepts nothing, so that all frames go through `pump`."""
     return False

@@ -1,9 +1,9 @@
-"""Fetching a snapshot file from a peer: ranges that name the digest, resumed after a break, verified at the end.
+"""Downloads a snapshot from a peer with range requests, resumes after interruptions, and verifies the digest.
 
-Rules of this module:
-* The file's size is the offer's, never what the peer sends: no more than that is written.
-* What a file at the destination already holds is kept and gone on from; only the digest at the end makes it true.
-* Writing and hashing run in threads, in pieces that let the GIL go; each wait on the peer is bounded.
+Invariants:
+* The file's size comes from the snapshot offer, and no more than that is written, whatever the peer sends.
+* The download resumes after any data that the destination file already has. Only the final digest validates that data.
+* Writing and hashing run in threads, in pieces that release the GIL. Every wait for the peer has a timeout.
 """
 
 from __future__ import annotations
@@ -25,9 +25,13 @@ _WRITE_BYTES = 1024 * 1024
 
 
 class SnapshotFetchFailed(Exception):
-    """The file could not be had from this peer. `code`: `gone` (the peer no longer has it), `stalled` (no new byte for
-    `fetch_stall_seconds`), `refused` (the peer's code is in the text), `mismatch` (of sizes, or of the
-    digest: the file is deleted then)."""
+    """The snapshot could not be downloaded from this peer. `code` is one of the following:
+
+    * `gone`: the peer does not have the snapshot anymore.
+    * `stalled`: no data arrived for `fetch_stall_seconds`.
+    * `refused`: the peer rejected the request. The message contains its error code.
+    * `mismatch`: the size or the digest is wrong. If the digest is wrong, the file has been deleted.
+    """
 
     def __init__(self, code: str, why: str) -> None:
         super().__init__(why)
@@ -35,7 +39,7 @@ class SnapshotFetchFailed(Exception):
 
 
 class _Broken(Exception):
-    """This request ended early; the next one goes on from there."""
+    """A range request ended early. The next request resumes where it ended."""
 
 
 async def fetch_file(
@@ -48,10 +52,10 @@ async def fetch_file(
     options: PeerOptions,
     counters: PeerCounters,
 ) -> None:
-    """Make `destination` the file that `meta` names. `on_progress` gets the bytes held after each write.
+    """Downloads the snapshot `meta` to `destination`. After each write, `on_progress` receives the file's size.
 
-    The file is closed and verified, not synced: publishing it is the store's. Raises SnapshotFetchFailed, and
-    OSError of our own disk.
+    The file is closed and verified, but not synced, because the snapshot store publishes it. Raises
+    SnapshotFetchFailed, or OSError for the local disk.
     """
     loop = asyncio.get_running_loop()
     descriptor = await loop.run_in_executor(None, os.open, destination, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -78,7 +82,7 @@ async def fetch_file(
                 await _one_range(client, addresses[attempt % len(addresses)], handshake, meta, held, options, keep)
             except (_Broken, PeerUnreachable) as error:
                 if loop.time() - moved_at > options.fetch_stall_seconds:
-                    why = f"no byte for {options.fetch_stall_seconds} s: {error}"
+                    why = f"no snapshot data arrived for {options.fetch_stall_seconds} s: {error}"
                     raise SnapshotFetchFailed("stalled", why) from error
                 attempt += 1
                 if held == before:
@@ -88,7 +92,7 @@ async def fetch_file(
         os.close(descriptor)
     if digest != meta.digest:
         await loop.run_in_executor(None, os.unlink, destination)
-        raise SnapshotFetchFailed("mismatch", f"the file's SHA-256 is {digest}, not {meta.digest}")
+        raise SnapshotFetchFailed("mismatch", f"the downloaded snapshot's SHA-256 is {digest}, not {meta.digest}")
 
 
 async def _one_range(
@@ -100,8 +104,10 @@ async def _one_range(
     options: PeerOptions,
     keep: Callable[[bytearray], Awaitable[None]],
 ) -> None:
-    """Give `keep` the range that begins at `start`, in pieces of about _WRITE_BYTES. What came before a break is kept
-    too. Raises _Broken, PeerUnreachable, SnapshotFetchFailed."""
+    """Downloads the range that begins at `start`, and passes it to `keep` in pieces of about _WRITE_BYTES.
+
+    Data that arrived before an interruption is also kept. Raises _Broken, PeerUnreachable or SnapshotFetchFailed.
+    """
     loop = asyncio.get_running_loop()
     end = min(start + options.range_bytes, meta.size_bytes)
     headers = {"range": f"bytes={start}-{end - 1}", "if-match": f'"{meta.digest}"'}
@@ -116,22 +122,22 @@ async def _one_range(
             check_response(handshake, answer)
             wanted, got = f"bytes {start}-{end - 1}/{meta.size_bytes}", response.headers.get("content-range")
             if response.status_code != 206 or got != wanted:
-                raise SnapshotFetchFailed("mismatch", f"asked for {wanted!r}, got {got!r}")
+                raise SnapshotFetchFailed("mismatch", f"requested the range {wanted!r}, but the peer sent {got!r}")
             timeout.reschedule(loop.time() + options.silence_seconds)
             async for chunk in response.aiter_raw():
                 missing -= len(chunk)
                 if missing < 0:
-                    raise SnapshotFetchFailed("mismatch", "more bytes came than were asked for")
+                    raise SnapshotFetchFailed("mismatch", "the peer sent more bytes than were requested")
                 buffer += chunk
                 if len(buffer) >= _WRITE_BYTES:
-                    timeout.reschedule(None)  # the time of our own disk is not the peer's silence
+                    timeout.reschedule(None)  # Waiting for the local disk does not count as silence of the peer.
                     await keep(buffer)
                     buffer = bytearray()
                 timeout.reschedule(loop.time() + options.silence_seconds)
     except HandshakeRejected as rejection:
         if rejection.status in (404, 412, 416):
             raise SnapshotFetchFailed("gone", str(rejection)) from rejection
-        # The peer is busy, or another member has that IP by now.
+        # The peer is busy, or its IP address has been reassigned to a different member.
         if rejection.status == 503 or rejection.code in ("wrong_target", "wrong_scope"):
             raise _Broken(str(rejection)) from rejection
         raise SnapshotFetchFailed("refused", str(rejection)) from rejection

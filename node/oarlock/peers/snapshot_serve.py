@@ -1,9 +1,9 @@
-"""Serving a finished snapshot file by its digest: ranges, `If-Match`, nothing read on the loop (rules 19 and 25).
+"""Serves a complete snapshot file by its digest, with support for `Range` and `If-Match`.
 
-Rules of this module:
-* The file is opened once for a request: a snapshot that is deleted meanwhile is still served to the end of its range.
-* One chunk is read (in a thread) and written at a time, so that heartbeats pass between two of them, and reading
-  stops when the peer has gone.
+See safety rules 19 (snapshot retention) and 25 (short read transactions). Invariants:
+* The file is opened once for each request, so a range is served completely even if the snapshot is deleted meanwhile.
+* One chunk at a time is read in a thread and then sent. Heartbeats can therefore be sent between chunks, and reading
+  stops when the peer disconnects.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _RANGE = re.compile(r"bytes=(\d{1,18})-(\d{0,18})\Z")
 
 @dataclass(frozen=True, slots=True)
 class RangeResponse:
-    """Bytes `start` to `end`, exclusive, of `size`; `partial` says whether it was asked for as a range."""
+    """The HTTP status, and the bytes to send from `start` to `end` (exclusive). `partial` is True for status 206."""
 
     status: int
     start: int = 0
@@ -32,8 +32,11 @@ class RangeResponse:
 
 
 def answer_range(size: int, digest: str, if_match: str | None, range_header: str | None) -> RangeResponse:
-    """Status 200, 206, 412 or 416 (RFC 9110, 13.1.1 and 14.2). One range `a-b` or `a-`; anything else is 416, because
-    only our own members ask and a silent whole file would be the wrong answer to them."""
+    """Evaluates `If-Match` and `Range`. The status is 200, 206, 412 or 416 (RFC 9110, sections 13.1.1 and 14.2).
+
+    Only a single range `a-b` or `a-` is supported, and any other range gets 416. The only clients are members, which do
+    not expect the entire file in response to a range request.
+    """
     if if_match is not None and if_match.strip() not in ("*", f'"{digest}"'):
         return RangeResponse(412)
     if range_header is None:
@@ -59,9 +62,12 @@ async def send_file(
     chunk_bytes: int,
     on_chunk: Callable[[int], None],
 ) -> int:
-    """Answer one request for a file; the status. `on_chunk` gets the number of bytes of each chunk that was written;
-    `gone` is done once the peer has left. Raises FileNotFoundError before anything is sent; a file that turns out
-    shorter than it said breaks the connection."""
+    """Responds to one request for a file, and returns the HTTP status.
+
+    `on_chunk` receives the size of each chunk that was sent. `gone` completes when the peer disconnects. If the file
+    does not exist, raises FileNotFoundError before anything is sent. If the file ends early, raises OSError, which
+    breaks the connection.
+    """
     loop = asyncio.get_running_loop()
     descriptor = await loop.run_in_executor(None, os.open, path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -84,7 +90,7 @@ async def send_file(
         while at < answer.end and not gone.done():
             chunk = await loop.run_in_executor(None, os.pread, descriptor, min(chunk_bytes, answer.end - at), at)
             if not chunk:
-                raise OSError(f"{path} ended at {at}, {answer.end} were promised")
+                raise OSError(f"{path} ended at byte {at}, but {answer.end} bytes were expected")
             await send({"type": "http.response.body", "body": chunk, "more_body": True})
             at += len(chunk)
             on_chunk(len(chunk))

@@ -1,12 +1,13 @@
-"""Opening a stream and hearing it: one GET whose response never ends, parsed where the socket hands its bytes over.
+"""Implements a minimal HTTP client for streams: one GET request whose endless response is parsed as it arrives.
 
-Rules of this module:
-* Bytes go from the socket to `on_chunk` in the turn of the loop in which they arrived, with no task in between: after a
-  pause, one turn of the loop delivers all that waits in the sockets, before any timer's consequence (rule 11).
-* Nothing is buffered but a head of MAX_HEAD_BYTES, and what arrived with it.
+Invariants:
+* Bytes go from the socket to `on_chunk` in the event loop iteration in which they arrived, without a task in between.
+  After a pause, one iteration therefore delivers everything that is waiting in the sockets before any timer takes
+  effect. See safety rule 11 (heartbeats before data).
+* Only the response headers, up to MAX_HEAD_BYTES, and the data that arrived with them are buffered.
 
-Why not the HTTP client that the rest uses: a frame read through it costs about 35 µs and three steps of tasks on the
-path of every commit, here 5 µs and none.
+Streams do not use httpx, because they are on the path of every commit. Reading a frame with httpx costs about 35 µs and
+three task steps, compared with 5 µs and no task steps here.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ MAX_HEAD_BYTES = 16 * 1024
 
 
 class StreamBroken(Exception):
-    """The connection ended, or what came was not HTTP."""
+    """The connection was closed, or the peer did not send valid HTTP."""
 
 
 class StreamConnection(asyncio.Protocol):
-    """One request and its response. `head()`, then `read()`; `close()` in any case."""
+    """One request and its response. Call `head` and then `read`, and always call `close`."""
 
     def __init__(self, request: bytes) -> None:
         self.status = 0
@@ -39,15 +40,15 @@ class StreamConnection(asyncio.Protocol):
         self._end: asyncio.Future[None] = loop.create_future()
         self._ended = False
         self._head_bytes = 0
-        self._pieces: list[bytes] = []  # of the body, parsed and not yet handed over
+        self._pieces: list[bytes] = []  # parsed body data that has not been passed to `on_chunk` yet
         self._on_chunk: Callable[[bytes], None] | None = None
 
     async def head(self) -> None:
-        """Wait for status and headers. Raises StreamBroken."""
+        """Waits for the status and the headers. Raises StreamBroken."""
         await self._head
 
     async def read(self, on_chunk: Callable[[bytes], None]) -> None:
-        """Hand over the body as it comes, until it ends. Raises StreamBroken, and whatever `on_chunk` raises."""
+        """Passes the body to `on_chunk` as it arrives. Raises StreamBroken, or any exception from `on_chunk`."""
         assert self._transport is not None, "read() follows head()"
         self._on_chunk = on_chunk
         self._hand_over()
@@ -58,12 +59,12 @@ class StreamConnection(asyncio.Protocol):
     def close(self) -> None:
         if self._transport is not None:
             self._transport.abort()
-        self._finish(StreamBroken("closed here"))
+        self._finish(StreamBroken("this member closed the connection"))
 
     # --- asyncio.Protocol -------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are that without saying so
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not subclass it
         self._transport.write(self._request)
 
     def data_received(self, data: bytes) -> None:
@@ -72,14 +73,14 @@ class StreamConnection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            self._finish(StreamBroken(f"not HTTP: {error}"))
+            self._finish(StreamBroken(f"the response is not HTTP: {error}"))
             return
         if self._on_chunk is not None:
             self._hand_over()
         elif not self._head.done():
             self._head_bytes += len(data)
             if self._head_bytes > MAX_HEAD_BYTES:
-                self._finish(StreamBroken(f"a head of more than {MAX_HEAD_BYTES} bytes"))
+                self._finish(StreamBroken(f"the response headers exceed {MAX_HEAD_BYTES} bytes"))
 
     def connection_lost(self, error: Exception | None) -> None:
         why = "the connection was closed" if error is None else f"{type(error).__name__} {error}".rstrip()
@@ -105,10 +106,10 @@ class StreamConnection(asyncio.Protocol):
             self._hand_over()
         self._finish(None)
 
-    # --- inside -----------------------------------------------------------------------------------------------------
+    # --- internal ---------------------------------------------------------------------------------------------------
 
     def _hand_over(self) -> None:
-        """What `on_chunk` raises ends the stream, and is raised by `read`."""
+        """Passes the parsed data to `on_chunk`. If that raises, the stream ends and `read` raises the exception."""
         assert self._on_chunk is not None
         pieces, self._pieces = self._pieces, []
         try:
@@ -126,7 +127,7 @@ class StreamConnection(asyncio.Protocol):
                 future.set_result(None)
             else:
                 future.set_exception(error)
-                future.exception()  # told or not, it is not "never retrieved": close() may be all that follows
+                future.exception()  # avoids the "never retrieved" warning if nothing awaits the future
         if self._transport is not None and not self._transport.is_closing():
             self._transport.abort()
 
@@ -134,7 +135,7 @@ class StreamConnection(asyncio.Protocol):
 async def connect(
     host: str, port: int, request: bytes, tls: ssl.SSLContext | None, server_name: str
 ) -> StreamConnection:
-    """Connect and send `request`. Names are resolved off the loop. Raises OSError (refused, unreachable, TLS, DNS)."""
+    """Connects and sends `request`. DNS does not block the loop. Raises OSError for network, DNS and TLS errors."""
     loop = asyncio.get_running_loop()
     _, connection = await loop.create_connection(
         lambda: StreamConnection(request), host, port, ssl=tls, server_hostname=server_name if tls is not None else None

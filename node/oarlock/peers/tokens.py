@@ -1,6 +1,6 @@
-"""The cluster's bearer tokens: the one that goes out with every request, and those that let others in.
+"""Holds the cluster tokens: the bearer token that this member sends, and the tokens that it accepts.
 
-Two are accepted while one is replaced by the other; else one. Compared in constant time, all of them.
+A member accepts one token, or two during a token rotation. A request is compared with all of them in constant time.
 """
 
 from __future__ import annotations
@@ -9,21 +9,21 @@ import hmac
 
 
 class ClusterTokens:
-    """Shared by everything that sends or checks a token, so that a change holds from the next request on."""
+    """The tokens, shared by all code that sends or checks them, so that a change applies from the next request on."""
 
     def __init__(self, sent: str, *others: str) -> None:
-        """Raises ValueError for an empty one: it would let everybody in."""
+        """Raises ValueError for an empty token, which would admit every request."""
         self.change(sent, *others)
 
     def change(self, sent: str, *others: str) -> None:
-        """Send this one, and accept this one and these others. Raises ValueError, and then changes nothing."""
+        """Sends `sent`, and accepts `sent` and `others`. Raises ValueError for an empty token, and changes nothing."""
         known = tuple(dict.fromkeys((sent, *others)))
         if not all(known):
             raise ValueError("the cluster's bearer token must not be empty")
-        self.known = known  # the one that is sent, then the others
+        self.known = known  # The token that is sent comes first.
         self.authorization = f"Bearer {sent}".encode()
         self._accepted = [f"Bearer {token}".encode() for token in known]
 
     def admits(self, authorization: bytes) -> bool:
-        found = [hmac.compare_digest(authorization, one) for one in self._accepted]  # all: the time tells nothing
+        found = [hmac.compare_digest(authorization, one) for one in self._accepted]  # no early exit, for constant time
         return any(found)

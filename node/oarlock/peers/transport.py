@@ -1,16 +1,19 @@
-"""One member's peers: whom to hear, whom to speak to, and everything that ties a node id to its streams.
+"""Manages the peers of one member, and the streams to and from each of them.
 
-Rules of this module:
-* `send` never waits and never raises for a peer's sake: a message leaves on the stream that is open now, or is dropped.
-* Callbacks run on the loop, between two awaits; they may call back into the transport.
-* Peers are those of the configuration, and guests: openers that no configuration we know names yet. A guest is heard
-  for as long as it hears us (an Idle member must answer a leader that it has never heard of).
+Invariants:
+* `send` never waits, and never raises because of a peer. A message is sent on the currently open stream, or dropped.
+* Callbacks run synchronously on the event loop, and may call back into the transport.
+* The peers are the members of the configuration, and guests. A guest has opened a stream, but is not in the
+  configuration that this member knows. This member receives from a guest for as long as the guest has a stream open,
+  because an Idle member must respond to a leader that it does not know yet.
 
-    A (in the configuration)                       B
-      |-- GET stream, hello --------------------->|   A hears B
+The receiver opens each stream, and the messages flow in the response body:
+
+    A (has B in its configuration)                 B
+      |-- GET stream, handshake ----------------->|   A receives from B
       |<------------------- frames (response) ----|
-      |<-------------------- GET stream, hello ---|   B, opened, opens its own back
-      |-- frames (response) --------------------->|   B hears A
+      |<---------------- GET stream, handshake ---|   B opens its own stream in return
+      |-- frames (response) --------------------->|   B receives from A
 """
 
 from __future__ import annotations
@@ -53,12 +56,12 @@ class _Peer:
     links: dict[StreamKind, Link] = field(default_factory=dict)
     outboxes: dict[StreamKind, Outbox] = field(default_factory=dict)
     path_open: bool = False
-    process: Process | None = None  # that reads the outboxes
+    process: Process | None = None  # the process that reads the outboxes
 
 
 @dataclass(frozen=True, slots=True)
 class PeerConnectionStatus:
-    """For status and metrics. `hears`/`heard`: the kinds of streams open from it to us, and from us to it."""
+    """A peer's streams, for status and metrics. `hears` lists the open incoming streams, and `heard` the outgoing."""
 
     node_id: NodeId
     configured: bool
@@ -73,24 +76,31 @@ def _nothing(*_: object) -> None:
 
 
 class Transport:
-    """Made before the loop runs, started on it by `start`, ended by `close`.
+    """The peer transport of one member. It can be created before the event loop runs, and runs from `start` to `close`.
 
-    `asgi` is the app for /raft/*. `further`: URLs where members of the configuration may be that answer nowhere else.
+    `asgi` is the application for /raft/*. `further` lists additional URLs at which to look for configured members that
+    do not respond at their other addresses.
+
     Callbacks:
-    * `local()`: our identity now. `local_id()`: its node id alone, which is asked for each message.
-    * `judge(hello)`: the runtime's verdict on an opener whose identity fits (tombstones: REMOVED; an Idle member
-      persists `hello.cluster_id` before it answers OK to a stream, rule 16).
-    * `is_removed(id)`: is the id tombstoned? Asked about openers that look for another member at our address.
-    * `on_message(message)`: from a member that the stream's hello named, addressed to us.
-    * `on_connected(id)`/`on_disconnected(id)`: both our streams to it are open / one of them has gone.
-    * `on_unheard(id)`: the stream on which it would answer our forwards has gone.
-    * `on_gone(id)`: nobody listens where it was, and no stream of it is open. Said again with each try to open one.
-    * `on_handshake(hello)`: every acceptable hello, of openers and of those we open (its cluster version counts, rule
-      34).
-    * `on_removed(by)`: a member of our own cluster says that our id is tombstoned (rule 10).
-    * `on_stale(by)`: a member of our configuration answered that it belongs to another cluster.
-    * `on_double(hello)`: a second process with a member's id, or a member of another scope, was rejected (rule 39).
-    * `snapshot_file(digest)`: a finished file to serve. `on_snapshot_progress(id, digest)`: some of it was sent.
+    * `local()` returns this member's current identity. `local_id()` returns only its node ID, for each message.
+    * `judge(handshake)` returns the runtime's decision on a request whose identity is valid, such as REMOVED for a
+      tombstoned sender. Before an Idle member accepts a stream, it persists `handshake.cluster_id`, as safety rule 16
+      (cluster ID binding) requires.
+    * `is_removed(id)` returns whether the ID is tombstoned. It is called if a request targets a different member.
+    * `on_message(message)` receives a message that is addressed to this member and comes from the stream's peer.
+    * `on_connected(id)`: both streams to the peer are open. `on_disconnected(id)`: one of them has closed.
+    * `on_unheard(id)`: the data stream from the peer, which carries the replies to forwarded commands, has closed.
+    * `on_gone(id)`: all of the peer's addresses refuse connections, and no stream from it is open. This is repeated
+      after each attempt to connect.
+    * `on_handshake(handshake)` receives every accepted handshake, from requests and from responses. Its cluster
+      version is needed for safety rule 34 (mixed versions).
+    * `on_removed(by)`: a member of the same cluster reports that this member's ID is tombstoned. See safety rule 10
+      (membership never blocks votes).
+    * `on_stale(by)`: a configured member reports that it belongs to a different cluster.
+    * `on_double(handshake)`: a second process with a member's ID, or a member of another scope, was rejected. See
+      safety rule 39 (duplicate processes).
+    * `snapshot_file(digest)` returns the path of a complete snapshot to serve, or None.
+    * `on_snapshot_progress(id, digest)`: a part of that snapshot was sent to the peer.
     """
 
     def __init__(
@@ -150,14 +160,14 @@ class Transport:
         self._ticker: asyncio.TimerHandle | None = None
         self._closed = False
 
-    # --- the runtime's side -----------------------------------------------------------------------------------------
+    # --- called by the runtime --------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Begin to keep time; on the loop. Openings are answered 503 before this and after `close`."""
+        """Starts the tick timer on the running event loop. Requests get status 503 before this and after `close`."""
         self._ticker = asyncio.get_running_loop().call_later(self.options.heartbeat_seconds, self._tick)
 
     async def close(self) -> None:
-        """End every stream, both ways, what is queued being sent first; then drop the client's connections."""
+        """Closes all streams, and then the client's connections. Outgoing streams send their queued messages first."""
         self._closed = True
         if self._ticker is not None:
             self._ticker.cancel()
@@ -171,10 +181,11 @@ class Transport:
         await self.client.close()
 
     def set_peers(self, members: Iterable[Member]) -> None:
-        """Whom to hear: the voters, outgoing voters and learners of the latest configuration. Ourselves are left out.
+        """Sets the peers to the voters, outgoing voters and learners of the latest configuration, except this member.
 
-        A member that is no longer named loses its streams: it will open them again, and be told that it was removed if
-        it was."""
+        The streams of a peer that has left the configuration are closed. When that peer reconnects, it is told if it
+        has been removed.
+        """
         own = self._local_id()
         wanted = {member.id: member for member in members if member.id != own}
         for node_id, member in wanted.items():
@@ -193,10 +204,11 @@ class Transport:
                 self._forget_if_gone(peer)
 
     def send(self, message: PeerMessage) -> bool:
-        """Queue it for `message.to`. False: dropped, because no stream is open or its window is full.
+        """Queues a message for `message.to`. Returns False if it was dropped for lack of a stream or of window space.
 
-        A forward needs the way back too: a member that has restarted hears us before we hear it, and what it answers
-        while its stream to us is not open is lost."""
+        A Forward also needs the data stream from the peer. A restarted peer can receive from this member before this
+        member receives from it, and a reply that it sends in the meantime is lost.
+        """
         peer = self._peers.get(message.to)
         outbox = peer.outboxes.get(KINDS[message.__class__]) if peer is not None else None
         if outbox is None or (message.__class__ is Forward and not self._hears(message.to)):
@@ -205,17 +217,17 @@ class Transport:
         return outbox.put(encode_message(message))
 
     def connected(self, node_id: NodeId) -> bool:
-        """Are both our streams to it open?"""
+        """Returns True if both streams to the peer are open."""
         peer = self._peers.get(node_id)
         return peer is not None and peer.path_open
 
     def url_of(self, node_id: NodeId) -> str | None:
-        """Where we would call this peer, as a configuration or its own hello says."""
+        """Returns the peer's URL from the configuration, or from its handshake if it is a guest."""
         peer = self._peers.get(node_id)
         return peer.places.peer_url if peer is not None else None
 
     def drop_all(self) -> None:
-        """End every stream and forget every peer: this member is about to be another (reset)."""
+        """Closes all streams and forgets all peers, because this member is being reset and gets a new node ID."""
         for peer in list(self._peers.values()):
             peer.configured = False
             for outbox in list(peer.outboxes.values()):
@@ -237,10 +249,14 @@ class Transport:
         ]
 
     async def dial(self, member: Member) -> Handshake:
-        """Ask a member for its hello; nothing changes there. Tries the addresses in turn and raises the last one's
-        HandshakeRejected or PeerUnreachable."""
+        """Requests a member's handshake, which has no side effects on that member.
+
+        Tries each address in turn. If all of them fail, raises the last HandshakeRejected or PeerUnreachable.
+        """
         handshake = self.handshake_for(member.id, HandshakeKind.HELLO)
-        failure: HandshakeRejected | PeerUnreachable = PeerUnreachable(f"{member.peer_url!r} is no http://host:port")
+        failure: HandshakeRejected | PeerUnreachable = PeerUnreachable(
+            f"{member.peer_url!r} is not a URL of the form http://host:port"
+        )
         for address in self._places(member).all():
             try:
                 async with (
@@ -251,15 +267,18 @@ class Transport:
                     self.received_handshake(answer)
                     return answer
             except TimeoutError:
-                failure = PeerUnreachable(f"{address.base_url}: no answer in {self.options.dial_timeout_seconds} s")
+                failure = PeerUnreachable(
+                    f"{address.base_url}: no response within {self.options.dial_timeout_seconds} s"
+                )
             except (HandshakeRejected, PeerUnreachable) as error:
                 failure = error
         raise failure
 
     async def runs_at(self, url: str) -> bool:
-        """Returns True if a different process with this member's id and scope responds at `url` (rule 39).
+        """Returns True if a different process with this member's node ID and scope responds at `url`.
 
-        Every release rejects a request from its own id without side effects, and sends its hello with the rejection.
+        This serves safety rule 39 (duplicate processes). Every release rejects a request from its own node ID without
+        side effects, and sends its handshake with the rejection.
         """
         own = self.local_identity()
         try:
@@ -277,14 +296,14 @@ class Transport:
     async def fetch_snapshot(
         self, source: Member, meta: SnapshotMeta, destination: Path, on_progress: Callable[[int], None] = _nothing
     ) -> None:
-        """See snapshot_fetch.fetch_file. Raises SnapshotFetchFailed, and OSError of our own disk."""
+        """Downloads a snapshot with `fetch_file`. Raises SnapshotFetchFailed, or OSError for the local disk."""
         handshake = self.handshake_for(source.id, HandshakeKind.SNAPSHOT)
         candidates = self._places(source).all(self._further)
         await fetch_file(
             self.client, candidates, handshake, meta, destination, on_progress, self.options, self.counters
         )
 
-    # --- what links ask (incoming.LinkOwner) ------------------------------------------------------------------------
+    # --- called by links (incoming.LinkOwner) -----------------------------------------------------------------------
 
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake:
         hearing = [p for p in self._peers.values() if p.outboxes and p.node_id != peer]
@@ -296,13 +315,13 @@ class Transport:
         """Raises HandshakeRejected if a second process responded, so that both streams come from one process."""
         if self.duplicates.rejects(answer):
             raise HandshakeRejected(
-                409, HandshakeResult.DUPLICATE, f"{answer.peer_url} is a second process with this id", answer
+                409, HandshakeResult.DUPLICATE, f"{answer.peer_url} is a second process with this node ID", answer
             )
         if (peer := self._peers.get(answer.node_id)) is not None and peer.process != answer.process:
             self._drop_outboxes(peer)
 
     def received_handshake(self, handshake: Handshake) -> None:
-        """Learn too where those are now that we have lost, or never found."""
+        """Passes on an accepted handshake, and learns from it the addresses of peers that are not connected."""
         for node_id in {**handshake.known, **handshake.moved}:
             peer = self._peers.get(node_id)
             if peer is None or peer.outboxes or self._hears(node_id):
@@ -318,7 +337,7 @@ class Transport:
         self._on_handshake(handshake)
 
     def addresses_of(self, peer: NodeId) -> list[DialAddress]:
-        """In the order in which to try them. None: the configuration has a URL that is none, and status says so."""
+        """Returns the peer's addresses in the order in which to try them. The list is empty if no URL is valid."""
         known = self._peers[peer]
         return known.places.all(self._further if known.configured else ())
 
@@ -334,12 +353,12 @@ class Transport:
 
     def nobody_at(self, addresses: Collection[DialAddress], peer: NodeId) -> None:
         known = self._peers[peer]
-        own = known.places.all()  # without `further`, where other members are
+        own = known.places.all()  # excludes `further`, because other members may listen at those URLs
         heard = [link for link in known.links.values() if link.connected]
         if own and not heard and all(address in addresses for address in own):
             self._on_gone(peer)
 
-    # --- what the app asks (asgi.Served) ----------------------------------------------------------------------------
+    # --- called by the ASGI application (asgi.TransportEndpoint) ----------------------------------------------------
 
     async def judge(self, handshake: Handshake) -> HandshakeResult:
         if self._closed or self._ticker is None:
@@ -358,19 +377,19 @@ class Transport:
         return HandshakeResult.OK
 
     def note_rejected(self, handshake: Handshake, verdict: HandshakeResult) -> None:
-        """Reports an opener whose identity alone shows that it is a copy of a member of this cluster."""
+        """Records a rejected sender as a duplicate if its identity alone shows that it is a copy of a member."""
         own = self.local_identity()
         of_this_cluster = bool(own.cluster_id) and handshake.cluster_id == own.cluster_id
         if of_this_cluster and (verdict is HandshakeResult.WRONG_SCOPE or is_duplicate(own, handshake)):
             self.duplicates.report(handshake)
 
     def open_outbox(self, handshake: Handshake, kind: StreamKind) -> Outbox:
-        """The opener hears us from now on; the newest stream of a kind replaces the one before."""
+        """Creates the outbox for a stream that a peer has opened. It replaces any earlier stream of the same kind."""
         window = self.options.data_window_bytes if kind is StreamKind.DATA else self.options.control_window_bytes
         outbox = Outbox(
             handshake.node_id, kind, window_bytes=window, chunk_bytes=self.options.chunk_bytes, counters=self.counters
         )
-        if self._closed or self.duplicates.rejects(handshake):  # between the verdict and now
+        if self._closed or self.duplicates.rejects(handshake):  # Either may have changed since `judge`.
             outbox.close()
             return outbox
         peer = self._peers.get(handshake.node_id)
@@ -389,7 +408,7 @@ class Transport:
             previous.abandon()
             self._detach(previous)
         peer.process = handshake.process
-        self._peers[handshake.node_id] = peer  # once more: detaching the stream before may have forgotten a guest
+        self._peers[handshake.node_id] = peer  # Detaching the previous stream may have removed a guest.
         peer.outboxes[kind] = outbox
         outbox.greet()
         self._start_links(peer)
@@ -402,17 +421,17 @@ class Transport:
         return outbox
 
     def register_pump(self, outbox: Outbox, timeout: asyncio.Timeout) -> None:
-        """`timeout` ends the writing; the ticks decide when, for a stream that was replaced too."""
+        """Lets `_tick` expire `timeout` if the stream stalls. This also applies after the stream has been replaced."""
         self._pumps[outbox] = timeout
 
     def close_outbox(self, outbox: Outbox) -> None:
         self._pumps.pop(outbox, None)
         self._detach(outbox)
 
-    # --- inside -----------------------------------------------------------------------------------------------------
+    # --- internal ---------------------------------------------------------------------------------------------------
 
     def _places(self, member: Member) -> PeerAddresses:
-        """Of a peer; a member that is none yet, or none at this URL, is where the caller says."""
+        """Returns the peer's known addresses. If the peer is unknown or has a different URL, uses the given URL."""
         peer = self._peers.get(member.id)
         if peer is not None and peer.places.peer_url == member.peer_url:
             return peer.places
@@ -423,12 +442,12 @@ class Transport:
         return link is not None and link.connected
 
     def _connected_process(self, node_id: NodeId) -> Process | None:
-        """Only a stream from the peer shows that it lives: a stream to a host without power stays open for long."""
+        """Only an incoming stream shows that a peer is alive, because a stream to a host without power stays open."""
         peer = self._peers.get(node_id)
         return next((link.process for link in peer.links.values() if link.connected), None) if peer else None
 
     def _drop_outboxes(self, peer: _Peer) -> None:
-        """Ends the streams to a process that a different one has replaced."""
+        """Closes the streams to a process that a different process has replaced."""
         for outbox in list(peer.outboxes.values()):
             outbox.abandon()
             self._detach(outbox)
@@ -436,7 +455,7 @@ class Transport:
     def _detach(self, outbox: Outbox) -> None:
         peer = self._peers.get(outbox.peer)
         if peer is None or peer.outboxes.get(outbox.kind) is not outbox:
-            return  # replaced before
+            return  # The outbox has already been replaced.
         del peer.outboxes[outbox.kind]
         if peer.path_open:
             peer.path_open = False
@@ -444,7 +463,7 @@ class Transport:
         self._forget_if_gone(peer)
 
     def _tick(self) -> None:
-        """Once each heartbeat. The next one counts from now, so that a pause of this process is one tick, not many."""
+        """Runs once per heartbeat interval. It reschedules itself, so a pause of this process counts as one tick."""
         loop = asyncio.get_running_loop()
         self._ticker = loop.call_later(self.options.heartbeat_seconds, self._tick)
         for peer in list(self._peers.values()):

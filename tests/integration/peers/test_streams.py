@@ -493,7 +493,7 @@ async def test_blackholed_response_recovers(a: TestMember) -> None:
     async with Impostor(None) as swallower:
         a.transport.set_peers([swallower.me.member])
         await until(lambda: a.transport.counters.dial_failures >= 3, "it gives up and tries again")
-        with pytest.raises(PeerUnreachable, match="no answer"):
+        with pytest.raises(PeerUnreachable, match="no response within"):
             await a.transport.dial(swallower.me.member)
         port = swallower.me.port
     a.transport.set_peers([])
@@ -504,7 +504,7 @@ async def test_blackholed_response_recovers(a: TestMember) -> None:
     async with Impostor(greet_and_fall_silent) as mute:
         a.transport.set_peers([mute.me.member])
         await until(lambda: a.transport.counters.streams_silent >= 3, "silence closes the stream, again and again")
-        assert "silent" in a.transport.statuses()[0].last_failure
+        assert "stopped sending data" in a.transport.statuses()[0].last_failure
     sound = TestMember("x", port=port)
     async with running(sound):
         a.transport.set_peers([sound.member])
@@ -559,7 +559,9 @@ async def test_peer_body_limits_of_an_answer(a: TestMember) -> None:
 
     async with Impostor(endless_head) as impostor:
         a.transport.set_peers([impostor.me.member])
-        await until(lambda: "a head of more than" in a.transport.statuses()[0].last_failure, "the head is cut off")
+        await until(
+            lambda: "the response headers exceed" in a.transport.statuses()[0].last_failure, "the head is cut off"
+        )
     async with Impostor(endless_refusal) as impostor:
         a.transport.set_peers([impostor.me.member])
         await until(lambda: a.transport.counters.refused["http_409"] >= 1, "the refusal is cut off")
