@@ -1,4 +1,7 @@
-"""What one pass knows: the cluster object, its children, and what each member says. Frozen values, no effects."""
+"""Defines the state that one reconcile observes: the RaftCluster, its child objects, and each member's status.
+
+All values are immutable, and nothing in this module performs I/O.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ Manifest = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """A RaftCluster object as the API server gave it."""
+    """A RaftCluster object as read from the API server."""
 
     name: str
     namespace: str
@@ -31,8 +34,8 @@ class Cluster:
     resource_version: str
     spec: Spec
     status: Status
-    deleting: bool = False  # nothing is done for it any more
-    ending: bool = False  # it is deleted once its last backup exists; until then it is managed as before
+    deleting: bool = False  # It is being deleted, and the operator has stopped managing it.
+    ending: bool = False  # It is being deleted, but is managed as usual until its final backup exists.
     finalizers: tuple[str, ...] = ()
     raw_status: Manifest = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
@@ -46,7 +49,7 @@ class Cluster:
 
     @property
     def given_up(self) -> frozenset[str]:
-        """Node ids of members whose disks a person says are lost."""
+        """The node IDs of the members whose disks a user has declared lost with the replace annotation."""
         return frozenset(filter(None, map(str.strip, self.annotations.get(names.REPLACE_ANNOTATION, "").split(","))))
 
     @property
@@ -55,7 +58,7 @@ class Cluster:
 
 
 def pair_of(secret: Manifest | None) -> KeyPair | None:
-    """Certificate and key in a Secret; None where one is missing, or they do not belong together."""
+    """Returns the certificate and key in a Secret, or None if either is missing or they do not match."""
     try:
         pair = KeyPair(
             *(base64.b64decode((secret or {}).get("data", {}).get(key) or "") for key in ("tls.crt", "tls.key"))
@@ -67,24 +70,23 @@ def pair_of(secret: Manifest | None) -> KeyPair | None:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """How a member's port 2380 is reached, and with what."""
+    """The address and credentials for calling a member's peer port (2380)."""
 
     ip: str
     token: str = field(repr=False)
-    host: str = ""  # whose certificate it must show; empty: it speaks plain HTTP
-    authorities: str = ""  # who may have signed that; PEM
-    signer: KeyPair | None = field(
-        default=None, repr=False
-    )  # the operator's own authority, which signs what the operator shows; None: it shows nothing
+    host: str = ""  # The name that the member's certificate must be valid for. Empty means plain HTTP.
+    authorities: str = ""  # The PEM certificates of the CAs that may have signed the member's certificate.
+    # The operator's own CA, which signs the operator's client certificate. If None, no client certificate is sent.
+    signer: KeyPair | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Crash:
-    """The last end of a container, by itself: no Node took it down, and nobody evicted its pod."""
+    """The last termination of a container, unless a Node restart or an eviction caused it."""
 
     restarts: int
-    at: float  # Unix seconds, the kubelet's clock
-    why: str  # as in "exit code 137 (OOMKilled)"
+    at: float  # Unix seconds, from the kubelet's clock
+    why: str  # for example "exit code 137 (OOMKilled)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,21 +98,21 @@ class Pod:
     ready: bool
     terminating: bool
     revision: str = ""
-    why: str = ""  # why it does not run, as Kubernetes says it
-    node: str = ""  # that it was scheduled to
-    waiting: str = ""  # the error for which its container waits: ImagePullBackOff, CrashLoopBackOff
-    created: float = 0.0  # Unix seconds, the API server's clock
+    why: str = ""  # why the Pod is not running, as reported by Kubernetes
+    node: str = ""  # the Node that the Pod was scheduled to
+    waiting: str = ""  # the error that keeps its container waiting, such as ImagePullBackOff or CrashLoopBackOff
+    created: float = 0.0  # Unix seconds, from the API server's clock
     resource_version: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
-    ready_since: float = 0.0  # Unix seconds; of use while it is Ready
+    ready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is Ready
     crash: Crash | None = None
     tls_stage: TlsStage = TlsStage.PLAIN
-    scope: str = ""  # of the cluster that its template was rendered for
+    scope: str = ""  # the scope of the cluster that the Pod's template was rendered for
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
 
     @property
     def started(self) -> bool:
-        """Has its container what it was to mount? It gets its address after that."""
+        """Whether the Pod has mounted its volumes and is not terminating. A Pod gets its IP address after mounting."""
         return bool(self.ip) and not self.terminating
 
 
@@ -121,13 +123,13 @@ class Volume:
     name: str
     ordinal: int
     uid: str
-    cluster_uid: str  # of the RaftCluster it was made for
+    cluster_uid: str  # the UID of the RaftCluster that the PVC was created for
     terminating: bool = False
     manifest: Manifest = field(default_factory=dict)
 
     @property
     def disk(self) -> str:
-        """Name of its PersistentVolume; empty until it is bound."""
+        """The name of the PersistentVolume, or an empty string until the PVC is bound."""
         return str(self.manifest.get("spec", {}).get("volumeName", ""))
 
     @property
@@ -136,7 +138,7 @@ class Volume:
 
     @property
     def pending(self) -> bool:
-        """Is there no disk for it yet?"""
+        """Whether the PVC is still waiting for a PersistentVolume."""
         return bool(self.manifest.get("status", {}).get("phase") == "Pending")
 
     @property
@@ -145,17 +147,17 @@ class Volume:
 
     @property
     def member(self) -> str:
-        """Node id of the member whose disk it holds, as was noted on it; empty before."""
+        """The node ID of the member whose data is on this volume, or an empty string until that is annotated."""
         return self._annotation(names.MEMBER_ANNOTATION)
 
     @property
     def temporary(self) -> bool:
-        """Was it made for a further member, and goes with it?"""
+        """Whether the PVC was created for a temporary extra member, and is deleted when that member leaves."""
         return self._annotation(names.TEMPORARY_ANNOTATION) == "true"
 
     @property
     def node(self) -> str:
-        """Node that the scheduler chose for its first pod; empty where the volume was there before."""
+        """The Node that the scheduler selected for the PVC's first Pod. It is empty for a pre-provisioned volume."""
         return self._annotation("volume.kubernetes.io/selected-node")
 
     def _annotation(self, key: str) -> str:
@@ -164,7 +166,7 @@ class Volume:
 
 @dataclass(frozen=True, slots=True)
 class KubeNode:
-    """A Node of Kubernetes. `out_of_service`: a person's word that it is off and stays off."""
+    """A Kubernetes Node. `out_of_service` means that an administrator has tainted it as shut down and staying off."""
 
     name: str
     out_of_service: bool = False
@@ -172,21 +174,24 @@ class KubeNode:
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What was looked up because a member did not answer, or a volume is ending.
+    """Additional objects that are read only when needed, such as when a member is unreachable or a PVC is terminating.
 
-    `hosts`: by PersistentVolume that only one Node can use, whatever is left of that Node. Others are not in
-    it.
+    `hosts` has an entry for each PersistentVolume that only one Node can use, and for no other volume. The value holds
+    the matching Nodes that still exist, so it is empty if the Node was deleted.
     """
 
     hosts: Mapping[str, tuple[KubeNode, ...]] = field(default_factory=dict)
-    mounts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # pods by the claim they name
-    warnings: Mapping[str, str] = field(default_factory=dict)  # last Warning Event of the StatefulSet and of claims
-    hidden: str = ""  # what could not be seen, and what that means, as a sentence
+    mounts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # Pod names, by the PVC that they use
+    warnings: Mapping[str, str] = field(default_factory=dict)  # the last Warning event, by StatefulSet or PVC name
+    hidden: str = ""  # a message that explains which objects could not be read, and the consequence
 
 
 @dataclass(frozen=True, slots=True)
 class MemberObservation:
-    """What the member in a pod answered in this pass. `status` is None when it did not, or answered for another."""
+    """The status that the member in a Pod returned in this reconcile.
+
+    `status` is None if the member did not respond, or if the response came from a different Pod.
+    """
 
     pod: Pod
     status: StatusResponse | None
@@ -195,7 +200,7 @@ class MemberObservation:
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """A linearizable no-op that this member answered after the statuses were read."""
+    """A linearizable no-op that this member completed after the member statuses were read."""
 
     node_id: str
     term: int
@@ -203,10 +208,10 @@ class Barrier:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotAttempt:
-    """What came of asking a member for a snapshot in this pass. `failure` is empty when it was taken."""
+    """The result of a snapshot request in this reconcile. `failure` is empty if the member took the snapshot."""
 
     node_id: str
-    request: str  # the value of the annotation that it answers; empty when `spec.snapshots` wanted it
+    request: str  # the value of the annotation that requested it, or empty if `spec.snapshots` made it due
     index: int = 0
     failure: str = ""
 
@@ -215,67 +220,70 @@ class SnapshotAttempt:
 class ObservedState:
     cluster: Cluster
     statefulset: Manifest | None = None
-    children: Mapping[str, Manifest] = field(default_factory=dict, repr=False)  # by "Kind/name"; Secrets among them
+    children: Mapping[str, Manifest] = field(default_factory=dict, repr=False)  # by "Kind/name"; includes Secrets
     pods: tuple[Pod, ...] = ()
     volumes: tuple[Volume, ...] = ()
     seen: tuple[MemberObservation, ...] = ()
     barrier: Barrier | None = None
     given_certificate: Manifest | None = field(default=None, repr=False)  # the Secret that `spec.tls.secretName` names
     token: str = field(default="", repr=False)
-    spare_token: str = field(default="", repr=False)  # in the copy of the admin Secret
-    around: Surroundings | None = None  # None: nothing made it worth a look
-    tried: SnapshotAttempt | None = None  # what was done in this pass
-    good_template: Manifest | None = None  # the last good one, read when it is to be written again
-    default_image: str = ""  # of members whose spec names none
+    spare_token: str = field(default="", repr=False)  # the token in the copy of the admin Secret
+    around: Surroundings | None = None  # None if there was no reason to read these objects
+    tried: SnapshotAttempt | None = None  # the snapshot that this reconcile requested
+    good_template: Manifest | None = None  # the last good Pod template; read only for a rollback
+    default_image: str = ""  # the member image to use if the spec has none
     new_defaults: str = ""  # JSON of the defaults that a new cluster gets; empty for an existing cluster
-    operator_namespace: str = ""  # empty when the operator does not run in a pod
+    operator_namespace: str = ""  # empty if the operator does not run in a Pod
     now: float = 0.0  # Unix seconds
-    may_roll: bool = True  # whether one more cluster may begin a rolling update
-    refused: str = ""  # why Kubernetes would refuse pods of the wanted template, before anybody is restarted for it
-    access: ObservedAuth | None = None  # None: `spec.auth` is absent, or there is nobody to ask
+    may_roll: bool = True  # whether the limit on concurrent rolling updates lets this cluster start one
+    refused: str = ""  # why Kubernetes rejected the desired Pod template in a dry run
+    access: ObservedAuth | None = None  # None if `spec.auth` is absent or the tokens cannot be read from a leader
 
     def with_members(self, seen: tuple[MemberObservation, ...], barrier: Barrier | None) -> ObservedState:
         return replace(self, seen=seen, barrier=barrier)
 
     def endpoint(self, pod: Pod) -> Endpoint:
-        """To the member in this pod."""
+        """Returns the endpoint of the member in this Pod."""
         if pod.tls_stage is TlsStage.PLAIN:
             return Endpoint(pod.ip, self.token)
         host = names.host(self.cluster.name, self.cluster.namespace, pod.name)
         return Endpoint(pod.ip, self.token, host, self.authorities, self.signer)
 
     def urls(self, pod: str, scheme: str) -> tuple[str, str]:
-        """Of the member in this pod: for other members, and for clients."""
+        """Returns the peer URL and the client URL of the member in this Pod."""
         where = self.cluster.name, self.cluster.namespace, pod, scheme
         return names.peer_url(*where), names.client_url(*where)
 
     @property
     def authority(self) -> KeyPair | None:
-        """The operator's own, of this cluster."""
+        """The CA that the operator created for this cluster."""
         pair = pair_of(self.children.get(f"Secret/{names.ca_secret(self.cluster.name)}"))
         return pair if pair is not None and signs(pair) else None
 
     @property
     def signer(self) -> KeyPair | None:
-        """That authority, if it has signed what members show. Before, and after, they refuse its certificates."""
+        """The operator's CA, but only while it is the issuer of the members' certificate.
+
+        At any other time, the members reject client certificates that it has signed.
+        """
         own, secret = self.authority, self.certificate or {"metadata": {}}
         signed_by = secret["metadata"].get("annotations", {}).get(names.SIGNED_BY_ANNOTATION)
         return own if own is not None and certificate_infos(own.certificate)[0].id == signed_by else None
 
     @property
     def certificate(self) -> Manifest | None:
-        """The Secret with what all members show, and whom they trust."""
+        """The Secret that holds the certificate shared by all members, and the CAs that they trust."""
         return self.children.get(f"Secret/{names.certificate_secret(self.cluster.name)}")
 
     @property
     def authorities(self) -> str:
-        """Who may have signed the members' certificate; PEM, empty where there is none."""
+        """The PEM certificates of the CAs that may have signed the members' certificate, or an empty string."""
         data = (self.certificate or {}).get("data") or {}
         return base64.b64decode(data.get("ca.crt") or "").decode("ascii", "replace")
 
     @property
     def certified(self) -> bool:
-        """Is there a certificate that pods can mount?"""
+        """Whether a certificate exists that Pods can mount."""
         return bool(((self.certificate or {}).get("data") or {}).get("ca.crt"))
 
     def at(self, ordinal: int) -> MemberObservation | None:
@@ -297,5 +305,5 @@ def voters_of(configuration: ConfigurationModel) -> frozenset[str]:
 
 
 def quorum(voters: int) -> int:
-    """A majority (paper, 5.2)."""
+    """Returns the size of a majority (Raft paper, section 5.2)."""
     return voters // 2 + 1

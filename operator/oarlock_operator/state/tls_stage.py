@@ -1,4 +1,7 @@
-"""What a pod speaks: plain HTTP, TLS, or both. It stands on each pod (`oarlock.dev/tls`), as it was made."""
+"""Defines the TLS stage of a Pod: whether it serves plain HTTP, TLS, or both.
+
+The annotation `oarlock.dev/tls` on each Pod records the stage that the Pod was created with.
+"""
 
 from __future__ import annotations
 
@@ -11,22 +14,22 @@ from ..api.spec import Tls
 
 class TlsStage(StrEnum):
     PLAIN = ""
-    BOTH = "Both"  # on ports 2379 and 2380; the URLs are http still, or again
-    PERMISSIVE = "Permissive"  # on port 2379; members speak TLS alone with each other
+    BOTH = "Both"  # Ports 2379 and 2380 accept both protocols. Members start with http URLs.
+    PERMISSIVE = "Permissive"  # Port 2379 accepts both protocols. Members use only TLS with each other.
     REQUIRED = "Required"
 
     @property
     def scheme(self) -> str:
-        """Of the URLs with which a member is started."""
+        """The scheme of the URLs that a member is started with."""
         return "https" if self in (TlsStage.PERMISSIVE, TlsStage.REQUIRED) else "http"
 
 
 def of_template(template: dict[str, Any]) -> TlsStage:
-    """Of a pod, or of the template of pods."""
+    """Returns the stage of a Pod or a Pod template."""
     annotations = template.get("metadata", {}).get("annotations") or {}
     return TlsStage(annotations.get(names.TLS_ANNOTATION, ""))
 
 
 def of_spec(tls: Tls | None) -> TlsStage:
-    """What is asked for in the end."""
+    """Returns the final stage that `spec.tls` requests."""
     return TlsStage.PLAIN if tls is None or tls.mode == "Off" else TlsStage(tls.mode)

@@ -1,6 +1,6 @@
-"""What one pass knows of access rights: RaftUsers, the Secrets that clients read, and the tokens on the members.
+"""Defines the authentication state that one reconcile observes: RaftUsers, client Secrets, and registered tokens.
 
-Frozen values without effects, and the steps that `controller/auth.py` does, one a pass.
+It also defines the steps that `controller/auth.py` performs, one per reconcile. All values are immutable.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Key: TypeAlias = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A RaftUser object as the API server gave it."""
+    """A RaftUser object as read from the API server."""
 
     namespace: str
     name: str
@@ -37,7 +37,7 @@ class User:
 
     @property
     def cluster(self) -> Key:
-        """The RaftCluster that it names."""
+        """The RaftCluster that this user refers to."""
         return self.spec.cluster.namespace or self.namespace, self.spec.cluster.name
 
     @property
@@ -47,20 +47,23 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class ObservedAuth:
-    """As read in one pass. `users` are those that name this cluster, accepted or not; None: they cannot be listed."""
+    """The authentication state as read in one reconcile.
+
+    `users` holds all RaftUsers that refer to this cluster, accepted or not. It is None if they cannot be listed.
+    """
 
     tokens: Mapping[str, TokenModel] = field(default_factory=dict)  # by name
     users: tuple[User, ...] | None = ()
     admin: Manifest | None = None  # the administrator's Secret
-    secrets: Mapping[Key, Manifest | None] = field(default_factory=dict)  # of the users that were looked at
-    failures: Mapping[Key, str] = field(default_factory=dict)  # of users whose last step failed a short while ago
-    hidden: str = ""  # why users cannot be listed
-    unread: frozenset[str] = frozenset()  # names of the tokens of RaftUsers that this version does not understand
+    secrets: Mapping[Key, Manifest | None] = field(default_factory=dict)  # only for users checked in this reconcile
+    failures: Mapping[Key, str] = field(default_factory=dict)  # the error of each user whose last step recently failed
+    hidden: str = ""  # why RaftUsers cannot be listed
+    unread: frozenset[str] = frozenset()  # the token names of RaftUsers that this operator version cannot parse
 
 
 @dataclass(frozen=True, slots=True)
 class WriteSecret:
-    """What a client needs, in the Secret of a user, or of the administrator. An empty token is to be drawn."""
+    """Write the client Secret of a user, or of the administrator if `user` is None. An empty token is generated."""
 
     user: User | None
     live: Manifest | None
@@ -69,7 +72,7 @@ class WriteSecret:
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """Turn access rights on, with the administrator's token of this digest; or off."""
+    """Enable authentication with the administrator token that has this digest, or disable authentication."""
 
     on: bool
     sha256: str = ""
@@ -77,7 +80,7 @@ class Switch:
 
 @dataclass(frozen=True, slots=True)
 class Issue:
-    """Give a user its token, or the one that it has other rights."""
+    """Register a user's token with the members, or update the permissions of that token."""
 
     user: User
     sha256: str
