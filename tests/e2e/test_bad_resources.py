@@ -170,7 +170,7 @@ def test_what_cannot_be_done_is_said_and_what_is_corrected_goes_on(operated: Kub
 
     operated.kubectl("scale", "raftcluster", "odd", "-n", NAMESPACE, "--replicas=2")
     odd.wait_members(2, 90)
-    becomes("Degraded", "False", "EvenSize", "2 tolerate no failure", "3 would tolerate one more")
+    becomes("Degraded", "False", "EvenSize", "2 tolerates no failures", "3 would tolerate one more")
     operated.kubectl("delete", "raftcluster", "odd", "-n", NAMESPACE, "--timeout=60s")
 
 

@@ -1,1 +1,1 @@
-"""The reconcile of a RaftCluster, with all of its reads and writes."""
+"""Reconciles a RaftCluster. This package performs all of the reads and writes that a reconcile needs."""

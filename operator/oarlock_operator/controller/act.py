@@ -1,19 +1,19 @@
 """Applies child objects and performs actions. Each write has a precondition that makes an outdated plan harmless.
 
-| act | precondition |
+| Action | Precondition |
 |---|---|
-| write the latch | resourceVersion of the cluster object |
-| bootstrap | the member: only from Idle, same request, same answer |
-| configure | `if_config`: the Raft log serialises, not we |
-| reset | the member: its own id, which the configuration lacks |
-| take a volume over | uid and resourceVersion |
-| delete a volume | uid and resourceVersion |
-| delete a child | uid |
-| write the tokens | uid and resourceVersion |
-| write an operation, a rollout, a recovery | resourceVersion of the cluster object |
-| recover, wake | the members: each try has a request id of its own (rule 37) |
-| evict a pod that is Ready | uid, and the disruption budget |
-| delete a pod that is not | uid and resourceVersion: it still is not |
+| Write `status.bootstrap` | The resourceVersion of the RaftCluster. |
+| Bootstrap | The member must be Idle. A repeated request returns the same response. |
+| Change the membership | `if_config`. The Raft log serializes the changes, not the operator. |
+| Reset a member | The member's own node ID, which is not in the configuration. |
+| Adopt a PVC | The UID and resourceVersion. |
+| Delete a PVC | The UID and resourceVersion. |
+| Delete a child object | The UID. |
+| Write the admin tokens | The UID and resourceVersion. |
+| Record an operation, a rollout or a recovery | The resourceVersion of the RaftCluster. |
+| Recover or unfreeze | The members check each attempt's request ID. See safety rule 37 (quorum recovery). |
+| Evict a Ready Pod | The UID and the PodDisruptionBudget. |
+| Delete a Pod that is not Ready | The UID and resourceVersion, which prove that it is still not Ready. |
 """
 
 from __future__ import annotations
@@ -66,13 +66,13 @@ from .eviction import remove
 
 
 async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
-    """Bring one child to what it shall be; says what was done. Raises KubeError."""
+    """Performs one step on a child object and returns a description for the log. Raises KubeError."""
     if isinstance(step, Apply):
-        # What was not there is made, never taken: should somebody have made it meanwhile, the API server refuses.
+        # A new object is applied without force, so the write fails if it conflicts with one created in the meantime.
         await kube.apply(step.manifest, force="uid" in step.manifest["metadata"])
         return f"applied {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, DeleteChild):
-        await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)  # its status may change at any time
+        await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)  # Its status may change at any time.
         return f"deleted {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, TakeFields):
         await kube.merge(step.manifest)
@@ -94,7 +94,7 @@ async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
 
 
 async def _replace_token(world: ObservedState, kube: Kube) -> str:
-    """The spare Secret is written first. Otherwise the old token could be restored from it after a crash."""
+    """Replaces the admin token. The copy is written first, so a crash cannot restore the old token from it."""
     cluster = world.cluster
     admin = secret(cluster, {TOKEN: _token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
     if (spare := our_secret(world, names.admin_copy(cluster.name))) is not None:
@@ -108,7 +108,10 @@ def _issued(step: WriteCertificate, world: ObservedState, now: datetime) -> KeyP
 
 
 async def _write(manifest: Manifest, live: Manifest | None, kube: Kube) -> str:
-    """What is secret, and random: never over what another operator has written meanwhile. The next pass reads that."""
+    """Writes a Secret with random contents, without overwriting what another operator has written in the meantime.
+
+    A conflict is ignored, because the next reconcile reads the other operator's Secret.
+    """
     name = f"Secret/{manifest['metadata']['name']}"
     try:
         if live is None:
@@ -119,7 +122,7 @@ async def _write(manifest: Manifest, live: Manifest | None, kube: Kube) -> str:
     except KubeError as error:
         if error.status != 409:
             raise
-    return f"made {name}" if live is None else f"replaced {name}"
+    return f"created {name}" if live is None else f"replaced {name}"
 
 
 def _token() -> str:
@@ -127,7 +130,7 @@ def _token() -> str:
 
 
 async def act(action: Action, world: ObservedState, kube: Kube, members: MemberClient) -> str:
-    """Do it; says what was done, as a sentence without a full stop. Raises KubeError, MemberError and NotNow."""
+    """Performs the action and returns a description for the log. Raises KubeError, MemberError or ActionDeferred."""
     match action:
         case WriteLatch():
             await _latch(world.cluster, kube, action.resource_version, names.LATCH_MANAGER, bootstrap=action.latch)
@@ -158,11 +161,11 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
             return f"{pod.name} has bootstrapped cluster {answer.cluster_id}"
         case Note(pod=pod, volume_uid=volume_uid):
             await members.notes(world.endpoint(pod), NotesRequest(pod_uid=pod.uid, volume_uid=volume_uid))
-            return f"told {pod.name} its pod and volume"
+            return f"sent {pod.name} the UIDs of its Pod and PVC"
         case Reset(pod=pod, node_id=node_id, why=why):
             request_ = ResetRequest(request_id=f"reset.{node_id}", node_id=node_id)
             reset = await members.reset(world.endpoint(pod), request_)
-            return f"{pod.name} put its data into quarantine ({reset.quarantine}): {why}"
+            return f"{pod.name} quarantined its data ({reset.quarantine}): {why}"
         case Configure():
             change = ConfigurationRequest(
                 voters=list(action.voters), learners=list(action.learners), if_config=action.if_config
@@ -171,13 +174,13 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
             return f"changed the membership: {action.why}"
         case Transfer(leader=leader, target=target, why=why):
             await members.transfer(world.endpoint(leader), TransferRequest(target=target))
-            return f"moved the leadership to {target}: {why}"
+            return f"transferred leadership to {target}: {why}"
         case WriteTokens(live=live):
             tokens = {key: token or _token() for key, token in action.tokens.items()}
             await kube.replace(with_tokens(live, tokens, action.request))
             return action.why
         case TakeVolume(volume=volume):
-            # Under a manager of its own: what the others apply to this claim must not take the label away.
+            # The label has its own field manager, so that other applies to this PVC do not remove it.
             meta = {key: volume.manifest["metadata"][key] for key in ("name", "uid", "resourceVersion")}
             meta |= {"namespace": world.cluster.namespace, "labels": {names.CLUSTER_UID_LABEL: world.cluster.uid}}
             manifest = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta}
@@ -185,11 +188,11 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
             return action.why
         case DeleteVolume(volume=volume, why=why):
             await kube.delete({**volume.manifest, "apiVersion": "v1", "kind": "PersistentVolumeClaim"}, unchanged=True)
-            return f"deleted the volume claim {volume.name}: {why}"
+            return f"deleted PVC {volume.name}: {why}"
 
 
 async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: MemberClient) -> SnapshotAttempt:
-    """Ask for it. Never raises: what went wrong is part of the answer, and stands in status."""
+    """Requests a snapshot. A failure is returned in the result, and reported in the status, instead of raised."""
     try:
         taken = await members.snapshot(world.endpoint(action.pod))
     except MemberError as error:
@@ -198,7 +201,10 @@ async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: Memb
 
 
 async def _latch(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **latch: Model) -> None:
-    """Written under a field manager of its own, so that no status write can ever take it away. None given: cleared."""
+    """Writes a recorded intent to the status, or clears it if `latch` is empty.
+
+    Each intent has its own field manager, so that other status writes cannot remove it.
+    """
     manifest = {
         "apiVersion": names.API_VERSION,
         "kind": names.KIND,

@@ -1,8 +1,10 @@
-"""Access rights, as far as they have effects: what is read of them, one step, and what RaftUsers are told.
+"""Performs the I/O for authentication: reads tokens and RaftUsers, performs one step, and writes RaftUser statuses.
 
-Rules of this module: nothing is asked for where `spec.auth` is absent. A RaftUser that cannot get its token (a quota, a
-namespace that is ending) is told so, and holds up nobody else. Of many RaftUsers those are looked at that lack
-something, and of the others some in each pass, in turns.
+* No request is sent for a cluster without `spec.auth`.
+* If a RaftUser cannot get its token, for example because of a quota or a terminating namespace, its status reports the
+  error and other RaftUsers are not delayed.
+* Each reconcile checks a limited number of RaftUsers that need a change, and a limited number of the others. Both
+  groups are checked in rotation.
 """
 
 from __future__ import annotations
@@ -32,16 +34,16 @@ from . import reconcile_errors
 
 log = structlog.get_logger(__name__)
 
-LOOKS = 20  # Secrets that are read in a pass, of users that lack something, and of others
-TOLD = 100  # statuses that are written in a pass
+LOOKS = 20  # the maximum number of Secrets read per reconcile, for each of the two groups of users
+TOLD = 100  # the maximum number of statuses written per reconcile
 RETRY_SECONDS = 60.0
 
 
 class AuthReconciler:
-    """Of one cluster. What it remembers saves work; a restart loses nothing that matters."""
+    """Reconciles authentication for one cluster. Its in-memory state only saves work, and may be lost on a restart."""
 
     def __init__(self, kube: Kube, members: MemberClient, namespace: str, monotonic: Callable[[], float]):
-        """`namespace`: the one whose RaftUsers may be listed; empty for all."""
+        """`namespace` is the namespace in which RaftUsers are listed, or empty for all namespaces."""
         self._kube, self._members, self._namespace, self._monotonic = kube, members, namespace, monotonic
         self._failures: dict[Key, tuple[float, str]] = {}
         self._turn = 0
@@ -49,7 +51,10 @@ class AuthReconciler:
         self.error = ""  # why tokens and RaftUsers have not been readable for some time, for the cluster's status
 
     async def look(self, world: ObservedState, diagnosis: Diagnosis) -> ObservedAuth | None:
-        """None where there is nothing to look at, or nobody who answers. Never raises: the cluster must be carried."""
+        """Reads the authentication state. Returns None if it does not apply or cannot be read.
+
+        Request failures are not raised, because the rest of the cluster must still be reconciled.
+        """
         cluster, leader = world.cluster, diagnosis.leader
         since, self._unread_since, self.error = self._unread_since, None, ""
         if cluster.spec.auth is None or not may_ask(world, diagnosis):
@@ -72,25 +77,28 @@ class AuthReconciler:
         return replace(found, secrets=secrets, failures=self._failed())
 
     async def do(self, action: KeepRights, world: ObservedState, diagnosis: Diagnosis) -> str:
-        """Says what was done. Raises KubeError and MemberError, but for a step of one user: that one is told."""
+        """Performs the step and returns a description for the log.
+
+        Raises KubeError or MemberError, unless the step is for a single RaftUser, whose status then reports the error.
+        """
         assert diagnosis.leader is not None
         whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None
         try:
             return await self._do(action, world, world.endpoint(diagnosis.leader.pod))
         except (KubeError, MemberError) as error:
             if isinstance(error, KubeError) and error.status == 409:
-                return f"the Secret has been changed meanwhile ({error.why}): it is read again"
+                return f"the Secret was changed concurrently and will be read again ({error.why})"
             if whose is None:
                 raise
             self._fail(whose, error)
-            return f"RaftUser {'/'.join(whose.key)} has to wait for its token: {error}"
+            return f"could not issue the token of RaftUser {'/'.join(whose.key)}, and will retry: {error}"
         except Exception as error:
             if whose is not None:
-                self._fail(whose, error)  # the next pass tells this user, and continues with the others
+                self._fail(whose, error)  # The next reconcile reports this in the user's status and skips the user.
             raise
 
     async def tell(self, world: ObservedState, now: datetime) -> None:
-        """Write the statuses that differ. Never raises: no RaftUser is worth a pass over its cluster."""
+        """Writes the RaftUser statuses that changed. Never raises, so that a RaftUser cannot fail the reconcile."""
         access, written = world.access, 0
         for one in (access.users or ()) if access is not None else ():
             assert access is not None
@@ -107,7 +115,7 @@ class AuthReconciler:
                 manifest = user_status.manifest(one, wanted)
                 await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
             except KubeError as error:
-                if error.status not in (404, 409, 422):  # it is gone, or another one has its name
+                if error.status not in (404, 409, 422):  # The RaftUser was deleted or recreated.
                     log.warning("users_not_told", cluster=world.cluster.name, why=str(error))
                     return
 
@@ -116,7 +124,7 @@ class AuthReconciler:
             case WriteSecret(user=whose, live=live, token=token):
                 wanted = secret(world, whose, token or generate_client_token(token_name(whose)))
                 if live is None:
-                    await self._kube.create(wanted)  # never over one that somebody has made meanwhile
+                    await self._kube.create(wanted)  # This fails if the Secret was created in the meantime.
                 else:
                     meta = live["metadata"]
                     seen = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
@@ -126,7 +134,7 @@ class AuthReconciler:
                 await self._members.switch(
                     endpoint, AuthRequest(enabled=on, name=names.ADMIN_TOKEN, sha256=sha256 or None)
                 )
-                return f"turned access rights {'on' if on else 'off'}: {action.why}"
+                return f"turned authentication {'on' if on else 'off'}: {action.why}"
             case Issue(user=whose, sha256=sha256):
                 spec = whose.spec
                 request = TokenRequest(
@@ -145,14 +153,14 @@ class AuthReconciler:
                 return f"revoked the token {name}: {action.why}"
 
     async def _users(self, cluster: Key) -> ObservedAuth:
-        """Those that name this cluster; or why they cannot be listed."""
+        """Returns the RaftUsers that refer to this cluster, or the reason why they cannot be listed."""
         try:
             listed = await self._kube.list(names.API_VERSION, names.USER_KIND, self._namespace)
         except KubeError as error:
             if error.status == 404:
-                why = "RaftUsers are not served: install their CustomResourceDefinition (manifests/install.yaml)."
+                why = "RaftUsers are not served by the API server. Install their CRD from manifests/install.yaml."
             elif error.status == 403:
-                why = f"RaftUsers may not be listed: give the operator the rights that its chart has ({error.why})."
+                why = f"RaftUsers cannot be listed ({error.why}). Grant the operator the permissions in its Helm chart."
             else:
                 raise
             return ObservedAuth(users=None, hidden=why)
@@ -193,7 +201,7 @@ class AuthReconciler:
         self._failures[whose.key] = self._monotonic(), why.rstrip(". ") + "."
 
     def _failed(self) -> dict[Key, str]:
-        """Whose last step failed a short while ago, and why."""
+        """Returns the error of each user whose last step failed within `RETRY_SECONDS`."""
         now = self._monotonic()
         self._failures = {key: one for key, one in self._failures.items() if now - one[0] < RETRY_SECONDS}
         return {key: why for key, (_, why) in self._failures.items()}

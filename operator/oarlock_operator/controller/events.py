@@ -1,4 +1,4 @@
-"""Kubernetes Events about a RaftCluster. Best effort: an Event that cannot be posted never stops a pass."""
+"""Posts Kubernetes events for a RaftCluster. This is best effort: a failure to post never fails a reconcile."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ log = structlog.get_logger(__name__)
 
 
 def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
-    """The name is made of what happened and when, so that a repeat within the second is the same Event."""
+    """Returns the Event. Its name is a hash of its content and time, which deduplicates repeats within a second."""
     stamp = now.strftime("%Y-%m-%dT%H:%M:%SZ")
     digest = hashlib.sha256(f"{cluster.uid} {happening.reason} {happening.message} {stamp}".encode()).hexdigest()[:16]
     return {
@@ -53,19 +53,19 @@ def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
 
 
 def of(action: Action | TakeSnapshot | KeepRights) -> list[StatusChange]:
-    """What an act that was done tells people. Changes that show in the status have their own (`status.happenings`)."""
+    """Returns the events for a completed action. `cluster_status.status_changes` covers changes of the status."""
     match action:
         case WriteOperation(operation=None, before=before) if before is not None:
             return [StatusChange(f"{before.type}Finished", action_descriptions.sentence(action))]
         case WriteOperation(operation=begun) if begun is not None:
             return [StatusChange(f"{begun.type}Started", action_descriptions.sentence(action))]
         case WriteRollout(rollout=latch) if latch.failed_hash:
-            return [StatusChange("RolledBack", f"{action.why}.", type="Warning")]
+            return [StatusChange("RolledBack", f"The rolling update failed: {action.why}.", type="Warning")]
         case WriteRecovery(recovery=latch) if latch is not None and latch.outcome:
             return [StatusChange("RecoveryFinished", f"The recovery has finished: {action.why}.")]
         case WriteRecovery(recovery=latch) if latch is not None:
             lost = f" The disks of {', '.join(latch.lost)} are lost." if latch.lost else ""
-            return [StatusChange("RecoveryStarted", f"{action.why}.{lost}", type="Warning")]
+            return [StatusChange("RecoveryStarted", f"The recovery has started: {action.why}.{lost}", type="Warning")]
         case WriteLatch(latch=founded) if founded.recovered_from:
             return [StatusChange("ClusterRecovered", f"{action.why}.", type="Warning")]
         case RemovePod(warning=""):

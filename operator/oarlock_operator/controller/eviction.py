@@ -1,6 +1,6 @@
-"""How a pod is removed: evicted while it is Ready, as its disruption budgets allow; else deleted, if unchanged.
+"""Removes a Pod. A Ready Pod is evicted, subject to its PodDisruptionBudgets. Any other Pod is deleted if unchanged.
 
-A refused eviction never becomes a deletion: the pod waits, and the reason names the budgets.
+A rejected eviction never falls back to a deletion. The operator waits, and reports the budgets in the status.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ..state.observed import ObservedState, Pod
 
 
 class ActionDeferred(Exception):
-    """What was to be done must wait for somebody else, as the reason tells."""
+    """The action cannot be performed yet. `wait` explains what it is waiting for."""
 
     def __init__(self, wait: Wait):
         super().__init__(wait.message)
@@ -21,7 +21,7 @@ class ActionDeferred(Exception):
 
 
 async def remove(pod: Pod, world: ObservedState, kube: Kube) -> None:
-    """Raises KubeError, and ActionDeferred where a budget forbids it."""
+    """Evicts or deletes the Pod. Raises ActionDeferred if a budget forbids the eviction, or KubeError."""
     namespace = world.cluster.namespace
     meta = {"name": pod.name, "namespace": namespace, "uid": pod.uid, "resourceVersion": pod.resource_version}
     manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": meta}
@@ -40,7 +40,7 @@ async def remove(pod: Pod, world: ObservedState, kube: Kube) -> None:
 
 
 async def _budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:
-    """The disruption budgets that this pod is under; none where they may not be listed."""
+    """Returns the PodDisruptionBudgets that select this Pod, or an empty list if they cannot be listed."""
     try:
         found = await kube.list("policy/v1", "PodDisruptionBudget", namespace)
     except KubeError:
@@ -49,8 +49,11 @@ async def _budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:
 
 
 async def _refresh(budget: Manifest, world: ObservedState, kube: Kube) -> None:
-    """Kubernetes counts the pods of a budget anew when one of them changes. While they are under two budgets it does so
-    for one of these only, and the other keeps its old count when it is left alone. A change of the budget helps."""
+    """Annotates the cluster's budget if its Pod count is stale, which makes Kubernetes count again.
+
+    Kubernetes updates a budget's count when one of its Pods changes. If two budgets select the Pods, it updates only
+    one of them, and the other keeps its stale count even after it has become the only budget.
+    """
     ready = sum(pod.ready and not pod.terminating for pod in world.pods)
     counted = budget.get("status", {}).get("currentHealthy", ready)
     if budget["metadata"]["name"] != world.cluster.name or counted >= ready:
@@ -63,13 +66,14 @@ async def _refresh(budget: Manifest, world: ObservedState, kube: Kube) -> None:
 
 def _words(pod: Pod, world: ObservedState, why: str, budgets: list[Manifest]) -> str:
     found = sorted(one["metadata"]["name"] for one in budgets)
-    named = f" Its PodDisruptionBudgets: {', '.join(found)}." if found else ""
-    if len(found) > 1:  # Kubernetes then never evicts it: the request is refused, whatever the budgets allow
+    named = f" It is selected by these PodDisruptionBudgets: {', '.join(found)}." if found else ""
+    if len(found) > 1:  # Kubernetes rejects the eviction in this case, whatever the budgets allow.
         others = " ".join(name for name in found if name != world.cluster.name)
         remedy = (
-            "Kubernetes evicts only pods with a single budget. Delete the other, or change its selector: "
+            "Kubernetes cannot evict a Pod that has more than one budget. Change the selector of the extra budget, or "
+            "delete it: "
             f"kubectl delete pdb -n {world.cluster.namespace} {others}."
         )
     else:
-        remedy = "The operator tries again until enough other pods are Ready."
+        remedy = "The operator retries until enough other Pods are Ready."
     return f"{pod.name} cannot be evicted: {why.rstrip('. ')}.{named} {remedy}"

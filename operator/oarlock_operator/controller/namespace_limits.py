@@ -1,10 +1,10 @@
-"""Chooses the defaults of a new cluster so that the admission rules of its namespace accept its pods.
+"""Chooses the defaults of a new cluster so that the admission rules of its namespace accept its Pods.
 
-The API server is asked with dry runs, which need no permission to read LimitRanges, quotas or OpenShift's constraints.
+The operator uses dry runs, which need no permission to read LimitRanges, quotas or OpenShift's security constraints.
 
-* A request that a LimitRange supplies is left to the LimitRange, because ours could be above its default limit or below
-  its minimum.
-* Pods name their user and groups unless the namespace rejects exactly that, as OpenShift does.
+* If a LimitRange supplies a resource request, the operator sets none, because its own default could be above the
+  LimitRange's default limit or below its minimum.
+* Pods specify their user and group IDs, unless the namespace rejects them for exactly that reason, as OpenShift does.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ REJECTED = (400, 403, 422, 500)  # An admission webhook that is down causes 500.
 NOT_READY = re.compile(
     r'status unknown for quota|serviceaccount "default" not found|unable to find annotation openshift'
 )
-"""A namespace rejects every pod with these errors for a moment after it was created, so the reconcile is retried."""
+"""A namespace rejects every Pod with these errors for a moment after it was created, so the reconcile is retried."""
 
 
 async def new_defaults(kube: Kube, world: ObservedState) -> str:
@@ -35,7 +35,7 @@ async def new_defaults(kube: Kube, world: ObservedState) -> str:
 
 
 async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
-    """Returns True if this pod is rejected for its user or groups, but not once it names none. Raises KubeError."""
+    """Returns True if the Pod is rejected for its user or group IDs, and omitting them fixes that. Raises KubeError."""
 
     async def rejects_ids(spec: Manifest) -> bool:
         result = await _dry_run(kube, {**pod, "spec": spec})
@@ -45,7 +45,10 @@ async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
 
 
 async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> Defaults:
-    """If no candidate is accepted, the cause is something else, which the status of the cluster then reports."""
+    """Returns the defaults with the resource requests that the namespace accepts.
+
+    If it accepts no candidate, the rejection has a different cause, which the cluster's status later reports.
+    """
     bare = await _dry_run(kube, _pod(world, base))
     supplied = {} if isinstance(bare, str) else _requests(bare)
     missing = tuple(request for request in REQUESTS if request[0] not in supplied)
@@ -69,7 +72,7 @@ def _pod(world: ObservedState, candidate: Defaults) -> Manifest:
 
 
 async def _dry_run(kube: Kube, pod: Manifest) -> Manifest | str:
-    """Returns the pod as the API server would store it, or the reason why it is rejected."""
+    """Returns the Pod as the API server would store it, or the reason why it is rejected."""
     try:
         return await kube.create(pod, dry_run=True)
     except KubeError as error:

@@ -1,7 +1,7 @@
 """Reads the objects of one cluster from Kubernetes, and asks each member for its status.
 
-Rules: nothing is decided here; an answer counts only if it comes from the very pod that was asked (name and uid), so
-that an address which moved to another pod is never mistaken for the old one.
+This module makes no decisions. A response counts only if it has the name and UID of the Pod that was queried, so a Pod
+that has taken over an IP address is never mistaken for the previous Pod.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ CERTIFICATES: tuple[tuple[str, str, Callable[[str], str]], ...] = (
 
 
 async def objects(kube: Kube, namespace: str, name: str, uid: str) -> ObservedState | None:
-    """The cluster and its children, read live. None when this very object is gone. Raises KubeError."""
+    """Reads the RaftCluster and its children. Returns None if no RaftCluster has this UID. Raises KubeError."""
     raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
     if raw is None or raw["metadata"]["uid"] != uid:
         return None
@@ -100,12 +100,12 @@ async def objects(kube: Kube, namespace: str, name: str, uid: str) -> ObservedSt
 
 
 async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]:
-    """Services of single pods: ours, wanted or not, and whatever else has a name that is wanted."""
+    """Returns all per-Pod Services of this cluster, and any other Services that have one of the desired names."""
     of, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
     try:
         listed = await kube.list("v1", "Service", of.namespace, selector)
     except KubeError as error:
-        if error.status != 403:  # a right that is newer than others: without it, none of them is taken away
+        if error.status != 403:  # Older roles lack this permission. Without it, unused Services are not deleted.
             raise
         listed = []
     ours = [one for one in listed if owned(one, of) or orphaned(one, of)]
@@ -118,7 +118,7 @@ async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]
 
 
 async def certificates(kube: Kube, world: ObservedState) -> ObservedState:
-    """The same world with the operator's certificates, and the one that the spec names."""
+    """Returns the state with the operator's certificate objects and the Secret in `spec.tls.secretName` added."""
     of, present = world.cluster, dict(world.children)
     given = of.spec.tls.secret_name if of.spec.tls is not None else None
 
@@ -136,7 +136,7 @@ async def certificates(kube: Kube, world: ObservedState) -> ObservedState:
 
 
 async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
-    """Without the right to read ConfigMaps, which is newer than others, nothing but that one is missing."""
+    """Reads an object. A forbidden ConfigMap is treated as absent, because older roles lack that permission."""
     try:
         return await kube.get(api, kind, namespace, name)
     except KubeError as error:
@@ -146,25 +146,27 @@ async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str)
 
 
 async def members(members: MemberClient, world: ObservedState) -> ObservedState:
-    """The same world with what each member answers now, and the barrier of its leader. Never raises for a member.
+    """Returns the state with each member's current status and the leader's barrier added. Never raises for a member.
 
-    If all refuse the token in the Secret, somebody has changed it: perhaps they know the one in its copy.
+    If no member accepts the token in the admin Secret, the Secret may have been edited, so the token in its copy is
+    tried as well.
     """
     refused = False
 
     async def ask(pod: Pod) -> MemberObservation:
         nonlocal refused
         if not pod.ip:
-            return MemberObservation(pod, None, pod.why or "its pod has no address yet")
+            return MemberObservation(pod, None, pod.why or "its Pod has no IP address yet")
         if not world.token:
-            return MemberObservation(pod, None, pod.why or "the operator has no admin token to ask it with")
+            return MemberObservation(pod, None, pod.why or "the operator has no admin token to query it with")
         try:
             status = await members.status(world.endpoint(pod))
         except MemberError as error:
             refused |= error.status == 401
             return MemberObservation(pod, None, pod.why or error.why)
         if status.name != pod.name or status.pod_uid != pod.uid:
-            return MemberObservation(pod, None, f"{status.name} with pod uid {status.pod_uid} answers at its address")
+            why = f"a different Pod, {status.name} with UID {status.pod_uid}, responds at its IP address"
+            return MemberObservation(pod, None, why)
         return MemberObservation(pod, status)
 
     seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
@@ -173,7 +175,7 @@ async def members(members: MemberClient, world: ObservedState) -> ObservedState:
         seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
     leading = [one for one in seen if one.status is not None and one.status.role is Role.LEADER]
     founded = world.cluster.status.bootstrap
-    if founded is not None and founded.recovered_from:  # members of the lost cluster may be back, in a higher term
+    if founded is not None and founded.recovered_from:  # Members of the lost cluster may return with a higher term.
         leading = [one for one in leading if one.status and one.status.cluster_id == founded.cluster_id]
     barrier = None
     if leading:
@@ -181,16 +183,16 @@ async def members(members: MemberClient, world: ObservedState) -> ObservedState:
         assert leader.status is not None
         try:
             answer = await members.barrier(world.endpoint(leader.pod))
-            # The same term before and after: it was the leader when it told us its configuration.
+            # If the term is unchanged, this member was the leader when it reported its configuration.
             if answer.term == leader.status.term:
                 barrier = Barrier(leader.status.node_id, answer.term)
         except MemberError:
-            pass  # no barrier: the diagnosis says that there is no leader
+            pass  # Without a barrier, the diagnosis reports no leader.
     return world.with_members(seen, barrier)
 
 
 async def _good_template(kube: Kube, of: Cluster, live: Manifest | None) -> Manifest | None:
-    """The last good pod template, as Kubernetes keeps it; only where it is to be written again."""
+    """Reads the last good Pod template from its ControllerRevision, but only if a rollback needs to write it."""
     latch = of.status.rollout
     if latch is None or not latch.failed_hash or not latch.revision or live is None:
         return None
@@ -201,9 +203,10 @@ async def _good_template(kube: Kube, of: Cluster, live: Manifest | None) -> Mani
 
 
 async def around(kube: Kube, world: ObservedState) -> Surroundings | None:
-    """Why pods are missing, the Nodes of silent disks, and who uses which claim: looked at where something is wrong.
+    """Reads warning events, the Nodes of unreachable members' volumes, and the Pods that use each PVC.
 
-    Nodes and PersistentVolumes belong to no namespace; an operator that may not read them says so, and sees less.
+    Returns None if all members respond and no PVC is being deleted or replaced. Nodes and PersistentVolumes are
+    cluster-scoped. If the operator cannot read them, the result omits them and explains this in `hidden`.
     """
     replicas = world.live_replicas or 0
     answered = {seen.pod.ordinal for seen in world.seen if seen.status is not None}
@@ -222,7 +225,7 @@ async def around(kube: Kube, world: ObservedState) -> Surroundings | None:
 
 
 async def _warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
-    """What keeps pods from being made, and claims from getting a disk: a quota, a StorageClass that is missing."""
+    """Returns the warnings that explain missing Pods and unbound PVCs, such as a quota or a missing StorageClass."""
     cluster = world.cluster
     asked = [("PersistentVolumeClaim", one.name) for one in world.volumes if one.pending]
     if len(world.pods) < (world.live_replicas or 0):
@@ -241,7 +244,10 @@ async def _warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
 
 
 async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[KubeNode, ...] | None:
-    """What is left of the only Node that can use this volume; None when others may. Never asks for all Nodes."""
+    """Returns the Node that this volume is tied to, as a tuple that is empty if the Node does not exist.
+
+    Returns None if other Nodes may be able to use the volume. This never lists all Nodes.
+    """
     disk = await kube.get("v1", "PersistentVolume", "", volume.disk)
     pods = [pod.node for pod in world.pods if pod.ordinal == volume.ordinal]
     used = {name for name in (*pods, volume.node) if name}
@@ -249,7 +255,7 @@ async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[Kube
     if host is None:
         return None
     key, value = host
-    # By the name too: a Node whose labels were changed is still there.
+    # Also query by name, so that a Node whose labels were changed is still found.
     queries = {("", f"metadata.name={name}") for name in used} | {
         ("", f"metadata.name={value}") if key == disk_loss.NODE_NAME else (f"{key}={value}", "")
     }
@@ -259,8 +265,8 @@ async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[Kube
 
 def _hidden(error: KubeError) -> str:
     return (
-        f"Nodes and PersistentVolumes cannot be read ({error}), so a Node that is gone is not noticed: if the disk of "
-        f"a member that does not answer is lost, say so with the annotation {names.REPLACE_ANNOTATION}=<its node id>."
+        f"The operator cannot read Nodes and PersistentVolumes ({error}), so it cannot detect a deleted Node. If the "
+        f"disk of an unreachable member is lost, set the annotation {names.REPLACE_ANNOTATION}=<node ID>."
     )
 
 
@@ -298,10 +304,10 @@ def cluster(raw: Manifest) -> Cluster:
 
 
 def awaits_backup(cluster: Cluster, statefulset: Manifest | None) -> bool:
-    """Is it being deleted, and held until its last backup exists?
+    """Returns True if the cluster is being deleted, but a finalizer holds it until its final backup exists.
 
-    Not where its children go already, or are to stay without it (`--cascade=foreground`, `--cascade=orphan`): nothing
-    may make or take them again.
+    Returns False if its children are already being deleted or orphaned (`--cascade=foreground`, `--cascade=orphan`),
+    because the operator must not recreate or adopt them.
     """
     if not cluster.deleting or names.FINAL_FINALIZER not in cluster.finalizers or cluster.spec.last_backup_to is None:
         return False
@@ -360,12 +366,12 @@ def volume(cluster_name: str, raw: Manifest) -> Volume | None:
 
 
 def _seconds(stamp: str | None) -> float:
-    """Unix seconds of a Kubernetes time; 0 for none."""
+    """Converts a Kubernetes timestamp to Unix seconds. Returns 0 if it is absent."""
     return datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
 
 
 def _crash(status: dict[str, Any]) -> Crash | None:
-    """An evicted pod (phase Failed), and what a restarted Node ended (reason Unknown), are no crashes."""
+    """Returns the last crash. An eviction (phase Failed) or a Node restart (reason Unknown) is not a crash."""
     if status.get("phase") == "Failed":
         return None
     for container in status.get("containerStatuses", []):
@@ -378,26 +384,26 @@ def _crash(status: dict[str, Any]) -> Crash | None:
 
 
 def exit_of(ended: dict[str, Any]) -> str:
-    """How a container ended, in words."""
+    """Describes how a container terminated, such as "exit code 137 (OOMKilled)"."""
     reason = f" ({ended['reason']})" if ended.get("reason") not in (None, "Error", "Completed") else ""
     return f"exit code {ended.get('exitCode')}{reason}"
 
 
 def _waiting(status: dict[str, Any]) -> str:
-    """The error for which a container waits; empty for none."""
+    """Returns the error that keeps a container waiting, or an empty string."""
     for container in status.get("containerStatuses", []):
         waiting = container.get("state", {}).get("waiting")
         if waiting and waiting.get("reason") not in (None, "ContainerCreating", "PodInitializing"):
-            # The two alternate; a status that flickers with them would tell nobody more.
+            # Kubernetes alternates between these two reasons. Reporting only one keeps the status from flapping.
             return "ImagePullBackOff" if waiting["reason"] == "ErrImagePull" else str(waiting["reason"])
     return ""
 
 
 def why(status: dict[str, Any]) -> str:
-    """Why a pod does not run, in Kubernetes' words; empty when it does."""
+    """Returns a clause that explains why a Pod is not running, or an empty string if it is running."""
     if reason := _waiting(status):
-        return f"its container waits: {reason}"
+        return f"its container is waiting: {reason}"
     for condition in status.get("conditions", []):
         if condition["type"] == "PodScheduled" and condition["status"] != "True":
-            return f"its pod is not scheduled: {condition.get('message', 'no reason given')}"
-    return "" if status.get("phase") == "Running" else f"its pod is {status.get('phase', 'Unknown')}"
+            return f"its Pod is not scheduled: {condition.get('message', 'no reason given')}"
+    return "" if status.get("phase") == "Running" else f"its Pod is {status.get('phase', 'Unknown')}"

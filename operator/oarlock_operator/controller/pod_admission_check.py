@@ -1,11 +1,12 @@
-"""Would Kubernetes refuse the pods that a new template makes? Asked before anybody is restarted for it.
+"""Checks whether Kubernetes would reject the Pods of a new template, before any member is restarted for it.
 
-* The API server checks a StatefulSet's template, but what else may refuse a pod (Pod Security, a quota, a PriorityClass
-  or a ServiceAccount that is missing, an admission webhook) looks at pods alone. So both are sent to it as a dry run:
-  everything is checked, nothing is made.
-* No answer is a no, until it is asked again: an admission webhook that is down refuses pods, too.
-* A webhook that knows no dry run, or a right that the operator lacks, refuses the question, not the template. Then the
-  update begins, and what goes wrong is seen at its first pod.
+* The API server validates a StatefulSet's template, but many checks apply only to Pods: Pod Security, quotas, admission
+  webhooks, and the existence of a PriorityClass or ServiceAccount. So both the StatefulSet and a Pod are submitted as
+  dry runs, which run every check but create nothing.
+* A request that gets no response counts as a rejection until the next check, because an admission webhook that is down
+  also rejects Pods.
+* If a webhook does not support dry runs, or the operator lacks a permission, the check itself has failed rather than
+  the template. The update then starts, and any problem shows up with its first Pod.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ from ..state.observed import Manifest, ObservedState
 
 
 async def template_rejection(kube: Kube, world: ObservedState) -> str:
-    """Why it would refuse them, in its words; empty where it would not, and where no update is about to begin."""
+    """Returns the API server's error, or an empty string if it accepts the Pods or no update is about to start."""
     live, want = world.statefulset, pod_templates.wanted(world)
     if live is None or world.cluster.deleting or pod_templates.is_recorded(world) or not pod_templates.outdated(world):
         return ""
     if pod_templates.failed(world):
-        return ""  # to go back to the last good template can only help
+        return ""  # A rollback to the last good template can only help.
     try:
         await kube.apply(this(statefulset(world.cluster, world.live_replicas or 0, want, live), live), dry_run=True)
         await kube.create(_pod(live, want), dry_run=True)
@@ -37,7 +38,7 @@ async def template_rejection(kube: Kube, world: ObservedState) -> str:
 
 
 def _pod(live: Manifest, want: Template) -> Manifest:
-    """As the StatefulSet would make it, but for its name, which another pod has."""
+    """Returns a Pod as the StatefulSet would create it, but with a name that is not in use."""
     meta = live["metadata"]
     pod = sample_pod(meta["name"], meta["namespace"], want)
     owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": meta["name"], "uid": meta["uid"]}
@@ -46,12 +47,12 @@ def _pod(live: Manifest, want: Template) -> Manifest:
 
 
 def _unable(why: str) -> bool:
-    """Is it the question that was refused, and not the template?"""
+    """Returns True if the error rejects the dry run itself rather than the template."""
     return "does not support dry run" in why or re.search(r"User .* cannot (create|patch) resource", why) is not None
 
 
 def _fits(why: str, world: ObservedState, want: Template) -> bool:
-    """A quota that has no room for one pod more may have room for new pods in the place of the old."""
+    """Returns True for a quota error if the new Pods fit in the quota once they replace the old Pods."""
     told = re.search(r"exceeded quota: .*, requested: .*, used: (\S+), limited: (\S+)", why)
     if told is None or world.statefulset is None:
         return False
@@ -62,7 +63,7 @@ def _fits(why: str, world: ObservedState, want: Template) -> bool:
 
 
 def _asked(template: Manifest, name: str) -> Decimal:
-    """What a pod counts in a quota of this name, apart from what is the same for every template."""
+    """Returns how much of this quota resource a Pod uses, ignoring amounts that are the same for every template."""
     (container,) = template["spec"]["containers"]
     kind, _, resource = name.rpartition(".")
     resources = container.get("resources") or {}

@@ -1,7 +1,10 @@
-"""Makes the calls of a recovery (`oarlock.wire.recovery_steps` has its steps) to the members in their pods.
+"""Sends the requests of a quorum recovery to the members. `oarlock.wire.recovery_steps` defines the steps.
 
-Rules of this module: each try has a request id of its own, as rule 37 wants it; what cannot be proven ends in
-`ActionDeferred` with whoever stands in the way; it can be broken off anywhere, and begun again by another operator.
+Invariants:
+
+* Each attempt has its own request ID, as safety rule 37 (quorum recovery) requires.
+* If a step cannot be proven safe, `ActionDeferred` is raised with a message that names the obstacle.
+* A recovery can be interrupted at any point and started again by another operator.
 """
 
 from __future__ import annotations
@@ -35,19 +38,21 @@ from .eviction import ActionDeferred
 
 T = TypeVar("T")
 
-MAX_SECONDS = 90.0  # of one pass, which must not seem to hang
-HARMLESS = ("idle", "removed")  # codes of members that have no vote, and nothing to recover
+MAX_SECONDS = 90.0  # limits one attempt, so that the reconcile does not appear to hang
+HARMLESS = ("idle", "removed")  # the error codes of members that have no vote and no data to recover
 
 
 async def perform(action: Recover | Wake, world: ObservedState, kube: Kube, members: MemberClient) -> str:
-    """Says what was done. Raises ActionDeferred and KubeError."""
+    """Performs the action and returns a description for the log. Raises ActionDeferred or KubeError."""
     try:
         async with asyncio.timeout(MAX_SECONDS):
             if isinstance(action, Recover):
                 return await recover_cluster(action, world, kube, members)
             return await wake(action, world, members)
     except TimeoutError:
-        why = "The members take long to answer, as while they read their logs. It is tried again."
+        why = (
+            "The members did not respond in time, possibly because they are replaying their logs. The operator retries."
+        )
         raise ActionDeferred(Wait("RecoveryBlocked", why)) from None
 
 
@@ -63,12 +68,12 @@ async def drive(steps: RecoverySteps[T], world: ObservedState, members: MemberCl
 
 
 async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, members: MemberClient) -> str:
-    """Freezes every member, and lets the one with the newest data go on. Raises ActionDeferred and KubeError."""
+    """Freezes every member, and recovers from the member with the newest data. Raises ActionDeferred or KubeError."""
     lost, request_id = action.latch.cluster_id, f"{action.latch.request_id}.{secrets.token_hex(8)}"
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     everybody = await drive(freeze(request_id, lost, urls), world, members)
-    # Logs also name members that left long ago, and a copy's logs name the original's. Neither has a pod here. If such
-    # a member is still needed, the judgement reports it as missing.
+    # Logs also list members that left long ago, and a copy's logs list the original's members. Neither has a Pod here.
+    # If such a member is still needed, `judge` reports it as missing.
     asked = {url: one for url, one in everybody.refused.items() if _pod_at(url, world) is not None}
     everybody = everybody._replace(refused=asked)
     told = [configuration for one in everybody.frozen.values() for configuration in one.configurations]
@@ -77,23 +82,23 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
     refused = {url: one for url, one in everybody.refused.items() if url in urls and one.code not in HARMLESS}
     if refused or not judgement.may_go_on:
         why = _obstacle(everybody, judgement, refused)
-        raise ActionDeferred(Wait("RecoveryBlocked", f"The members that are left are frozen. {why} {_way_back(world)}"))
-    assert judgement.survivor is not None, "it may go on"
+        raise ActionDeferred(Wait("RecoveryBlocked", f"The remaining members are frozen. {why} {_way_back(world)}"))
+    assert judgement.survivor is not None, "may_go_on implies a survivor"
     live = await kube.get(names.API_VERSION, names.KIND, world.cluster.namespace, world.cluster.name)
     meta = live["metadata"] if live is not None else {}
     if not names.asks_to_recover(meta.get("annotations") or {}, meta.get("uid", "")):
         raise ActionDeferred(
-            Wait("RecoveryBlocked", "Nobody asks for a recovery any more: the frozen members are woken.")
+            Wait("RecoveryBlocked", "The recovery request was removed, so the operator will unfreeze the members.")
         )
     done = await drive(recover(request_id, lost, everybody), world, members)
     if isinstance(done, AdminFailure):
-        why = f"{judgement.survivor.node_id} could not go on yet: {done.why}."
-        raise ActionDeferred(Wait("RecoveryBlocked", f"{why} It is tried again. {_way_back(world)}"))
-    return f"{judgement.survivor.node_id} goes on with its data as {done.node_id}, in cluster {done.cluster_id}"
+        why = f"The recovery from {judgement.survivor.node_id} has not succeeded yet: {done.why}."
+        raise ActionDeferred(Wait("RecoveryBlocked", f"{why} The operator retries. {_way_back(world)}"))
+    return f"{judgement.survivor.node_id} continues with its data as {done.node_id} in cluster {done.cluster_id}"
 
 
 async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str:
-    """Raises ActionDeferred where the cluster may have been recovered already, or might be yet."""
+    """Unfreezes the members. Raises ActionDeferred if the cluster may have been recovered already, or still may be."""
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     known = {
         m.id
@@ -106,13 +111,15 @@ async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str
     refused = await drive(cancel(request_id, action.cluster_id, urls, gone), world, members)
     if refused:
         why = "; ".join(f"{urlsplit(url).hostname}: {one.why}" for url, one in refused.items())
-        raise ActionDeferred(Wait("RecoveryBlocked", f"Not every frozen member could be woken yet: {why}."))
-    return f"woke the frozen members: {action.why}"
+        raise ActionDeferred(Wait("RecoveryBlocked", f"Some members could not be unfrozen yet: {why}."))
+    return f"unfroze the members: {action.why}"
 
 
 async def quarantine_member(action: Reset, world: ObservedState, members: MemberClient) -> str:
-    """Resets a member of the cluster that this one was recovered from. One that was away takes part in it until it is
-    frozen. Raises MemberError."""
+    """Resets a member of the cluster that this cluster was recovered or copied from. Raises MemberError.
+
+    The member is frozen first, because a member that missed the recovery still participates in the old cluster.
+    """
     assert action.lost is not None
     founded = world.cluster.status.bootstrap
     assert founded is not None
@@ -123,13 +130,13 @@ async def quarantine_member(action: Reset, world: ObservedState, members: Member
     if isinstance(said, AdminFailure) and said.code == "removed":
         plain = ResetRequest(request_id=f"reset.{action.node_id}", node_id=action.node_id)
         answer = await members.reset(world.endpoint(action.pod), plain)
-        return f"{action.pod.name} put its data into quarantine ({answer.quarantine}): {action.why}"
+        return f"{action.pod.name} quarantined its data ({answer.quarantine}): {action.why}"
     if isinstance(said, AdminFailure):
         raise MemberError(said.why, said.code or "unreachable")
     done = (await drive(reset({url: action.node_id}, founded.cluster_id), world, members))[url]
     if isinstance(done, AdminFailure):
         raise MemberError(done.why, done.code or "unreachable")
-    return f"{action.pod.name} put its data into quarantine ({done.quarantine}): {action.why}"
+    return f"{action.pod.name} quarantined its data ({done.quarantine}): {action.why}"
 
 
 def _pod_at(url: str, world: ObservedState) -> Pod | None:
@@ -140,43 +147,51 @@ def _pod_at(url: str, world: ObservedState) -> Pod | None:
 async def _answer(call: AdminCall, world: ObservedState, members: MemberClient) -> AdminReply:
     pod = _pod_at(call.url, world)
     if pod is None or not pod.ip:
-        return AdminFailure("", "there is no pod that runs")
+        return AdminFailure("", "its Pod is not running")
     try:
         return await members.step(world.endpoint(pod), call)
     except MemberError as error:
         if error.code == "no_such_route":
-            return AdminFailure("too_old", "its version cannot be frozen: cancel, set a newer image, and ask again")
+            return AdminFailure(
+                "too_old", "its version is too old to be frozen; cancel the recovery, set a newer image, and try again"
+            )
         return AdminFailure("" if error.code == "unreachable" else error.code, error.why)
 
 
 def _url(world: ObservedState, pod: Pod, status: StatusResponse | None) -> str:
-    """As it stands in configurations."""
+    """Returns the member's peer URL as it appears in configurations."""
     return (status.peer_url if status is not None else "") or world.urls(pod.name, pod.tls_stage.scheme)[0]
 
 
 def _obstacle(everybody: StepResults, judgement: RecoveryDecision, refused: dict[str, AdminFailure]) -> str:
     if refused:
-        return " ".join(f"{urlsplit(url).hostname} was not frozen: {one.why}." for url, one in refused.items())
+        return " ".join(f"{urlsplit(url).hostname} could not be frozen: {one.why}." for url, one in refused.items())
     if judgement.outdated:
-        told = " ".join(f"The data of {one.node_id} is sound, but {one.failure}." for one in judgement.outdated)
-        return f"{told} Cancel, and set the image that the members ran before."
+        told = " ".join(f"The data of {one.node_id} is intact, but {one.failure}." for one in judgement.outdated)
+        return f"{told} Cancel the recovery, and set the image that the members ran before."
     if judgement.missing:
         ids = ", ".join(member.id for member in judgement.missing)
         return (
-            f"{ids} may come back with later data: start it, or if its disk is lost for good, name it in the "
-            f"annotation {names.REPLACE_ANNOTATION}."
+            f"{ids} may have newer data. Start each missing member, or if its disk is permanently lost, add its node "
+            f"ID to the annotation {names.REPLACE_ANNOTATION}."
         )
     if judgement.returned:
-        return f"{', '.join(judgement.returned)} is back: remove the annotation {names.REPLACE_ANNOTATION}."
+        return (
+            f"A member that was declared lost is running again ({', '.join(judgement.returned)}). Remove the "
+            f"annotation {names.REPLACE_ANNOTATION}."
+        )
     if judgement.chosen:
         return (
-            f"The cluster may have gone on from {', '.join(judgement.chosen)} already: bring it back, or if that disk "
-            "is lost as well, run `oarlock cluster recover --start-over` in a pod."
+            f"The cluster may already have been recovered from {', '.join(judgement.chosen)}. Start that member, or if "
+            "its disk is also lost, run `oarlock cluster recover --start-over` in a member's Pod."
         )
     if judgement.contested or judgement.silent:
-        return "Somebody else recovers this cluster at the same time, or a member has just gone. It is tried again."
-    return "No member's data can be read: restore a backup."
+        return "Another recovery of this cluster is running, or a member just became unreachable. The operator retries."
+    return "No member has readable data. Restore the cluster from a backup."
 
 
 def _way_back(world: ObservedState) -> str:
-    return f"kubectl raft recover {world.cluster.name} -n {world.cluster.namespace} --cancel wakes them."
+    return (
+        "To cancel the recovery and unfreeze the members, run: "
+        f"kubectl raft recover {world.cluster.name} -n {world.cluster.namespace} --cancel"
+    )

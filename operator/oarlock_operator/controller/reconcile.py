@@ -1,8 +1,8 @@
-"""One pass over one cluster:  observe -> diagnose -> ensure children -> plan -> act -> write status.
+"""Runs one reconcile of one cluster: observe, diagnose, ensure the children, plan, act, and write the status.
 
-Kubernetes is read when an event woke us, before anything is written, and at least every 30 s; members are asked in
-every pass. So a pass on remembered objects may find that something is to be done, but only a pass on objects read in
-the same pass does it.
+The members are queried in every reconcile. The Kubernetes objects are read after a watch event, before any write, and
+at least every 30 s. A reconcile may therefore discover from cached objects that there is work to do, but it reads the
+objects again before it acts.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ log = structlog.get_logger(__name__)
 
 TIMEOUT_SECONDS = 60.0
 REREAD_SECONDS = 30.0
-QUIET_SECONDS = 5.0  # between questions to the members of a quiet cluster
-BUSY_SECONDS = 1.0  # while something is under way, and less and less often if nothing comes of it
+QUIET_SECONDS = 5.0  # the interval for polling the members of an idle cluster
+BUSY_SECONDS = 1.0  # the initial interval while a change is in progress; it backs off if nothing changes
 QUIET_REASONS = ("Idle", "Deleting", "EvictionRefused", "WaitingForOtherClusters", "RotatingToken")
-AT_ONCE_SECONDS = 0.0  # after an act: there may be a next
+AT_ONCE_SECONDS = 0.0  # the delay after an action, because another action may follow
 
 
 def _rolls(latch: OperationStatus | None) -> bool:
@@ -51,14 +51,14 @@ def _rolls(latch: OperationStatus | None) -> bool:
 
 @dataclass(slots=True)
 class _Read:
-    """Objects as read from the API server, and when (monotonic seconds)."""
+    """The objects as read from the API server, and the time of the read in monotonic seconds."""
 
     world: ObservedState
     at: float
 
 
 class Reconciler:
-    """The passes over one RaftCluster. `monotonic` and `wall` are injected; a restart loses nothing that matters."""
+    """Reconciles one RaftCluster. Its in-memory state may be lost on a restart. `monotonic` and `wall` are clocks."""
 
     def __init__(
         self,
@@ -88,13 +88,13 @@ class Reconciler:
         self._progress = stall_detection.ProgressTracker()
         self._failing_since: float | None = None
         self._reported: Exception | None = None  # the last exception that a complete status has reported
-        self._told: tuple[Status, Status] | None = None  # the last status written, and as it was stored
+        self._told: tuple[Status, Status] | None = None  # the last status as written, and as the API server stored it
         metrics.introduce(namespace, name)
 
     async def one_pass(self, *, woken: bool) -> float | None:
-        """Returns the seconds until the next pass, or None when the cluster is gone.
+        """Runs one reconcile. Returns the seconds until the next reconcile, or None if the cluster does not exist.
 
-        Whatever it raises is reported in the status first. The caller retries with backoff.
+        An exception is reported in the status before it is raised. The caller retries with backoff.
         """
         began = self._monotonic()
         try:
@@ -118,7 +118,7 @@ class Reconciler:
             return
         if isinstance(error, KubeError):
             brief = began - self._failing_since < reconcile_errors.LASTING_SECONDS
-            if brief or not (self._lease.held or error.status == 403):  # another operator may have taken over
+            if brief or not (self._lease.held or error.status == 403):  # Another operator may have taken over.
                 return
         self._metrics.note_served(self._namespace, self._name, None)
         await reconcile_errors.report(self._kube, self._namespace, self._name, self._uid, error, self._wall())
@@ -126,7 +126,7 @@ class Reconciler:
     async def _pass(self, woken: bool) -> float | None:
         if not await self._lease.ensure():
             self._metrics.reconciles.labels(self._namespace, self._name, "standby").inc()
-            self._metrics.note_served(self._namespace, self._name, None)  # who holds the Lease says it
+            self._metrics.note_served(self._namespace, self._name, None)  # The Lease holder reports this metric.
             return QUIET_SECONDS
         fresh = woken or self._read is None or self._monotonic() - self._read.at > REREAD_SECONDS
         while True:
@@ -140,7 +140,7 @@ class Reconciler:
             assert self._read is not None
             world = await observe.members(self._members, self._read.world)
             if fresh:
-                if needed(world) and not needed(self._read.world):  # as only members could tell
+                if needed(world) and not needed(self._read.world):  # Only the members' URLs show that TLS is in use.
                     self._read.world = read = await observe.certificates(self._kube, self._read.world)
                     world = replace(world, children=read.children)
                 around = await observe.around(self._kube, world)
@@ -152,7 +152,8 @@ class Reconciler:
                 world = replace(world, new_defaults=await new_defaults(self._kube, world))
                 access, refused = await self._logins.look(world, diagnosis), await template_rejection(self._kube, world)
                 self._read.world = replace(self._read.world, access=access, refused=refused)
-                world = self._placed(replace(world, access=access, refused=refused))  # others may have begun meanwhile
+                # Another cluster may have started a rolling update during these requests.
+                world = self._placed(replace(world, access=access, refused=refused))
             steps = children.ensure(world, diagnosis)
             decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
             self._progress.observe(world, diagnosis, decision, self._monotonic())
@@ -160,7 +161,7 @@ class Reconciler:
                 not steps and isinstance(decision, Wait) and not self._status_differs(world, diagnosis, decision)
             ):
                 break
-            fresh = True  # something is to be written: look again, at what is there now
+            fresh = True  # A write is needed, so read the objects again first.
         if isinstance(decision, WriteOperation) and _rolls(decision.operation):
             self._turns.hold(self._uid)
         if fresh:
@@ -168,12 +169,12 @@ class Reconciler:
         return await self._write(world, diagnosis, steps, decision)
 
     async def close(self) -> None:
-        """Let a successor start at once."""
+        """Releases the rollout slot and the Lease, so that another operator can take over immediately."""
         self._turns.give(self._uid)
         await self._lease.release()
 
     def _placed(self, world: ObservedState) -> ObservedState:
-        """With what this operator knows besides: the time, its own settings, and whose turn it is."""
+        """Updates the cluster's rollout slot. Returns the state with the time, operator settings and `may_roll` set."""
         if _rolls(world.cluster.status.operation) and not world.cluster.spec.hibernated:
             self._turns.hold(self._uid)
         else:
@@ -189,7 +190,10 @@ class Reconciler:
     async def _write(
         self, world: ObservedState, diagnosis: Diagnosis, steps: list[children.ChildStep], decision: Decision
     ) -> float:
-        """Children, then at most one action, then the status: each only while the lease is held."""
+        """Writes the children, performs at most one action, and writes the status. Returns the next delay in seconds.
+
+        The Lease is checked before each child and before the action.
+        """
         error, doing, done, acted, refused = "", "Creating the child objects", [], False, False
         required = [step for step in steps if not children.is_optional(step)]
         try:
@@ -202,7 +206,7 @@ class Reconciler:
                     if step in required:
                         raise
                     error = f"{doing} failed: {failed}."
-            if not isinstance(decision, Wait) and not required:  # an action is planned on children that match the spec
+            if not isinstance(decision, Wait) and not required:  # Actions assume that the children match the spec.
                 self._guard()
                 doing = action_descriptions.activity(decision)
                 if isinstance(decision, TakeSnapshot):
@@ -220,8 +224,8 @@ class Reconciler:
             decision, refused = later.wait, True
         except (KubeError, MemberError) as failed:
             error = f"{doing} failed: {failed}."
-        except Exception as failed:  # the cluster was observed, so the rest of the status is still right
-            with contextlib.suppress(Exception):  # then `_report` writes the original error
+        except Exception as failed:  # The cluster was observed, so the rest of the status is still correct.
+            with contextlib.suppress(Exception):  # If this fails, `_report` writes the original error.
                 await self._write_status(
                     world, diagnosis, decision, f"{doing} failed: {reconcile_errors.describe(failed)}."
                 )
@@ -241,14 +245,14 @@ class Reconciler:
         else:
             await self._write_status(world, diagnosis, decision, error)
         if steps or acted or error:
-            self._read = None  # what we know is older than what we did
+            self._read = None  # The cached objects predate these writes.
         delay = self._delay(decision, done, error, required=bool(required), acted=acted, refused=refused)
         return max(delay, self._progress.delay_seconds()) if done else delay
 
     def _delay(
         self, decision: Decision, done: list[str], error: str, *, required: bool, acted: bool, refused: bool
     ) -> float:
-        """Returns the seconds until the next pass. The text of an error is ignored, because it may differ each time."""
+        """Returns the seconds until the next reconcile. It ignores an error's text, which may differ each time."""
         outcome = (done, bool(error), decision.reason if isinstance(decision, Wait) else type(decision))
         if acted or (required and not error):
             return self._backoff.after(outcome, AT_ONCE_SECONDS)
@@ -256,14 +260,14 @@ class Reconciler:
             slowly = not required and isinstance(decision, Wait)
             return self._backoff.after("error", QUIET_SECONDS if slowly else BUSY_SECONDS)
         quiet = isinstance(decision, Wait) and (decision.blocked or decision.reason in QUIET_REASONS)
-        # Whoever only waits asks nobody but the members, and asks them as often as those of a quiet cluster.
+        # A reconcile that only waits queries just the members, so it backs off only to the interval of an idle cluster.
         most = LONGEST_SECONDS if refused else QUIET_SECONDS
         waiting = outcome if refused else (outcome, decision)
         return self._backoff.after(waiting, QUIET_SECONDS if quiet else BUSY_SECONDS, most)
 
     def _guard(self) -> None:
         if not self._lease.held:
-            raise KubeError(0, "the Lease was lost in the middle of a pass")
+            raise KubeError(0, "the operator lost the cluster's Lease during the reconcile")
 
     def _status_differs(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> bool:
         return self._status(world, diagnosis, decision, "") != self._known(world.cluster.status)
@@ -273,7 +277,7 @@ class Reconciler:
         return cluster_status.status(world, diagnosis, decision, error or self._logins.error, self._wall(), stall)
 
     def _known(self, live: Status) -> Status:
-        """The status in the object; or what was written, where an older CRD has dropped a part of that."""
+        """Returns the object's status, or the status as last written if an older CRD has pruned some of its fields."""
         seen = cluster_status.seen_part(live)
         return self._told[0] if self._told is not None and self._told[1] == seen else seen
 

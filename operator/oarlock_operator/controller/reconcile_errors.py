@@ -1,7 +1,7 @@
 """Reports a reconcile that failed before it could write the status.
 
-The report depends on nothing but the raw RaftCluster, because any other code may be what failed. It uses a field
-manager of its own, so the rest of the status stays, and the next successful reconcile overwrites it.
+The report depends only on the raw RaftCluster, because any other code may be the cause of the failure. It uses its own
+field manager, so the rest of the status is kept, and the next successful reconcile overwrites it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ log = structlog.get_logger(__name__)
 
 MANAGER = "oarlock-operator-failure"
 REASON = "ReconcileError"
-LASTING_SECONDS = 10.0  # the API server fails single requests now and then, which is not worth a report
+LASTING_SECONDS = 10.0  # Single API server requests fail occasionally, so shorter failures are not reported.
 LONGEST_ERROR = 1000  # characters
 UNKNOWN = "The operator cannot examine the cluster, which may still serve clients. See the condition Progressing."
 
@@ -50,7 +50,7 @@ def conditions(raw: Manifest, error: Exception, now: datetime) -> list[Manifest]
 
 
 async def report(kube: Kube, namespace: str, name: str, uid: str, error: Exception, now: datetime) -> None:
-    """Writes the error to the conditions, unless it is there already. A failure to do so is only logged."""
+    """Writes the error to the conditions, unless they already report it. A failure to write is only logged."""
     try:
         raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
         if raw is None or raw["metadata"]["uid"] != uid:

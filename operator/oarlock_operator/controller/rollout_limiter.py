@@ -1,21 +1,22 @@
-"""Whose turn it is: at most so many clusters of one operator are in a rolling update at once.
+"""Limits how many of an operator's clusters can be in a rolling update at the same time.
 
-A turn is held by the uid of a RaftCluster for as long as its `status.operation` is a rolling update, so that a
-restarted operator finds out by reading. One that began without asking, to mend a cluster, holds its turn all the same.
+A RaftCluster, identified by its UID, holds a slot for as long as its `status.operation` is a rolling update, so a
+restarted operator rebuilds this state from the statuses. An update that repairs a cluster may start without a free
+slot, but still occupies one.
 """
 
 from __future__ import annotations
 
 
 class RolloutLimiter:
-    """Shared by all loops; called between two awaits, so that nobody comes in between."""
+    """The rollout slots that all reconcile loops share. It needs no lock, because callers do not await during use."""
 
     def __init__(self, most: int):
         self._most = most
         self._held: set[str] = set()
 
     def free(self, uid: str) -> bool:
-        """May this cluster begin, or go on?"""
+        """Returns True if this cluster may start or continue a rolling update."""
         return uid in self._held or len(self._held) < self._most
 
     def hold(self, uid: str) -> None:

@@ -1,6 +1,6 @@
-"""The loop for RaftUsers that no cluster serves: their RaftCluster is missing, has no `spec.auth`, or is not up yet.
+"""Reconciles RaftUsers whose RaftCluster is missing, has no `spec.auth`, or is not available yet.
 
-A cluster's own loop writes the status of its RaftUsers only while it can ask a leader. This loop covers the rest. It
+A cluster's own loop writes the status of its RaftUsers only while it can reach a leader. This loop covers the rest. It
 writes with the resourceVersion that it has read, so it never overwrites a newer status from a cluster's loop.
 
 It also detaches client Secrets that were copied from another namespace. They hold the original cluster's endpoint and a
@@ -29,19 +29,19 @@ from ..status.conditions import ConditionValue
 log = structlog.get_logger(__name__)
 
 POLL_SECONDS = 30.0
-GATHER_SECONDS = 1.0  # lets a burst of changes cause one listing
-MOST = 100  # statuses that are written, and Secrets that are read, in one pass
+GATHER_SECONDS = 1.0  # batches a burst of changes into one list request
+MOST = 100  # the maximum number of statuses written, and of Secrets read, per reconcile
 WITHOUT_CLUSTER = ("ClusterNotFound", "AuthNotConfigured", "ClusterNotWatched")
 
 
 def ready(one: User, cluster: Manifest | None, watched: str) -> ConditionValue | None:
-    """Returns the condition Ready, or None if the cluster's loop knows better. An empty `watched` means all."""
+    """Returns the condition Ready, or None to keep the existing condition. An empty `watched` means all namespaces."""
     say, where = partial(ConditionValue, "Ready"), "/".join(one.cluster)
     told = next(iter(one.status.conditions), None)
     current = told is not None and told.observed_generation == one.generation
     if watched not in ("", one.cluster[0]):
         why = f"This operator manages only namespace {watched}, so it cannot issue a token for RaftCluster {where}."
-        return None if current else say(None, "ClusterNotWatched", why)  # another operator may manage the cluster
+        return None if current else say(None, "ClusterNotWatched", why)  # Another operator may manage the cluster.
     if cluster is None or _is_deleted(cluster):
         return say(False, "ClusterNotFound", f"RaftCluster {where} does not exist. Create it, or correct spec.cluster.")
     if (cluster.get("spec") or {}).get("auth") is None:
@@ -49,12 +49,12 @@ def ready(one: User, cluster: Manifest | None, watched: str) -> ConditionValue |
         return say(False, "AuthNotConfigured", why)
     if _is_bootstrapped(cluster) and current and told is not None and told.reason not in WITHOUT_CLUSTER:
         return None
-    why = f"The token is issued once RaftCluster {where} is available and not paused. Its conditions show its state."
+    why = f"The token is issued once RaftCluster {where} is available and not paused. Check that cluster's conditions."
     return say(False, "TokenPending", why)
 
 
 def _is_deleted(cluster: Manifest) -> bool:
-    """A cluster that waits for its final backup still serves its users."""
+    """Returns True if the cluster is being deleted. A cluster that awaits its final backup still serves its users."""
     meta = cluster["metadata"]
     return "deletionTimestamp" in meta and names.FINAL_FINALIZER not in (meta.get("finalizers") or ())
 
@@ -64,7 +64,7 @@ def _is_bootstrapped(cluster: Manifest) -> bool:
 
 
 class UnservedUsersReconciler:
-    """The passes of this loop. `namespace` is the one that the operator watches, or empty for all."""
+    """Reconciles the unserved RaftUsers. `namespace` is the namespace that the operator watches, or empty for all."""
 
     def __init__(
         self, kube: Kube, namespace: str, wall: Callable[[], datetime], gather_seconds: float = GATHER_SECONDS
@@ -73,9 +73,9 @@ class UnservedUsersReconciler:
         self._turn = 0
 
     async def one_pass(self, *, woken: bool) -> float | None:
-        """Returns the seconds until the next pass. Raises KubeError."""
+        """Runs one reconcile and returns the seconds until the next. Raises KubeError."""
         await asyncio.sleep(self._gather_seconds)
-        users = await self._users()  # before the clusters, so that a user is never newer than the list of clusters
+        users = await self._users()  # Users are listed first, so that no user is newer than the list of clusters.
         listed = await self._kube.list(names.API_VERSION, names.KIND, self._namespace)
         clusters = {(one["metadata"]["namespace"], one["metadata"]["name"]): one for one in listed}
         secrets: list[tuple[Key, User | None]] = [
@@ -105,11 +105,11 @@ class UnservedUsersReconciler:
             try:
                 found.append((user(raw), raw["metadata"]["resourceVersion"]))
             except ValidationError:
-                continue  # a newer operator stored it; the loops of the clusters log that
+                continue  # It was written for a newer operator version. The clusters' loops log this.
         return [(one, version) for one, version in found if not one.deleting]
 
     async def _tell(self, one: User, version: str, cluster: Manifest | None) -> bool:
-        """Returns True if it has written the status."""
+        """Writes the user's status if it has changed. Returns True if it was written."""
         found = ready(one, cluster, self._namespace)
         if found is None or (wanted := user_status.of(one, found, self._wall())) == one.status:
             return False
@@ -118,7 +118,7 @@ class UnservedUsersReconciler:
         try:
             await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
         except KubeError as error:
-            if error.status not in (404, 409):  # it was deleted or changed meanwhile
+            if error.status not in (404, 409):  # The RaftUser was deleted or changed in the meantime.
                 log.warning("users_not_told", user="/".join(one.key), why=str(error))
             return False
         return True

@@ -1,8 +1,8 @@
-"""Recognizes what a backup tool copied from another cluster, or restored in place. Pure.
+"""Detects objects and data that a backup tool copied from another cluster, or restored in place. Pure.
 
-A cluster's *scope* is `NAMESPACE/NAME`. Data, pod templates and credentials show the scope that they were made for.
+A cluster's *scope* is `NAMESPACE/NAME`. Data, Pod templates and credentials record the scope they were created for.
 
-* A copy has the member ids and the peer URLs of its original. It is never managed as if it were that cluster.
+* A copy has the node IDs and the peer URLs of its original. It is never managed as if it were that cluster.
 * A copy never uses the admin token or the CA of its original. This isolates members of any version.
 """
 
@@ -21,14 +21,14 @@ from ..state.observed import Manifest, ObservedState, Pod, pair_of, quorum, vote
 
 
 def scope_of_pod(pod: Manifest, name: str) -> str:
-    """Returns the scope in the peer URL of a pod or a pod template, or an empty string. `name` is the pod's name."""
+    """Returns the scope in the peer URL of a Pod or a Pod template, or an empty string. `name` is the Pod's name."""
     arguments = (argument for one in pod.get("spec", {}).get("containers", []) for argument in one.get("args") or [])
     url = next((one.partition("=")[2] for one in arguments if one.startswith("--peer-url=")), "")
     return scope_of(url.replace("$(POD_NAME)", name))
 
 
 def is_foreign(world: ObservedState, scope: str | None) -> bool:
-    """An unknown scope is not foreign."""
+    """Returns True if the scope is known and belongs to a different cluster."""
     return bool(scope) and scope != world.cluster.scope
 
 
@@ -43,9 +43,9 @@ def foreign_pods(world: ObservedState) -> list[Pod]:
 
 
 def copied_from(world: ObservedState, cluster_id: str) -> str:
-    """Returns the scope of the original if this cluster's data or pods are a copy, or an empty string.
+    """Returns the scope of the original if this cluster's data or Pods are a copy, or an empty string.
 
-    Members of another cluster id do not count. After a copy was detached, they are only waiting to be reset.
+    Members with a different cluster ID are ignored. After a copy has been detached, they are only waiting to be reset.
     """
     answers = [seen.status for seen in world.seen if seen.status is not None]
     scopes = [scope for one in answers if cluster_id in ("", one.cluster_id) for scope in _scopes_of_data(one)]
@@ -53,7 +53,7 @@ def copied_from(world: ObservedState, cluster_id: str) -> str:
 
 
 def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
-    """A member of an older version does not know that it is a copy, but it reports the URL under which it joined."""
+    """Yields the scopes in a member's data. An older member cannot detect a copy, but reports its original peer URL."""
     yield status.copied_from or ""
     for member in members_of(status.configuration) if status.configuration is not None else ():
         if member.id == status.node_id:
@@ -76,20 +76,20 @@ def restored(world: ObservedState, configuration: ConfigurationModel | None, los
 
 
 def origin_of(secret: Manifest) -> str:
-    """Returns the scope that a Secret was made for. It is empty if an older operator made the Secret."""
+    """Returns the scope that a Secret was created for. It is empty if an older operator created the Secret."""
     return str(secret["metadata"].get("annotations", {}).get(names.ORIGIN_ANNOTATION, ""))
 
 
 def our_secret(world: ObservedState, name: str) -> Manifest | None:
-    """Returns the Secret unless it is absent or something other than an operator made it."""
+    """Returns the Secret, or None if it does not exist or was not created by an operator."""
     live = world.children.get(f"Secret/{name}")
     return live if live is not None and (owned(live, world.cluster) or orphaned(live, world.cluster)) else None
 
 
 def inherits_token(world: ObservedState, *, is_copy: bool) -> bool:
-    """Might another cluster accept the admin token?
+    """Returns True if another cluster might accept the admin token, so that the token must be replaced.
 
-    A token of unknown origin is also replaced if it arrived without pods, because nothing depends on it yet.
+    A token of unknown origin is also replaced if it was restored without Pods, because nothing depends on it yet.
     """
     name = world.cluster.name
     admin = our_secret(world, names.admin_secret(name))
@@ -118,7 +118,7 @@ def inherits_certificate(world: ObservedState, *, is_copy: bool) -> bool:
 
 
 def _certifies_others(world: ObservedState) -> bool:
-    """The operator only ever stores a certificate that is valid for its cluster's members."""
+    """Returns True if the certificate is not valid for these members. The operator never stores such a certificate."""
     pair, cluster = pair_of(world.certificate), world.cluster
     host = f"{names.pod(cluster.name, 0)}.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
     return pair is not None and not is_for(certificate_infos(pair.certificate)[0].names, host)

@@ -1,13 +1,11 @@
-"""Diagnose: what a world means. Pure; every word of the planner is defined here, once.
+"""Derives a `Diagnosis` from the observed state, and defines the terms that the planner relies on. Pure.
 
-The three words that matter:
-
-* **confirmed**: the configuration is committed, not joint, and was told by a leader that passed a barrier in this pass.
-  Only a confirmed configuration permits a membership change or fewer replicas.
-* **participating**: a voter of this cluster that says so, follows this leader, and has a healthy disk. Gates count
-  nothing else.
-* **lost**: proven, in one of the ways of `evidence`. A member that does not answer is never lost: that is uncertain,
-  not proof. One that is *given up* is lost too, but participates for as long as it does.
+* A configuration is **confirmed** if it is committed, is not joint, and was reported by a leader that completed a
+  barrier in this reconcile. Only a confirmed configuration allows a membership change or fewer replicas.
+* A voter of this cluster is **participating** if it reports that state, follows the current leader, and has a healthy
+  disk. Safety checks count only participating voters.
+* A member is **lost** if there is proof of one of the kinds listed in `disk_loss.py`. Being unreachable is never proof.
+  A member that is *given up* (marked for replacement) is also lost, but counts as participating for as long as it is.
 """
 
 from __future__ import annotations
@@ -27,29 +25,29 @@ from .tls_migration import place
 
 
 class ClusterHealth(StrEnum):
-    HIBERNATED = "Hibernated"  # there shall be no pods: nobody is judged, and nothing counts as lost
-    UNINITIALISED = "Uninitialised"  # nobody holds data, and nobody ever did
-    FOREIGN_VOLUMES = "ForeignVolumes"  # disks of an earlier cluster of this name, and no quorum of it to adopt
-    SPLIT_IDENTITY = "SplitIdentity"  # two cluster ids claim to be this one
-    DATA_LOST = "DataLost"  # it was founded, and every disk is empty
+    HIBERNATED = "Hibernated"  # No Pods should run, so members are not evaluated and none counts as lost.
+    UNINITIALISED = "Uninitialised"  # No member holds data, and none ever did.
+    FOREIGN_VOLUMES = "ForeignVolumes"  # The volumes are from an earlier cluster of this name, which has no quorum.
+    SPLIT_IDENTITY = "SplitIdentity"  # There are conflicting cluster IDs.
+    DATA_LOST = "DataLost"  # The cluster was bootstrapped, but every disk is empty.
     HEALTHY = "Healthy"
-    DEGRADED = "Degraded"  # a quorum, but not everybody
-    QUORUM_UNCERTAIN = "QuorumUncertain"  # no quorum now; enough members may still return
-    QUORUM_LOST = "QuorumLost"  # so many disks are proven lost that no quorum can return
+    DEGRADED = "Degraded"  # There is a quorum, but not every voter is participating.
+    QUORUM_UNCERTAIN = "QuorumUncertain"  # There is no quorum, but enough members may still return.
+    QUORUM_LOST = "QuorumLost"  # So many disks are proven lost that a quorum cannot return.
 
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
     verdict: ClusterHealth
-    cluster_id: str  # effective; empty when none is known
-    leader: MemberObservation | None  # only one that passed the barrier
-    configuration: ConfigurationModel | None  # the leader's; else the newest that anybody told
+    cluster_id: str  # the recorded ID, or else the ID that the members agree on; empty if unknown
+    leader: MemberObservation | None  # set only if the leader completed the barrier
+    configuration: ConfigurationModel | None  # the leader's, or else the newest that any member reported
     confirmed: bool
     participating: frozenset[str]
     lost: frozenset[str]
-    target: int  # voters that the plan works towards
-    replicas: int  # that the StatefulSet shall have now
-    losses: Mapping[str, DiskLoss] = field(default_factory=dict)  # of each that is lost: how that is known
+    target: int  # the number of voters that the planner works toward
+    replicas: int  # the number of replicas that the StatefulSet should have at the moment
+    losses: Mapping[str, DiskLoss] = field(default_factory=dict)  # the evidence for each lost member, by node ID
     copied_from: str = ""  # the scope of the original, if this cluster is a copy; a copy never has a leader
     restored: frozenset[str] = frozenset()  # voters on restored volumes that only a recovery can replace
 
@@ -59,7 +57,7 @@ class Diagnosis:
 
 
 def diagnose(world: ObservedState) -> Diagnosis:
-    """The meaning of a world. Never raises."""
+    """Returns the diagnosis of the observed state. Never raises."""
     latch = world.cluster.status.bootstrap
     founded = latch.cluster_id if latch else ""
     claims = _cluster_ids(world, founded)
@@ -77,9 +75,9 @@ def diagnose(world: ObservedState) -> Diagnosis:
     participating = (
         frozenset(_participating(world, configuration, leader, cluster_id, gone)) if configuration else frozenset()
     )
-    # Until the latch of min_voters opens, no write is accepted: a smaller spec must wait until it has been reached.
+    # The cluster accepts no writes until it has had `min_voters` voters, so a smaller spec must wait until then.
     target = max(world.cluster.spec.replicas, configuration.min_voters if configuration and cluster_id else 0)
-    target += changing(world)  # a further member votes before an old one leaves
+    target += changing(world)  # During a storage class change, an extra voter joins before an old voter leaves.
     return Diagnosis(
         verdict=_verdict(world, founded, claims, configuration, leader, participating, gone),
         cluster_id=cluster_id,
@@ -97,14 +95,14 @@ def diagnose(world: ObservedState) -> Diagnosis:
 
 
 def _cluster_ids(world: ObservedState, founded: str) -> list[str]:
-    """Returns the ids that members report. A retained volume of a recovered cluster does not prevent an adoption."""
+    """Returns the reported cluster IDs. A retained volume from before a recovery does not prevent an adoption."""
     found = {status.cluster_id for _, status in answers(world) if status.cluster_id and status.state != State.STALE}
     replaced = set() if founded else {status.recovered_from for _, status in answers(world)}
     return sorted(found - replaced)
 
 
 def _hibernated(world: ObservedState, cluster_id: str, configuration: ConfigurationModel | None) -> Diagnosis:
-    """Also while the last pods end: what they say, and what is missing, is no reason to act."""
+    """Returns the diagnosis during hibernation. It also applies while the last Pods terminate, and ignores them."""
     return Diagnosis(
         verdict=ClusterHealth.HIBERNATED,
         cluster_id=cluster_id,
@@ -119,14 +117,14 @@ def _hibernated(world: ObservedState, cluster_id: str, configuration: Configurat
 
 
 def answers(world: ObservedState) -> Iterator[tuple[MemberObservation, StatusResponse]]:
-    """Those that answered, with their answers."""
+    """Yields each member that responded, with its status."""
     for seen in world.seen:
         if seen.status is not None:
             yield seen, seen.status
 
 
 def differing(diagnosis: Diagnosis) -> list[str]:
-    """Members whose state is not the leader's, by what the leader sees, and of whom nobody knows yet who is wrong."""
+    """Returns the members that the leader reports as diverged from it, except those that are already lost."""
     leader, configuration = diagnosis.leader, diagnosis.configuration
     if leader is None or leader.status is None or configuration is None:
         return []
@@ -136,8 +134,11 @@ def differing(diagnosis: Diagnosis) -> list[str]:
 
 
 def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
-    """Who leads best when these leave; empty when nobody can. Of sound members one whose state is not that of the
-    leader who leaves (a person may have given it up for that), then who has most of its log, then by name."""
+    """Returns the best leader among the participating voters that stay, or an empty string if there is none.
+
+    Members that are not lost come first. Next come members whose state differs from the current leader's, because a
+    user may have marked the leader for replacement for that reason. Ties are broken by match index, then by node ID.
+    """
     assert diagnosis.leader is not None
     assert diagnosis.leader.status is not None
     match = {id_: peer.match_index for id_, peer in diagnosis.leader.status.peers.items()}
@@ -147,12 +148,12 @@ def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
 
 
 def blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]:
-    """Claims that are ending but not gone: until then the controller recreates no pod of that or a later ordinal."""
+    """Returns the terminating PVCs. While one exists, Kubernetes creates no Pod with the same or a higher ordinal."""
     return [volume.name for volume in world.volumes if volume.terminating and volume.ordinal < diagnosis.replicas]
 
 
 def everybody(configuration: ConfigurationModel) -> Iterator[MemberModel]:
-    """Voters, learners and outgoing voters, each id once."""
+    """Yields all voters, learners and outgoing voters, without duplicates."""
     told: set[str] = set()
     for member in (*configuration.voters, *configuration.learners, *configuration.outgoing):
         if member.id not in told:
@@ -173,7 +174,7 @@ def _leader(world: ObservedState, cluster_id: str) -> MemberObservation | None:
 def _configuration(
     world: ObservedState, leader: MemberObservation | None, cluster_id: str
 ) -> ConfigurationModel | None:
-    """The leader's; without a leader the newest that a member of this cluster told (by term, then index)."""
+    """Returns the leader's configuration, or else the newest (by term, then index) from a member of this cluster."""
     if leader is not None and leader.status is not None:
         return leader.status.configuration
     told = [
@@ -240,23 +241,24 @@ def _verdict(
 
 
 def holds_data(world: ObservedState) -> bool:
-    """Was there ever a cluster on these volumes, whoever answers now?"""
+    """Returns True if these volumes have ever held a cluster, whether or not any member responds."""
     latch = world.cluster.status.bootstrap
     return bool(latch and latch.cluster_id) or any(volume.member for volume in world.volumes)
 
 
 def foreign(world: ObservedState) -> list[str]:
-    """Names of the volumes that were made for another object than this one."""
+    """Returns the names of the PVCs that were created for a different RaftCluster object."""
     return [volume.name for volume in world.volumes if volume.cluster_uid != world.cluster.uid]
 
 
 def _replicas(
     world: ObservedState, configuration: ConfigurationModel | None, confirmed: bool, target: int, *, adopted: bool
 ) -> int:
-    """How many pods there shall be: raised from anybody's configuration, lowered only from a confirmed one.
+    """Returns the desired number of Pods. Any configuration can raise it, but only a confirmed one can lower it.
 
-    A member that was removed keeps its old configuration, in which it still stands; the tombstones of all committed
-    configurations take such ids out, else the StatefulSet would go up and down for as long as its pod is ending.
+    A removed member still reports its old configuration, which includes itself. Node IDs that have a tombstone in any
+    committed configuration are therefore ignored. Otherwise the StatefulSet would scale up and down for as long as that
+    member's Pod is terminating.
     """
     spec = max(world.cluster.spec.replicas, target)
     if confirmed and adopted and configuration is not None:
@@ -265,13 +267,13 @@ def _replicas(
     dead = frozenset(id_ for one in told if one.committed for id_ in one.tombstones)
     needed = max((_pods_for(world, one, dead) for one in told), default=0)
     before = replicas_before(world)
-    if world.live_replicas is None:  # made anew around its pods: none of them may go for that
+    if world.live_replicas is None:  # The StatefulSet is being recreated, which must not delete any of its Pods.
         before = max((pod.ordinal + 1 for pod in world.pods), default=0)
-    # Before a cluster is founded or adopted, every old disk gets its pod: only a member can say what its disk holds. So
-    # it is where nothing else tells how many members there are.
+    # Before a cluster is bootstrapped or adopted, every existing volume gets a Pod, because only a member can report
+    # what its disk holds. The same applies if nothing else shows how many members there are.
     known = adopted and before > 0
     disks = 0 if known else max((volume.ordinal + 1 for volume in world.volumes if not volume.pending), default=0)
-    if not adopted and not told:  # a pod without a disk may go: it holds nothing
+    if not adopted and not told:  # A Pod without a bound volume holds no data, so it may be deleted.
         return max(spec, needed, disks)
     return max(spec, before, needed, disks)
 

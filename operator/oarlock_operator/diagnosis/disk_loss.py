@@ -1,19 +1,20 @@
-"""Evidence: whose disk is lost, and how that is known. Pure.
+"""Determines which members have lost their disks, and on what evidence. Pure.
 
-A member that does not answer is uncertain, never lost: its node may come back. Proof is one of these and nothing else:
+An unreachable member is never considered lost for that reason alone, because its Node may come back. Only the following
+counts as proof:
 
-* from its pod answers another identity that is empty or useless, or itself, saying that its data is damaged (Corrupt)
-  or another cluster's (Stale);
-* it runs on another volume claim than the one it was admitted on: an old copy may hold an old vote;
-* its volume claim is being deleted, or is gone;
-* its volume can be used on one single Node, and that Node is gone or out of service. A network disk of a zone without
-  Nodes is none of these: it is there again with the next Node;
-* a person says so, by the annotation `oarlock.dev/replace` with its node id.
+* Its Pod responds with a different node ID whose data is empty or unusable, or the member itself reports that its data
+  is damaged (Corrupt) or belongs to another cluster (Stale).
+* It runs on a different PVC than the one that it joined with. An old copy of a volume may hold an outdated vote.
+* Its PVC is being deleted or does not exist.
+* Only one Node can use its volume, and that Node is deleted or out of service. This does not cover a network disk in a
+  zone without Nodes, because that disk becomes usable again with the next Node.
+* A user has put its node ID in the annotation `oarlock.dev/replace`.
 
-To recover a lost quorum more is wanted (`permanently_gone`): a claim that is gone says nothing of a process on a Node
-that nobody reaches.
+A quorum recovery needs stronger proof (see `permanently_gone`), because a member whose PVC was deleted may still be
+running on an unreachable Node.
 
-Outdated is none of them: that disk is sound, and only waits for a newer version.
+The state Outdated is not a loss. That member's disk is intact and only needs a newer version.
 """
 
 from __future__ import annotations
@@ -34,14 +35,18 @@ _GONE = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED, State.COPIED)
 
 @dataclass(frozen=True, slots=True)
 class DiskLoss:
-    """`why` completes "its disk is lost: ". `given_up`: it may still participate, on a disk that will not stay."""
+    """The evidence that a member's disk is lost.
+
+    `why` is a clause that follows "its disk is lost: ". `given_up` means that the disk is going to be discarded, but
+    the member may still be participating.
+    """
 
     why: str
     given_up: bool = False
 
 
 def loss(world: ObservedState, node_id: str) -> DiskLoss | None:
-    """Why the disk of this member is lost; None while nothing proves it."""
+    """Returns the evidence that this member's disk is lost, or None if there is no proof."""
     ordinal = world.ordinal(node_id)
     if ordinal is None:
         return None
@@ -49,24 +54,26 @@ def loss(world: ObservedState, node_id: str) -> DiskLoss | None:
     status = seen.status if seen is not None else None
     if status is not None and status.node_id != node_id:
         gone = status.state in _GONE
-        return DiskLoss(f"{status.node_id} answers in its place and is {status.state}") if gone else None
+        return DiskLoss(f"its Pod runs a different member, {status.node_id}, in state {status.state}") if gone else None
     if status is not None and (own := _own_word(status, volume)) is not None:
         return own
     if volume is not None and volume.terminating:
-        return DiskLoss(f"its volume claim {volume.name} is being deleted", given_up=seen is not None)
+        return DiskLoss(f"its PVC {volume.name} is being deleted", given_up=seen is not None)
     if node_id in world.cluster.given_up:
-        return DiskLoss(f"the annotation {names.REPLACE_ANNOTATION} says so", given_up=status is not None)
+        return DiskLoss(f"it is listed in the annotation {names.REPLACE_ANNOTATION}", given_up=status is not None)
     if status is not None:
         return None
     if volume is None:
-        return DiskLoss(f"its volume claim {names.claim(world.cluster.name, ordinal)} is gone")
+        return DiskLoss(f"its PVC {names.claim(world.cluster.name, ordinal)} does not exist")
     stranded_ = stranded(world, seen.pod if seen is not None else None, volume)
     return DiskLoss(stranded_) if stranded_ else None
 
 
 def permanently_gone(world: ObservedState, node_id: str) -> bool:
-    """Will this member's data never run again, so that others may go on without it (rule 37)? Never of one that answers
-    as itself: that one is frozen."""
+    """Returns True if this member can never run with its data again, so that a recovery may proceed without it.
+
+    See safety rule 37 (quorum recovery). A member that responds with this node ID is never gone; it is frozen instead.
+    """
     ordinal = world.ordinal(node_id)
     seen = world.at(ordinal) if ordinal is not None else None
     if seen is not None and seen.status is not None:
@@ -82,50 +89,50 @@ def _own_word(status: StatusResponse, volume: Volume | None) -> DiskLoss | None:
         return DiskLoss(f"it is {status.state}: {status.reason}" if status.reason else f"it is {status.state}")
     moved = volume is not None and status.volume_uid is not None and status.volume_uid != volume.uid
     if moved and status.state is not State.OUTDATED:
-        return DiskLoss("it has another volume claim than before")
+        return DiskLoss("it runs on a different PVC than the one that it joined with")
     return None
 
 
 def condemned(world: ObservedState, ordinal: int) -> str:
-    """Why the volume of a place that no member holds is to be replaced by a new one; empty when it is not.
+    """Returns a clause that explains why the PVC of an ordinal without a member must be replaced, or an empty string.
 
-    A member that answers is reset instead, which keeps its data in quarantine; but not where the volume is to get
-    another class. Ask only for ordinals that the confirmed configuration lacks.
+    A member that responds is reset instead, which keeps its data in quarantine, unless the PVC is terminating or needs
+    a different storage class. Call this only for ordinals that are not in the confirmed configuration.
     """
     volume, seen = world.volume(ordinal), world.at(ordinal)
     if volume is None:
         return ""
     if volume.terminating:
-        return "is being deleted"
+        return f"PVC {volume.name} is being deleted"
     if outlived(world, volume):
-        return f"has another storage class than {world.cluster.spec.storage.storage_class_name}"
+        return f"PVC {volume.name} does not have storage class {world.cluster.spec.storage.storage_class_name}"
     if seen is not None and seen.status is not None:
         return ""
-    # The claim says whose disk it holds; else a new, empty one would be condemned for the old one's sake.
+    # Check the member that the PVC is annotated with, so that its new, empty replacement is not deleted as well.
     if volume.member in world.cluster.given_up and world.ordinal(volume.member) == ordinal:
-        return f"holds the disk of {volume.member}, which the annotation {names.REPLACE_ANNOTATION} asks to replace"
+        return f"PVC {volume.name} belongs to {volume.member}, which the annotation {names.REPLACE_ANNOTATION} lists"
     return stranded(world, seen.pod if seen is not None else None, volume)
 
 
 def stranded(world: ObservedState, pod: Pod | None, volume: Volume) -> str:
-    """Why no Node can use this volume any more; empty when one may, or when that cannot be known."""
+    """Returns a clause that explains why no Node can use this volume, or an empty string if that is not proven."""
     hosts = world.around.hosts.get(volume.disk) if world.around is not None else None
     if hosts is None or any(not node.out_of_service for node in hosts):
         return ""
     where = f"Node {pod.node}" if pod is not None and pod.node else "its Node"
-    return f"{where} is gone or out of service, and no other can use the volume of {volume.name}"
+    return f"{where} is deleted or out of service, and no other Node can use PVC {volume.name}"
 
 
 def only_host(disk: Manifest, nodes: Collection[str]) -> tuple[str, str] | None:
-    """Label and value by which a PersistentVolume names the one Node that can use it; None when others might.
+    """Returns the label and value that tie a PersistentVolume to a single Node, or None if other Nodes might use it.
 
-    `nodes` are names of Nodes on which the volume was used. A host name is one Node's by definition. Drivers of local
-    volumes have labels of their own: such a label names a Node where its value is the name of one. A zone names none,
-    should it have a single Node today.
+    `nodes` holds the names of the Nodes on which the volume has been used. A hostname always identifies a single Node.
+    Local volume drivers have their own labels, and such a label identifies a Node if its value is in `nodes`. A zone
+    never identifies a Node, even if it currently contains only one.
     """
     required = disk.get("spec", {}).get("nodeAffinity", {}).get("required", {})
     terms = required.get("nodeSelectorTerms") or []
-    if len(terms) != 1:  # any of several is enough
+    if len(terms) != 1:  # A Node has to match only one of several terms.
         return None
     for one in (*(terms[0].get("matchFields") or []), *(terms[0].get("matchExpressions") or [])):
         values = one.get("values") or []

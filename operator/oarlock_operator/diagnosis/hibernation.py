@@ -1,10 +1,10 @@
-"""Hibernation: a cluster without pods, whose volumes and Secrets stay. Pure.
+"""Determines whether a cluster is hibernated or resuming. A hibernated cluster keeps its volumes but has no Pods. Pure.
 
-    spec.hibernated: true --> no pods --> false --> as many pods as before --> every voter participates
+    spec.hibernated: true --> no Pods --> spec.hibernated: false --> as many Pods as before --> all voters participate
 
-How many pods there were is noted on the StatefulSet in the same write that takes them away, and stays there until every
-voter participates again: so no crash comes between the two, and a smaller `spec.replicas` is carried out by the members
-that are awake, never by leaving some asleep.
+The write that scales the StatefulSet to zero also records the previous number of replicas in an annotation, so an
+operator crash cannot separate the two. The annotation stays until every voter participates again. If `spec.replicas`
+was lowered in the meantime, all members resume first and the cluster then scales in normally.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from .. import names
 from ..state.observed import ObservedState
 
 START_SECONDS = 120.0
-"""So long the pods of a cluster that resumes may take to start before their absence means anything."""
+"""The time that the Pods of a resuming cluster get to start before the operator treats them as broken."""
 
 
 def hibernates(world: ObservedState, configuration: ConfigurationModel | None) -> bool:
-    """Shall there be no pods now?"""
+    """Returns True if the cluster should have no Pods because it is hibernated."""
     cluster = world.cluster
     if not cluster.spec.hibernated or cluster.deleting:
         return False
@@ -27,9 +27,9 @@ def hibernates(world: ObservedState, configuration: ConfigurationModel | None) -
 
 
 def ending(world: ObservedState, configuration: ConfigurationModel | None) -> list[str]:
-    """Claims of members that are being deleted, and are there only for as long as their pods run.
+    """Returns the members' terminating PVCs, which would be deleted as soon as their Pods stop.
 
-    `configuration` is the newest that anybody told; without one, each claim with a member on it counts.
+    `configuration` is the newest that any member reported. If it is None, every PVC with a member annotation counts.
     """
     running = {pod.ordinal for pod in world.pods}
     members = {member.id for member in (*configuration.voters, *configuration.learners)} if configuration else None
@@ -44,18 +44,18 @@ def ending(world: ObservedState, configuration: ConfigurationModel | None) -> li
 
 
 def replicas_before(world: ObservedState) -> int:
-    """Replicas of the StatefulSet, or those that it had before it hibernated; 0 where nobody knows."""
+    """Returns the StatefulSet's replicas, or the number that it had before hibernation, or 0 if neither is known."""
     return max(world.live_replicas or 0, _noted(world))
 
 
 def places(world: ObservedState) -> range:
-    """Ordinals of the pods that are there or shall be, also after a hibernation."""
+    """Returns the ordinals of the Pods that exist or should exist, including those that return after hibernation."""
     there = max((pod.ordinal + 1 for pod in world.pods), default=0)
     return range(max(world.cluster.spec.replicas, replicas_before(world), there))
 
 
 def resumes(world: ObservedState) -> bool:
-    """Was it woken, and is not yet as it was before?"""
+    """Returns True if the cluster is resuming from hibernation and has not fully recovered yet."""
     return _noted(world) > 0 and not world.cluster.spec.hibernated
 
 

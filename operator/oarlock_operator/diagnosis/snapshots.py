@@ -1,7 +1,8 @@
-"""Each member's last snapshot, and the snapshots that were requested. Pure.
+"""Tracks each member's last snapshot, and the snapshots that a user has requested. Pure.
 
-A record moves only when a snapshot was taken or failed, whoever began it: what a member reports is compared with what
-stood in status, and the time is that of the pass that saw the difference.
+A record changes only when a snapshot succeeds or fails, whether the operator or the member started it. Each reconcile
+compares the member's report with the record in the status. The recorded time is the time of the reconcile that first
+saw the difference.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ REQUEST_LENGTH = 128
 
 
 def requested(cluster: Cluster) -> str:
-    """The value of the annotation; it stands in status for each member, so an overlong one is cut."""
+    """Returns the value of the snapshot annotation, truncated because the status repeats it for each member."""
     return cluster.annotations.get(names.SNAPSHOT_ANNOTATION, "")[:REQUEST_LENGTH]
 
 
 def records(world: ObservedState) -> dict[str, LastSnapshot]:
-    """By node id: what stood in status, brought up to what was seen and done in this pass."""
+    """Returns the records in the status by node ID, updated with what this reconcile has observed and done."""
     found = {m.node_id: m.last_snapshot for m in world.cluster.status.members if m.last_snapshot is not None}
     for _, answer in answers(world):
         if (record := _seen(found.get(answer.node_id), answer, world.now)) is not None:
@@ -36,7 +37,7 @@ def records(world: ObservedState) -> dict[str, LastSnapshot]:
 
 
 def carried_out(world: ObservedState, diagnosis: Diagnosis) -> str:
-    """For `status.snapshotNow`: the last request that every participating member has answered with a snapshot."""
+    """Returns `status.snapshotNow`: the last request for which every participating member has taken a snapshot."""
     request, last = requested(world.cluster), world.cluster.status.snapshot_now
     found = records(world)
     everybody = bool(diagnosis.participating) and all(
@@ -47,14 +48,14 @@ def carried_out(world: ObservedState, diagnosis: Diagnosis) -> str:
 
 
 def failures(world: ObservedState) -> Iterator[str]:
-    """A sentence for each member whose last try failed."""
+    """Yields a sentence for each member whose last snapshot attempt failed."""
     for node_id, record in sorted(records(world).items()):
         if record.failure:
             yield f"{node_id} could not take a snapshot: {record.failure}."
 
 
 def age(record: LastSnapshot, now: float) -> float:
-    """Seconds since it was taken or tried. A clock that was set back must not stop snapshots: then it is old."""
+    """Returns the seconds since the last attempt, or infinity if the clock was set back, so that snapshots continue."""
     seconds = now - datetime.fromisoformat(record.time).timestamp()
     return seconds if seconds >= 0 else float("inf")
 
@@ -69,7 +70,7 @@ def _seen(before: LastSnapshot | None, answer: StatusResponse, now: float) -> La
         return LastSnapshot(index=snapshot.index, time=_stamp(now), failure=failure, request=request)
     if failure and not before.failure:
         return before.model_copy(update={"failure": failure, "time": _stamp(now)})
-    return before  # a failure stands, in its first words, until a snapshot is taken
+    return before  # The first failure message is kept until a snapshot succeeds.
 
 
 def _tried(before: LastSnapshot | None, tried: SnapshotAttempt, now: float) -> LastSnapshot:
@@ -77,7 +78,7 @@ def _tried(before: LastSnapshot | None, tried: SnapshotAttempt, now: float) -> L
     if tried.failure:
         index = before.index if before is not None else 0
         return LastSnapshot(index=index, time=_stamp(now), failure=_clause(tried.failure), request=request)
-    if before is not None and before.index == tried.index:  # nothing new: the one it had says it all
+    if before is not None and before.index == tried.index:  # The existing snapshot was already up to date.
         return before.model_copy(update={"failure": "", "request": request})
     return LastSnapshot(index=tried.index, time=_stamp(now), request=request)
 

@@ -1,11 +1,13 @@
-"""Another storage class on a running cluster: which volumes are to be replaced for it. Pure.
+"""Determines which volumes must be replaced when the storage class of a running cluster changes. Pure.
 
-    the StatefulSet is made anew with the class --> a further member becomes a voter --> one by one, the leader last:
-    a member leaves, its place gets a new volume, and it comes back as a new voter --> the further member leaves
+1. The StatefulSet is recreated with the new class. Nothing starts before this, because a replacement volume would
+   still get the old class.
+2. An extra member joins and becomes a voter.
+3. One at a time, and the leader last, each member is removed, gets a new volume, and rejoins as a new voter.
+4. The extra member is removed.
 
-Everything follows from the classes that the volumes have. So an operator that comes anew goes on from there, and the
-old class, asked for again, needs no way back of its own. Nothing begins before the StatefulSet makes volumes of the new
-class: else a new volume would be like the old one.
+Progress is derived entirely from the classes of the existing PVCs. A restarted operator therefore continues where the
+previous one stopped, and changing back to the old class needs no separate rollback procedure.
 """
 
 from __future__ import annotations
@@ -14,9 +16,10 @@ from ..state.observed import Manifest, ObservedState, Volume
 
 
 def differs(world: ObservedState, volume: Volume) -> bool:
-    """Has it another class than is asked for? A class that is absent means whatever the volumes got.
+    """Returns True if the PVC's storage class differs from the spec. A spec without a class accepts any class.
 
-    Not where that class was asked for when it was made: an admission policy chose another, and would do so again.
+    The result is False if the PVC was created while the StatefulSet already requested the class in the spec. In that
+    case an admission policy changed the class, and would change it again.
     """
     wanted, spec = world.cluster.spec.storage.storage_class_name, volume.manifest.get("spec")
     if wanted is None or spec is None or spec.get("storageClassName") == wanted:
@@ -26,28 +29,28 @@ def differs(world: ObservedState, volume: Volume) -> bool:
 
 
 def _created(manifest: Manifest) -> str:
-    """Times of Kubernetes sort as text."""
+    """Returns the creation timestamp. Kubernetes timestamps can be compared as strings."""
     return str(manifest.get("metadata", {}).get("creationTimestamp") or "")
 
 
 def _makes_new_ones(world: ObservedState) -> bool:
-    """Does the StatefulSet ask for the class that is asked for?"""
+    """Returns True if the StatefulSet's PVC template has the storage class in the spec."""
     templates = (world.statefulset or {}).get("spec", {}).get("volumeClaimTemplates") or []
     wanted = world.cluster.spec.storage.storage_class_name
     return any(one["spec"].get("storageClassName") == wanted for one in templates)
 
 
 def outlived(world: ObservedState, volume: Volume) -> bool:
-    """Is it to be replaced by one of another class, and would a new one be of that?
+    """Returns True if the PVC must be replaced for its storage class, and a new PVC would get the requested class.
 
-    Beyond the members that shall stay, only one that never got a disk: others may hold what a person has kept.
+    Ordinals beyond `spec.replicas` qualify only if the PVC was never bound, because a user may have retained the data.
     """
     kept = volume.ordinal >= world.cluster.spec.replicas and not volume.pending
     return not kept and differs(world, volume) and _makes_new_ones(world)
 
 
 def changing(world: ObservedState) -> bool:
-    """Are volumes replaced one by one? Only those of a cluster that exists: it has one member more meanwhile."""
+    """Returns True if a bootstrapped cluster has volumes left to replace. It has one extra member in the meantime."""
     latch = world.cluster.status.bootstrap
     founded = latch is not None and bool(latch.cluster_id)
     places = [volume for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas]

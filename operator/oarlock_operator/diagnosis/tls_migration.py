@@ -1,10 +1,10 @@
-"""What the pods of a cluster speak: plain HTTP, TLS, or both while it changes over. Pure.
+"""Determines whether a cluster's Pods should use plain HTTP, TLS, or both during a migration. Pure.
 
-    Plain --> Both: every pod has a certificate --> the members' URLs become https --> Permissive or Required
-    the way back is the reverse
+    Plain --> Both (every Pod has a certificate) --> the members' URLs change to https --> Permissive or Required
 
-* A step begins when every pod has taken the one before, so that members reach each other all the while.
-* What is next follows from the URLs in the configuration: an operator that comes anew goes on from there.
+Disabling TLS takes the same steps in reverse. A step starts only after every Pod has completed the previous step, so
+the members can always reach each other. The next step is derived from the URLs in the configuration, so a restarted
+operator continues where the previous one stopped.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from ..state.tls_stage import TlsStage, of_spec, of_template
 
 
 def wanted(world: ObservedState) -> TlsStage:
-    """What the spec asks for in the end."""
+    """Returns the final stage that the spec requests."""
     return of_spec(world.cluster.spec.tls)
 
 
 def stage(world: ObservedState) -> TlsStage:
-    """What a pod that is made now shall speak."""
+    """Returns the stage for a Pod that is created at this point of the migration."""
     want, live = wanted(world), world.statefulset
     there = of_template(live["spec"]["template"]) if live is not None else want
     if live is not None and not _mountable(world):
-        return there  # else a pod would wait for its certificate
+        return there  # A Pod with a TLS stage could not start without its certificate.
     configuration, latch = _told(world), world.cluster.status.bootstrap
     if configuration is None:
         return there if latch is not None and latch.cluster_id else want
@@ -34,14 +34,14 @@ def stage(world: ObservedState) -> TlsStage:
 
 
 def needed(world: ObservedState) -> bool:
-    """Must there be a certificate? Also for members of before, which call each other by https."""
+    """Returns True if the spec, an existing Pod, or an https URL in the configuration requires a certificate."""
     told = _told(world)
     speaks = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
     return wanted(world) is not TlsStage.PLAIN or speaks or (told is not None and "https" in schemes(told))
 
 
 def follows(world: ObservedState, stage: TlsStage) -> bool:
-    """Do pods that speak so reach the others at the members' present URLs?"""
+    """Returns True if Pods in this stage can reach the other members at their current URLs."""
     told = _told(world)
     return told is None or stage is TlsStage.BOTH or schemes(told) == {stage.scheme}
 
@@ -53,18 +53,18 @@ def _mountable(world: ObservedState) -> bool:
 
 
 def schemes(configuration: ConfigurationModel) -> set[str]:
-    """Of the URLs at which members call each other."""
+    """Returns the schemes of the members' peer URLs."""
     members = (*configuration.voters, *configuration.learners, *configuration.outgoing)
     return {member.peer_url.partition(":")[0] for member in members}
 
 
 def _told(world: ObservedState) -> ConfigurationModel | None:
-    """The newest configuration that a member tells."""
+    """Returns the newest configuration that any member reports."""
     told = [seen.status.configuration for seen in world.seen if seen.status is not None and seen.status.configuration]
     return max(told, key=place, default=None)
 
 
 def place(configuration: ConfigurationModel) -> tuple[int, int]:
-    """Term and index."""
+    """Returns the term and the log index of a configuration."""
     term, _, index = configuration.id.partition(".")
     return (int(term), int(index)) if term.isdigit() and index.isdigit() else (0, 0)

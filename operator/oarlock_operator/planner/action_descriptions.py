@@ -1,4 +1,4 @@
-"""Plain words for actions and operations, as they appear in conditions and Events. Pure."""
+"""Describes actions and operations for conditions and events. Pure."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ _ACTIONS: dict[type, tuple[str, str]] = {  # the reason of the condition Progres
     Note: ("PreparingMember", "Preparing a new member"),
     Reset: ("ResetMember", "Moving a member's old data to quarantine"),
     Configure: ("ChangingMembers", "Changing the membership"),
-    Transfer: ("TransferringLeadership", "Transferring the leadership"),
-    DeleteVolume: ("DeleteVolume", "Deleting a volume claim"),
-    TakeVolume: ("AdoptingVolume", "Adopting a volume claim"),
-    RemovePod: ("RestartingPod", "Restarting a pod"),
+    Transfer: ("TransferringLeadership", "Transferring leadership"),
+    DeleteVolume: ("DeleteVolume", "Deleting a PVC"),
+    TakeVolume: ("AdoptingVolume", "Adopting a PVC"),
+    RemovePod: ("RestartingPod", "Restarting a Pod"),
     WriteOperation: ("Reconciling", "Recording the current operation"),
     WriteRollout: ("RollingUpdate", "Recording the state of the rolling update"),
-    WriteTokens: ("RotatingToken", "Replacing the admin token"),
+    WriteTokens: ("RotatingToken", "Rotating the admin token"),
     WriteRecovery: ("Recovering", "Recording the state of the recovery"),
     Recover: ("Recovering", "Recovering the quorum"),
     Wake: ("Recovering", "Unfreezing the members"),
@@ -51,9 +51,9 @@ _OPERATIONS = {
     "ScaleOut": "Scaling out to {voters}",
     "ScaleIn": "Scaling in to {voters}",
     "Replace": "Replacing member {target}",
-    "RollingUpdate": "Updating the pods",
+    "RollingUpdate": "Updating the Pods",
     "ResetMember": "Resetting member {target}",
-    "DeleteVolume": "Deleting volume claim {target}",
+    "DeleteVolume": "Deleting PVC {target}",
     "ChangeURLs": "Changing the members' URLs to {target}",
     "ChangeStorageClass": "Moving the volumes to storage class {target}",
 }

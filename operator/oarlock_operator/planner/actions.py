@@ -15,7 +15,7 @@ from ..state.users import AuthStep
 
 @dataclass(frozen=True, slots=True)
 class WriteLatch:
-    """Write `status.bootstrap`, on the resourceVersion it was decided on."""
+    """Write `status.bootstrap`, provided that the RaftCluster still has this resourceVersion."""
 
     latch: BootstrapStatus
     resource_version: str
@@ -24,7 +24,7 @@ class WriteLatch:
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """Ask the seed to found the cluster. Only after the latch was written and read back."""
+    """Ask the seed member to bootstrap the cluster. `status.bootstrap` must have been written and read back first."""
 
     pod: Pod
     latch: BootstrapStatus
@@ -32,7 +32,7 @@ class Bootstrap:
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """Tell a member which pod and which volume it runs on, before it is admitted."""
+    """Send a member the UIDs of its Pod and its PVC, before it joins the cluster."""
 
     pod: Pod
     volume_uid: str
@@ -40,17 +40,17 @@ class Note:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """Have a member put its old data into quarantine and come back under a new identity."""
+    """Ask a member to quarantine its data and to continue with a new node ID."""
 
     pod: Pod
     node_id: str
     why: str
-    lost: str | None = None  # its cluster, where this one was recovered from that
+    lost: str | None = None  # the member's cluster ID, if it is from before a quorum recovery or from a copied volume
 
 
 @dataclass(frozen=True, slots=True)
 class WriteRecovery:
-    """Write `status.recovery`, or clear it, on the resourceVersion it was decided on."""
+    """Write or clear `status.recovery`, provided that the RaftCluster still has this resourceVersion."""
 
     recovery: RecoveryStatus | None
     resource_version: str
@@ -59,7 +59,7 @@ class WriteRecovery:
 
 @dataclass(frozen=True, slots=True)
 class Recover:
-    """Freeze every member, and let the one with the newest data go on as the first of a new cluster."""
+    """Freeze every member, and make the member with the newest data the first member of a new cluster."""
 
     latch: RecoveryStatus
     why: str
@@ -67,7 +67,7 @@ class Recover:
 
 @dataclass(frozen=True, slots=True)
 class Wake:
-    """Let the members go on that were frozen for a recovery."""
+    """Unfreeze the members that were frozen for a quorum recovery."""
 
     cluster_id: str
     request_id: str
@@ -76,7 +76,7 @@ class Wake:
 
 @dataclass(frozen=True, slots=True)
 class Configure:
-    """One change of the membership, by compare-and-set on the configuration it was planned from."""
+    """Change the membership, with a compare-and-set on the configuration that the change was planned from."""
 
     leader: Pod
     voters: tuple[MemberModel, ...]
@@ -88,7 +88,7 @@ class Configure:
 @dataclass(frozen=True, slots=True)
 class Transfer:
     leader: Pod
-    target: str  # node id
+    target: str  # node ID
     why: str
 
 
@@ -100,7 +100,7 @@ class DeleteVolume:
 
 @dataclass(frozen=True, slots=True)
 class TakeVolume:
-    """Write on a volume claim that it belongs to this RaftCluster, on what was read of it."""
+    """Label a PVC as belonging to this RaftCluster, provided that the PVC has not changed since it was read."""
 
     volume: Volume
     why: str
@@ -108,16 +108,19 @@ class TakeVolume:
 
 @dataclass(frozen=True, slots=True)
 class RemovePod:
-    """Have a pod made anew: evicted when it is Ready, deleted when it is not. The StatefulSet brings it back."""
+    """Evict a Pod if it is Ready, or delete it otherwise. The StatefulSet then recreates it."""
 
     pod: Pod
     why: str
-    warning: str = ""  # what this restart costs, where it is more than usual
+    warning: str = ""  # describes the outage, if this restart causes one
 
 
 @dataclass(frozen=True, slots=True)
 class WriteOperation:
-    """Write `status.operation`, or clear it, on the resourceVersion it was decided on. `before` is what stood there."""
+    """Write or clear `status.operation`, provided that the RaftCluster still has this resourceVersion.
+
+    `before` is the previous value.
+    """
 
     operation: OperationStatus | None
     before: OperationStatus | None
@@ -127,7 +130,7 @@ class WriteOperation:
 
 @dataclass(frozen=True, slots=True)
 class WriteRollout:
-    """Write `status.rollout`, on the resourceVersion it was decided on."""
+    """Write `status.rollout`, provided that the RaftCluster still has this resourceVersion."""
 
     rollout: RolloutStatus
     resource_version: str
@@ -136,28 +139,28 @@ class WriteRollout:
 
 @dataclass(frozen=True, slots=True)
 class WriteTokens:
-    """Write the admin Secret as a whole, on what was read. An empty token is one to be drawn at random."""
+    """Replace the admin Secret, provided that it has not changed since it was read. An empty token is generated."""
 
     live: Manifest
-    tokens: Mapping[str, str]  # by key
-    request: str  # the value of the annotation that it carries out
+    tokens: Mapping[str, str]  # by key in the Secret
+    request: str  # the value of the rotation annotation to record as handled
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class TakeSnapshot:
-    """Ask one member for a snapshot. A refusal is that member's, and no error of the pass."""
+    """Ask one member to take a snapshot. A failure is reported for that member and does not fail the reconcile."""
 
     pod: Pod
     node_id: str
-    request: str  # the value of the annotation that it answers, or empty
+    request: str  # the value of the annotation that requested the snapshot, or empty
     why: str
-    calm: Wait  # what there is to say apart from it
+    calm: Wait  # the decision that the condition Progressing reports in the meantime
 
 
 @dataclass(frozen=True, slots=True)
 class KeepRights:
-    """One step of access rights, or of one user's token. `calm`: as above."""
+    """Perform one step for `spec.auth` or for one user's token. `calm` has the same meaning as in `TakeSnapshot`."""
 
     step: AuthStep
     why: str
@@ -166,10 +169,10 @@ class KeepRights:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Nothing to do now, and why. `blocked` is True when nothing will change by itself."""
+    """Take no action, for the given reason. `blocked` is True if the situation does not resolve without a user."""
 
-    reason: str  # CamelCase, for a condition
-    message: str  # a sentence
+    reason: str  # a condition reason, in CamelCase
+    message: str  # one or more complete sentences
     blocked: bool = False
 
 

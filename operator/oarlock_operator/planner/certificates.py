@@ -1,9 +1,11 @@
-"""The certificate that all members of a cluster share, and who signs it. Pure; `controller/act.py` draws the keys.
+"""Plans the certificate that all members of a cluster share, and its CA. Pure; `controller/act.py` generates the keys.
 
-* It stands in a Secret of the operator's, whoever has issued it, so that what is trusted changes before what is shown.
-* A new authority is published beside the old one first. It signs once every member trusts it, and applications have
-  had a day to do so: they cannot say whom they trust. Then the old key is gone already; what it signed stays valid.
-* An old authority is trusted until the last certificate that it signed has expired.
+* The certificate is always stored in a Secret that the operator manages, even if another issuer signed it. This lets
+  the operator change the trusted CAs before it changes the certificate.
+* A new CA is first published alongside the old CA. It starts signing once every member trusts it and applications have
+  had a day to do the same, because applications cannot report which CAs they trust. The old CA's key is already gone
+  during this period, but the certificates that it signed remain valid.
+* An old CA stays trusted until the last certificate that it signed has expired.
 """
 
 from __future__ import annotations
@@ -26,9 +28,9 @@ from ..state.observed import Cluster, Manifest, ObservedState, pair_of
 from ..state.tls_stage import TlsStage
 
 CA_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)
-DAYS, ENDS = 90, timedelta(days=30)  # how long one lasts, and how long before its end it is renewed
+DAYS, ENDS = 90, timedelta(days=30)  # a certificate's lifetime, and how long before expiry it is renewed
 MISSING = "CertificateMissing"
-SOON = timedelta(days=14)  # then something is wrong
+SOON = timedelta(days=14)  # A certificate this close to expiry is reported, because it should have been renewed.
 LAST_MOMENT = timedelta(days=2)  # For a short-lived certificate it is a sixth of its lifetime.
 NAMED_PODS = 9  # the largest `spec.replicas`
 CLOCK_SKEW = timedelta(minutes=5)  # An issuer's clock may be ahead by this much; members wait until the start.
@@ -42,15 +44,18 @@ _CERTIFICATE = re.compile(b"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE--
 
 @dataclass(frozen=True, slots=True)
 class MakeCa:
-    """Draw a new authority of the operator's, in the place of `live`."""
+    """Generate a new CA for the operator to sign with, replacing the Secret `live`."""
 
     live: Manifest | None = field(repr=False)
-    request: str  # the value of the annotation that it carries out
+    request: str  # the value of the rotation annotation to record as handled
 
 
 @dataclass(frozen=True, slots=True)
 class WriteCertificate:
-    """In the place of `live`. `shown` is the certificate with its key; None: `signer` issues one for `hosts`."""
+    """Write the members' certificate, replacing the Secret `live`.
+
+    `shown` is the certificate with its key. If it is None, `signer` issues a new certificate for `hosts`.
+    """
 
     live: Manifest | None = field(repr=False)
     shown: KeyPair | None
@@ -62,7 +67,7 @@ class WriteCertificate:
 
 @dataclass(frozen=True, slots=True)
 class _Issuer:
-    """Who signs from now on. `given`: a certificate that somebody else has issued."""
+    """The CA that should sign the members' certificate. `given` is a certificate that an external issuer signed."""
 
     id: str
     authorities: bytes
@@ -72,13 +77,13 @@ class _Issuer:
 
 
 def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
-    """What is to be written next; None where all is in order, or where nobody can issue one (`trouble`)."""
+    """Returns the next write, or None if nothing needs to change or no certificate can be issued (see `trouble`)."""
     cluster, now = world.cluster, datetime.fromtimestamp(world.now, UTC)
     if not needed(world):
         return None
     live, there = world.certificate, current(world)
     if wanted(world) is TlsStage.PLAIN and there is not None and there.until - now > ENDS:
-        return None  # it is needed for a few minutes more
+        return None  # TLS is being disabled, so the certificate is needed for only a few more minutes.
     if (renewal := _authority_due(world, live, now)) is not None:
         return renewal
     issuer = _issuer(world)
@@ -87,7 +92,8 @@ def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     shown = pair_of(live)
     signed_by, old_until = _annotation(live, SIGNED_BY), _time(_annotation(live, OLD_UNTIL))
     if shown is None:
-        authorities = _together(issuer.authorities, _authorities(live), now)  # members may show the one from before
+        # Members may still be presenting the previous certificate, so its CAs stay trusted.
+        authorities = _together(issuer.authorities, _authorities(live), now)
         annotations = {SIGNED_BY: issuer.id}
         if authorities != issuer.authorities:
             annotations[OLD_UNTIL] = (now + timedelta(days=DAYS)).isoformat()
@@ -106,7 +112,7 @@ def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
         pair = shown
     if taken_up:
         signed_by, old_until = issuer.id, before.until
-    # While it waits, what is shown is of an old one: a time that has passed was another's.
+    # While the new CA waits, the certificate in use is from an old CA. An expired `old_until` refers to an earlier CA.
     keeps = waits or old_until is None or now < old_until
     authorities = _together(issuer.authorities, _authorities(live) if keeps else b"", now)
     if not new and not taken_up and authorities == _authorities(live):
@@ -117,7 +123,7 @@ def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
 
 
 def hosts(cluster: Cluster) -> tuple[str, ...]:
-    """All names under which members are reached: by each other, by clients, and through `kubectl port-forward`."""
+    """Returns all names that peers, clients and `kubectl port-forward` use to reach the members."""
     name, space, peers = cluster.name, cluster.namespace, f"*.{names.peers_service(cluster.name)}"
     places = ("", f".{space}", f".{space}.svc", f".{space}.svc.cluster.local")
     further = cluster.spec.tls.alternative_names if cluster.spec.tls is not None else ()
@@ -128,7 +134,7 @@ def hosts(cluster: Cluster) -> tuple[str, ...]:
 
 
 def _written(host: str) -> str:
-    """As it stands in a certificate."""
+    """Returns the host as a certificate lists it, with IP addresses in canonical form."""
     try:
         return str(ipaddress.ip_address(host))
     except ValueError:
@@ -136,13 +142,13 @@ def _written(host: str) -> str:
 
 
 def next_ca(world: ObservedState) -> str:
-    """Id of an authority that is published, and does not sign yet; empty where there is none."""
+    """Returns the ID of a CA that is published but not signing yet, or an empty string."""
     issuer = _issuer(world)
     return issuer.id if world.certificate is not None and issuer is not None and signed_by(world) != issuer.id else ""
 
 
 def current(world: ObservedState) -> CertificateInfo | None:
-    """The certificate that members show."""
+    """Returns the certificate that the members present."""
     pair = pair_of(world.certificate)
     return _shown(pair.certificate)[0] if pair is not None else None
 
@@ -152,10 +158,14 @@ def signed_by(world: ObservedState) -> str:
 
 
 def trouble(world: ObservedState) -> tuple[str, str] | None:
-    """A reason and a sentence, where a certificate is missing, unfit, or about to expire."""
+    """Returns a condition reason and message if the certificate is missing, unusable or about to expire."""
     tls, shown = world.cluster.spec.tls, current(world)
     if wanted(world) is not TlsStage.PLAIN and tls is not None and tls.secret_name and (why := _unfit(world)):
-        more = f" The members show the one from before, valid until {shown.until:%Y-%m-%d %H:%M} UTC." if shown else ""
+        more = (
+            f" The members keep the previous certificate, valid until {shown.until:%Y-%m-%d %H:%M} UTC."
+            if shown
+            else ""
+        )
         return MISSING, f"Secret {tls.secret_name} (spec.tls.secretName) {why}.{more}"
     speaks = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
     pair = pair_of(world.certificate)
@@ -165,15 +175,19 @@ def trouble(world: ObservedState) -> tuple[str, str] | None:
     if until.timestamp() - world.now > SOON.total_seconds():
         return None
     what = "certificate" if until == shown.until else "CA or intermediate CA"
-    why = f"renew Secret {tls.secret_name}" if tls is not None and tls.secret_name else "see Progressing for why"
+    why = (
+        f"Renew Secret {tls.secret_name}"
+        if tls is not None and tls.secret_name
+        else "See the condition Progressing for the cause"
+    )
     return (
         "CertificateExpires",
-        f"The members' {what} is valid until {until:%Y-%m-%d %H:%M} UTC, and was not renewed: {why}.",
+        f"The members' {what} is valid until {until:%Y-%m-%d %H:%M} UTC and has not been renewed. {why}.",
     )
 
 
 def _authority_due(world: ObservedState, live: Manifest | None, now: datetime) -> MakeCa | None:
-    """Never a next one while the last is not in use everywhere."""
+    """Returns a step that generates a CA if one is due. A rotation waits until the previous one has finished."""
     cluster = world.cluster
     if cluster.spec.tls is not None and cluster.spec.tls.secret_name:
         return None
@@ -187,7 +201,7 @@ def _authority_due(world: ObservedState, live: Manifest | None, now: datetime) -
     if live is None:
         return None
     if _annotation(live, SIGNED_BY) != shown.id:
-        # One that signed long ago, and was forgotten since: applications need a day for it as for a new one.
+        # An old CA that has left the trust bundle is replaced, because applications would again need a day to trust it.
         since, forgotten = _time(_annotation(secret, SINCE)), shown.id not in _ids(_authorities(live))
         return MakeCa(secret, asked) if forgotten and since and now - since >= PUBLISHED else None
     return MakeCa(secret, asked) if asked not in ("", done) or shown.until - now < AUTHORITY_ENDS else None
@@ -210,27 +224,33 @@ def _issuer(world: ObservedState) -> _Issuer | None:
 
 
 def _unfit(world: ObservedState) -> str:
-    """What is wrong with the Secret that the spec names, as half a sentence; empty where it is of use."""
+    """Returns what is wrong with the Secret in `spec.tls.secretName`, or an empty string if it is usable.
+
+    The result completes a sentence that starts with "Secret NAME".
+    """
     secret, cluster = world.given_certificate, world.cluster
     if secret is None:
-        return "does not exist yet: it needs tls.crt, tls.key and ca.crt"
+        return "does not exist yet. Create it with the keys tls.crt, tls.key and ca.crt"
     pair = pair_of(secret)
     if (why := _unreadable(secret, "tls.crt", "tls.key")) or pair is None:
         why = why or "the key does not match the first certificate, or one of them is damaged"
-        return f"has no tls.crt and tls.key in PEM that belong together: {why}"
+        return f"does not contain a matching tls.crt and tls.key in PEM format: {why}"
     if _authorities(secret) and (why := _unreadable(secret, AUTHORITY_KEY)):
         return f"has an unusable CA file: {why}"
     if not (authorities := _given_authorities(world)):
         if _authorities(secret):
             return "has a ca.crt whose certificates have all expired or are damaged"
-        return "has no ca.crt, by which members know each other: issue it from an authority that cert-manager has"
+        return (
+            "has no ca.crt, which the members need to verify each other. With cert-manager, use an issuer that "
+            "provides its CA certificate"
+        )
     shown = _shown(pair.certificate)[0]
     needed = f"*.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
     pods = {*(pod.name for pod in world.pods), *(names.pod(cluster.name, n) for n in range(cluster.spec.replicas))}
     if not all(is_for(shown.names, needed.replace("*", pod)) for pod in pods):
-        return f"holds a certificate {shown}; members need {needed} in it"
+        return f"holds a certificate {shown}, but the members need {needed} among its names"
     if shown.until.timestamp() <= world.now:
-        return f"holds a certificate that has expired: it is {shown}"
+        return f"holds a certificate that has expired ({shown})"
     start = loaded(pair.certificate)[0].not_valid_before_utc
     if (start - CLOCK_SKEW).timestamp() > world.now:
         return f"holds a certificate that is not yet valid: it starts at {start:%Y-%m-%d %H:%M} UTC"
@@ -247,7 +267,7 @@ def _unfit_chain(pair: KeyPair, authorities: bytes, now: float, *, as_client: bo
     """Returns why members would reject the chain from this certificate to these CAs, or an empty string."""
     until = _expiry(pair, authorities)
     if until is None:
-        return "has a ca.crt that has not signed its tls.crt, or a tls.crt that lacks an intermediate certificate"
+        return "has a tls.crt that was not signed by its ca.crt, or that lacks an intermediate certificate"
     if until.timestamp() <= now:
         return f"has an intermediate certificate in tls.crt that expired at {until:%Y-%m-%d %H:%M} UTC"
     files = pem_files.certificates(pair.certificate, "tls.crt"), pem_files.private_key(pair.key, "tls.key")
@@ -274,7 +294,7 @@ def _unreadable(secret: Manifest, *keys: str) -> str:
 
 
 def _given_authorities(world: ObservedState) -> bytes:
-    """Without those that have expired: no member ever says that it trusts them."""
+    """Returns the CAs in the user's Secret without the expired CAs, which members never report as trusted."""
     now = datetime.fromtimestamp(world.now, UTC)
     try:
         return _together(pem_files.certificates(_authorities(world.given_certificate), AUTHORITY_KEY), b"", now)
@@ -293,7 +313,11 @@ def _urgent(shown: KeyPair, authorities: bytes, now: datetime) -> bool:
 
 
 def _trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
-    """May a certificate of a new authority be shown? By members who say so, and by applications that had the time."""
+    """Returns True if the members may start presenting a certificate from a new CA.
+
+    Every member must report that it trusts the CA. For the operator's own CA, applications must also have had time to
+    trust it, unless an annotation confirms that they do.
+    """
     ids = set(issuer.id.split(","))
     for seen in world.seen:
         if seen.pod.tls_stage is TlsStage.PLAIN:
@@ -306,7 +330,7 @@ def _trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
 
 
 def _together(new: bytes, old: bytes, now: datetime) -> bytes:
-    """PEM of both, each certificate once, without those that have expired. The new ones first."""
+    """Merges two PEM bundles, with the new certificates first, and drops duplicates and expired certificates."""
     found = {shown.id: text for pem in (new, old) for shown, text in _each(pem) if shown.until > now}
     return b"".join(found.values())
 
@@ -320,7 +344,7 @@ def _ids(pem: bytes) -> str:
 
 
 def _shown(pem: bytes) -> tuple[CertificateInfo, ...]:
-    """Empty for what is no certificate."""
+    """Returns the certificates in a PEM bundle, or an empty tuple if it cannot be parsed."""
     try:
         return certificate_infos(pem)
     except ValueError:
@@ -343,7 +367,7 @@ def _annotation(secret: Manifest | None, key: str) -> str:
 
 
 def _time(text: str) -> datetime | None:
-    """None for what a person has made of it, too."""
+    """Parses the time in an annotation. Returns None if it is absent or invalid, for example after a manual edit."""
     try:
         return datetime.fromisoformat(text).astimezone(UTC)
     except ValueError:

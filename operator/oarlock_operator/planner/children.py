@@ -1,9 +1,12 @@
-"""Ensure: which child objects differ from what they shall be. Pure; `controller/act.py` applies them.
+"""Plans the writes that bring the child objects to their desired state. Pure; `controller/act.py` performs them.
 
-An object is applied only when it differs, so that a quiet cluster causes no writes: everything we want must be in the
-live object (the API server adds defaults, which we leave alone), and the hash of what we last applied must be there
-too (which tells that we now want less). A child of this name that this RaftCluster does not own is never touched; one
-that nobody owns, and that an operator made for a RaftCluster of this name, was left by `--cascade=orphan`: taken over.
+An object is applied only if it differs, so an idle cluster causes no writes. The live object must contain every desired
+field, and may also have defaults from the API server. It must also have the hash of the desired manifest, which
+detects fields that were removed from the manifest.
+
+An object that has a child's name but does not belong to this RaftCluster is never changed. The exception is an object
+that has no owner and that an operator created for a RaftCluster of the same name. It was left by `--cascade=orphan`,
+and is adopted.
 """
 
 from __future__ import annotations
@@ -32,7 +35,10 @@ from .secret_lifecycle import ReplaceSecret, ReplaceToken
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """`optional`: a refusal is reported, and stops nothing else (a class that cannot grow must not stop a repair)."""
+    """Apply a manifest. If `optional` is set, a failure is reported but does not block other steps.
+
+    For example, a storage class that cannot expand volumes must not block a repair.
+    """
 
     manifest: Manifest
     optional: bool = False
@@ -40,12 +46,15 @@ class Apply:
 
 @dataclass(frozen=True, slots=True)
 class MakeSecret:
-    """Create the token; the caller draws it at random. Never applied: two operators must not overwrite each other's."""
+    """Create the admin Secret with a random token.
+
+    The Secret is created rather than applied, so that two operators cannot overwrite each other's token.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteChild:
-    """`orphan`: what it owns stays (a StatefulSet's pods run on, and the next one takes them over)."""
+    """Delete a child object. With `orphan`, a StatefulSet's Pods keep running, and the next StatefulSet adopts them."""
 
     manifest: Manifest
     orphan: bool = False
@@ -57,13 +66,13 @@ ChildStep: TypeAlias = (
 
 
 def is_optional(step: ChildStep) -> bool:
-    """A failure of an optional step is reported, and stops nothing else."""
+    """Returns True if a failure of this step is only reported, and does not block other steps."""
     return isinstance(step, ReplaceSecret) or (isinstance(step, Apply) and step.optional)
 
 
 def taken(world: ObservedState) -> list[str]:
-    """Children of our names that something else made: "Kind/name"."""
-    copy = f"Secret/{names.admin_copy(world.cluster.name)}"  # without it everything else goes on
+    """Returns "Kind/name" for each object that has a child's name but belongs to something else."""
+    copy = f"Secret/{names.admin_copy(world.cluster.name)}"  # The cluster works without this Secret.
     return [
         key
         for key, live in sorted(world.children.items())
@@ -75,7 +84,7 @@ def taken(world: ObservedState) -> list[str]:
 
 
 def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
-    """Is this the admin Secret, made again by a person for pods that run?"""
+    """Returns True if this is the admin Secret, and a user has recreated it for Pods that are running."""
     admin = key == f"Secret/{names.admin_secret(world.cluster.name)}"
     running = any(pod.started for pod in world.pods)
     return (
@@ -87,10 +96,10 @@ def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
 
 
 def ensure(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]:
-    """What differs, in the order it is to be made. Nothing while deleting or paused.
+    """Returns the steps for the child objects in order. There are none while the cluster is paused or being deleted.
 
-    Nothing for a new cluster, one of whose names is taken; one that is there keeps its other children as they shall be,
-    the disruption budget before all.
+    There are also none for a new cluster if one of its names is taken. An existing cluster still has its other children
+    reconciled, most importantly its PodDisruptionBudget.
     """
     latch = world.cluster.status.bootstrap
     new = not diagnosis.initialised and not (latch is not None and latch.cluster_id)
@@ -102,7 +111,7 @@ def ensure(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]:
 def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     cluster = world.cluster
     if replacements := secret_lifecycle.uninherited(world, diagnosis):
-        yield from replacements  # No pod is created before the credentials are the cluster's own.
+        yield from replacements  # No Pod is created until the cluster has its own credentials.
         yield from _restarted(world, world.pods)
         return
     yield from list(_secrets(world)) or secret_lifecycle.amended(
@@ -110,7 +119,7 @@ def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     )
     yield from _certificates(world, diagnosis)
     resuming = resumes(world) and diagnosis.verdict is not ClusterHealth.HEALTHY
-    noted = 0  # replicas, as they were
+    noted = 0  # the number of replicas before hibernation
     if resuming or diagnosis.verdict is ClusterHealth.HIBERNATED:
         noted = diagnosis.replicas if diagnosis.confirmed else replicas_before(world)
     stages = {pod.tls_stage for pod in world.pods}
@@ -145,7 +154,7 @@ def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
 
 
 def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]:
-    """Deletes pods of a copy. An init container may be restoring the volume, and is not interrupted."""
+    """Yields steps that delete Pods of a copy. An init container may be restoring a volume, and is not interrupted."""
     for pod in pods:
         if not (pod.terminating or pod.initializing):
             meta = {"name": pod.name, "namespace": world.cluster.namespace, "uid": pod.uid}
@@ -153,7 +162,7 @@ def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]
 
 
 def _unwanted_services(world: ObservedState) -> Iterator[ChildStep]:
-    """Of pods that are gone for good, or of all when nobody asks for them any more."""
+    """Yields steps that delete the per-Pod Services of removed Pods, or all of them if the spec requests none."""
     wanted = {one["metadata"]["name"] for one in services.pod_services(world.cluster, places(world))}
     for key, live in world.children.items():
         kind, _, name = key.partition("/")
@@ -163,14 +172,17 @@ def _unwanted_services(world: ObservedState) -> Iterator[ChildStep]:
 
 
 def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:
-    """A member is noted on its claim before it may hold data: where the note is missing, there never was any."""
+    """Yields steps that annotate a PVC with its member and expand it.
+
+    The annotation is written before the member can store data, so a PVC without the annotation has never held data.
+    """
     coming = _coming(world, diagnosis, volume)
     member = coming or _member_on(world, diagnosis, volume)
     new = bool(coming) and _untouched(world, volume)
     if (manifest := pvc.marked(world.cluster, volume, member, new=new)) is not None:
         yield Apply(manifest, optional=not coming)
     if differs(world, volume) and _has_room(world, diagnosis, volume):
-        return  # it is replaced by one that has the size, and its own class may not let it grow
+        return  # Its replacement will have the requested size, and its current class may not support expansion.
     if _needed(world, diagnosis, volume) and (manifest := pvc.grown(world.cluster, volume, member, new=new)):
         yield Apply(manifest, optional=True)
 
@@ -186,7 +198,7 @@ def _needed(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
 
 
 def _untouched(world: ObservedState, volume: Volume) -> bool:
-    """Was there never anything on it? Its member is Idle."""
+    """Returns True if the volume of an Idle member has never held data."""
     seen = world.at(volume.ordinal)
     storage = seen.status.storage if seen is not None and seen.status is not None else None
     return storage is not None and storage.quarantines_known and not (storage.quarantines or volume.member)
@@ -200,7 +212,7 @@ def _has_room(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> boo
 
 
 def _coming(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
-    """Who is about to be bootstrapped or added on this volume; empty when nobody is."""
+    """Returns the node ID of the member that is about to bootstrap or join on this volume, or an empty string."""
     seen, latch = world.at(volume.ordinal), world.cluster.status.bootstrap
     if seen is None or seen.status is None or seen.status.state is not State.IDLE:
         return ""
@@ -210,7 +222,11 @@ def _coming(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
 
 
 def _secrets(world: ObservedState) -> Iterator[ChildStep]:
-    """Never a new token while pods run that know another one: it is restored from the copy, or a person is asked."""
+    """Yields the steps for the admin Secret and its copy.
+
+    A new token is never generated while Pods are running with the old token. The Secret is restored from its copy, or
+    the status asks a user to recreate it.
+    """
     cluster = world.cluster
     live = world.children.get(f"Secret/{names.admin_secret(cluster.name)}")
     there = world.children.get(f"Secret/{names.admin_copy(cluster.name)}")
@@ -225,17 +241,15 @@ def _secrets(world: ObservedState) -> Iterator[ChildStep]:
     if f"Secret/{names.admin_secret(cluster.name)}" in taken(world):
         return
     if kept and tokens.get(admin_secret.TOKEN) != world.token == kept.get(admin_secret.TOKEN):
-        yield Apply(
-            this(admin_secret.secret(cluster, kept, admin_secret.request_of(there)), live)
-        )  # it is what the members know
+        # The members accept the token in the copy, not the token in the admin Secret.
+        yield Apply(this(admin_secret.secret(cluster, kept, admin_secret.request_of(there)), live))
         return
     if admin_secret.TOKEN not in tokens:
         return
     if not owned(live, cluster):
         yield Apply(this(admin_secret.secret(cluster, tokens, admin_secret.request_of(live)), live))
-    proven = all(
-        seen.status is not None for seen in world.seen if seen.pod.started
-    )  # else the copy may be the right one
+    # The copy may hold the correct token, so it is overwritten only after every running member has responded.
+    proven = all(seen.status is not None for seen in world.seen if seen.pod.started)
     if proven and (there is None or admin_secret.is_copy(there)) and not admin_secret.copied(world, live):
         yield Apply(this(admin_secret.copy_of(cluster, live), there), optional=True)
 
@@ -257,18 +271,18 @@ def _certificates(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildS
 
 
 def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
-    """Its claim template cannot be changed: make the StatefulSet anew around its pods, once all else is done.
+    """Yields a step that deletes the StatefulSet without its Pods, so that its immutable PVC template can be replaced.
 
-    The pods keep their revision, since that is a hash of the template: this restarts nobody. It waits until every claim
-    has grown and nothing is under way, and for a cluster in which everybody participates.
+    No Pod restarts, because a Pod's revision is a hash of the Pod template only. The step waits until every PVC has
+    been expanded, no operation is in progress, and all voters are participating.
     """
     live, cluster = world.statefulset, world.cluster
-    if cluster.ending or taken(world):  # without its StatefulSet, nobody would look after an ending cluster any more
+    if cluster.ending or taken(world):  # A cluster that awaits its final backup is managed only with a StatefulSet.
         return
     if live is None or "deletionTimestamp" in live["metadata"] or diagnosis.verdict is not ClusterHealth.HEALTHY:
         return
     operation = cluster.status.operation
-    under_way = operation is not None and operation.type != "ChangeStorageClass"  # to which another may follow
+    under_way = operation is not None and operation.type != "ChangeStorageClass"  # The class may change again midway.
     busy = under_way or not diagnosis.confirmed or diagnosis.losses
     pods = [pod for pod in world.pods if not pod.terminating]
     if busy or len(world.pods) != len(pods) or len(pods) != diagnosis.replicas or len(pods) != world.live_replicas:
@@ -286,14 +300,14 @@ def _budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     if live is not None and f"PodDisruptionBudget/{world.cluster.name}" in taken(world):
         return
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
-        if live is not None:  # it would look as if pods were missing
+        if live is not None:  # The budget would report missing Pods.
             yield DeleteChild(live)
         return
     if diagnosis.configuration is None or (diagnosis.leader is None and live is not None):
-        return  # without a leader nobody knows better than what stands there
+        return  # Without a leader, there is no better information than the existing budget.
     available = pdb.min_available(diagnosis.configuration, len(joining(world, diagnosis)[1]))
     if available and blocked_claims(world, diagnosis):
-        available = max(available, len(world.pods))  # a pod that leaves now might not come back: allow none
+        available = max(available, len(world.pods))  # Allow no evictions, because the Pod might not be recreated.
     if available == 0:
         if live is not None:
             yield DeleteChild(live)
@@ -310,7 +324,7 @@ def _applied(manifest: Manifest, live: Manifest | None) -> Iterator[ChildStep]:
 
 
 def _member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
-    """The member of the confirmed configuration that answers from this very volume; empty when none does."""
+    """Returns the node ID of the confirmed member that is running on this exact PVC, or an empty string."""
     seen = world.at(volume.ordinal)
     if not diagnosis.confirmed or diagnosis.configuration is None or seen is None or seen.status is None:
         return ""
@@ -319,6 +333,6 @@ def _member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> st
 
 
 def this(manifest: Manifest, live: Manifest | None) -> Manifest:
-    """With the uid of what was seen: should another object stand there now, it is not ours to change."""
+    """Returns the manifest with the UID of the observed object, so that the write fails if the object was replaced."""
     uid = {} if live is None else {"uid": live["metadata"]["uid"]}
     return {**manifest, "metadata": {**manifest["metadata"], **uid}}

@@ -1,8 +1,9 @@
-"""`status.operation`: the one slot in which stands what is under way. Pure.
+"""Maintains `status.operation`, which records the one operation that is in progress. Pure.
 
-It is written ahead: before the first act of anything that takes several steps or destroys, and read back before that
-act is done. It decides nothing: each pass plans anew on what is there, and an operation that no plan continues is
-cleared once the cluster is as it shall be. What is more urgent takes the slot; what it displaced is planned again.
+An operation that takes several steps or is destructive is recorded, and read back, before its first action. The record
+does not drive the plan: each reconcile plans again from the observed state, and an operation that no plan continues is
+cleared once the cluster matches its spec. A more urgent operation overwrites the record, and the displaced operation is
+planned again later.
 """
 
 from __future__ import annotations
@@ -29,29 +30,29 @@ from .rules.rolling_update import stamp
 
 Goal = tuple[OperationType, str]
 
-OF_CLASS = ("ScaleOut", "ScaleIn", "ResetMember", "DeleteVolume")  # what a change of the storage class is made of
+OF_CLASS = ("ScaleOut", "ScaleIn", "ResetMember", "DeleteVolume")  # the steps of a storage class change
 DONE = ("Idle", "RolledBack", "TemplateRefused", "CertificateMissing")
 
 
 def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Decision:
-    """The decision itself, or the write of the slot that must come before it, or the one that comes at its end."""
+    """Returns the decision, or a write of `status.operation` if an operation must first be recorded or has finished."""
     current, version = world.cluster.status.operation, world.cluster.resource_version
     if isinstance(decision, Wait) and decision.reason in DONE:
         if current is None or not _settled(world, diagnosis):
             return decision
-        return WriteOperation(None, current, version, f"{current.type} is done")
+        return WriteOperation(None, current, version, f"operation {current.type} has finished")
     goal = _goal(world, diagnosis, decision)
     if goal is None or (current is not None and (isinstance(decision, Wait) or _part_of(current, goal))):
         return decision
     why = decision.message if isinstance(decision, Wait) else getattr(decision, "why", "")
-    step = why.removesuffix(".") or action_descriptions.activity(decision).lower()  # a phrase, as those of acts are
+    step = why.removesuffix(".") or action_descriptions.activity(decision).lower()  # a phrase, like an action's `why`
     type_, target = goal
     begun = OperationStatus(type=type_, target=target, step=step, started_time=stamp(world.now))
     return WriteOperation(begun, current, version, step)
 
 
 def _goal(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
-    """What operation this is the first or next act of; None for what needs no latch, or is latched by its own rule."""
+    """Returns the operation that the decision belongs to, or None if it needs no record or its rule writes one."""
     goal = _goal_alone(world, diagnosis, decision)
     if goal is not None and goal[0] in OF_CLASS and changing(world):
         return "ChangeStorageClass", str(world.cluster.spec.storage.storage_class_name)
@@ -83,7 +84,7 @@ def _goal_alone(world: ObservedState, diagnosis: Diagnosis, decision: Decision) 
 
 
 def _of_transfer(diagnosis: Diagnosis, leader: Pod) -> Goal | None:
-    """The leader leaves, or is replaced; one that is only restarted was latched by the rule of rolling updates."""
+    """Returns the operation that removes or replaces the leader. The rolling update rule records its own operation."""
     if leader.ordinal >= diagnosis.target:
         return "ScaleIn", str(diagnosis.target)
     lost = [id_ for id_ in diagnosis.lost if names.member_name(id_) == leader.name]
@@ -102,17 +103,17 @@ def _of_change(diagnosis: Diagnosis, change: Configure) -> Goal:
 
 
 def _part_of(current: OperationStatus, goal: Goal) -> bool:
-    """May this be done under the operation that stands there?"""
+    """Returns True if an action with this goal may run as part of the recorded operation."""
     type_, target = goal
     if (current.type, current.target) == goal:
         return True
     match current.type:
         case "ChangeStorageClass":
-            return type_ in OF_CLASS  # its last steps
+            return type_ in OF_CLASS  # These are its last steps, after every volume has the new class.
         case "Bootstrap":
             return type_ in ("Bootstrap", "ScaleOut")
         case "ScaleOut":
-            return type_ == "ResetMember"  # of a leftover disk
+            return type_ == "ResetMember"  # A leftover disk is reset before its member joins.
         case "ScaleIn":
             return type_ == "DeleteVolume"
         case "Replace":
@@ -124,6 +125,6 @@ def _part_of(current: OperationStatus, goal: Goal) -> bool:
 
 
 def _settled(world: ObservedState, diagnosis: Diagnosis) -> bool:
-    """The pods are as many as there shall be, and none is ending."""
+    """Returns True if the desired number of Pods exists and none of them is terminating."""
     ending = any(pod.terminating for pod in world.pods)
     return not ending and world.live_replicas == diagnosis.replicas == len(world.pods)

@@ -1,28 +1,28 @@
-"""Plan: at most one action, from a fixed list of rules. Pure.
+"""Chooses at most one action for a cluster by evaluating a fixed list of rules. Pure.
 
-The order, and why:
+The rules run in this order:
 
-1. a cluster that is being deleted is left alone: garbage collection does the rest;
-   one that is paused too, until a person lets go; one that hibernates;
-   and one whose token nobody knows but its members;
-   one whose lost quorum a person has asked to recover is not touched otherwise until it leads again;
-2. two identities under one name: a person must choose;
-   pods whose members take no part are renewed when their template is outdated: that needs no quorum, and may be what
-   lets one come about;
-3. a copy, and a cluster on restored volumes, wait until a person asks for a recovery;
-   a cluster that does not exist yet is founded, or adopted;
-4. nothing is changed without a leader that passed the barrier;
-5. nothing is changed while another change is not committed: the log serialises, and `if_config` would refuse anyway;
-6. heal (take lost identities out, empty leftover disks) before growing, because it may be what a quorum hangs on;
-7. while two members hold different states and nobody knows which is right, nothing that copies one or removes another;
-8. grow before shrinking, so that a replaced member is back before others leave;
-9. volumes of members that left;
-10. a volume of another class for the next member;
-11. the members' URLs, where they change over to TLS or back;
-12. the rolling update of members that participate, when nothing else is to be done;
-13. a new admin token.
+1. A cluster that is being deleted is left to garbage collection. The operator also leaves a cluster alone if it is
+   paused or hibernated, or if its admin token is missing. If a user has requested a quorum recovery, nothing else
+   happens until the cluster has a leader again.
+2. If the members report different cluster IDs, a user must choose between them. Otherwise, Pods with an outdated
+   template are recreated if their members are not participating. This needs no quorum, and may restore the quorum.
+3. A copy of a cluster, or a cluster on restored volumes, waits until a user requests a recovery. A cluster that does
+   not exist yet is bootstrapped or adopted.
+4. The remaining rules require a leader that has completed the barrier.
+5. They also wait while a membership change is uncommitted. The log serializes changes, and `if_config` would reject a
+   second change anyway.
+6. Lost members are removed and leftover disks are reset before the cluster grows, because the quorum may depend on it.
+7. While members have diverged and the correct state is unknown, no action may copy or remove a member's state.
+8. Members are added before others are removed, so that a replaced member is back before any other member leaves.
+9. The volumes of removed members are deleted.
+10. During a storage class change, the next member gets a new volume.
+11. During a migration to or from TLS, the members' URLs are changed.
+12. The rolling update of participating members runs when none of the rules above has work to do.
+13. The admin token is rotated.
 
-While all of these only wait, access rights are kept: a pod that cannot start must not hold up a revocation.
+Whenever these rules only wait, authentication is reconciled, because a Pod that cannot start must not delay the
+revocation of a token.
 """
 
 from __future__ import annotations
@@ -50,19 +50,20 @@ from .rules.tls import readdress, uncertified
 from .rules.volume_replacement import drop_volumes, renew_disks
 from .rules.wait_for_detach import await_request
 
+# Wait reasons that mean that no member is being changed, so snapshots may be taken.
 CALM = (
     "Idle",
     "RolledBack",
     "TemplateRefused",
     "RotatingToken",
     "CertificateMissing",
-)  # nothing moves, and snapshots may be taken
+)
 
 Rule: TypeAlias = Callable[[ObservedState, Diagnosis], Decision | None]
 
 
 def plan(world: ObservedState, diagnosis: Diagnosis) -> Decision:
-    """The first rule that has something to say decides."""
+    """Returns the decision of the first rule that applies."""
     for rule in RULES:
         decision = rule(world, diagnosis)
         if decision is not None:
@@ -95,10 +96,11 @@ def _hibernated(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.verdict is not ClusterHealth.HIBERNATED:
         return None
     if world.pods or world.live_replicas != 0:
-        return Wait("Hibernating", "All members are stopping. Their volumes stay.")
+        return Wait("Hibernating", "All members are stopping. Their volumes are kept.")
     return Wait(
         "Hibernated",
-        "There are no pods; the volumes and everything else are kept. Set spec.hibernated to false to resume.",
+        "The cluster is hibernated. It has no Pods, but its volumes and other objects are kept. Set spec.hibernated to "
+        "false to resume.",
         blocked=True,
     )
 
@@ -106,21 +108,25 @@ def _hibernated(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 def _split(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY:
         return None
-    return Wait("SplitIdentity", "Members report different cluster ids. Decide which cluster is right.", blocked=True)
+    return Wait(
+        "SplitIdentity",
+        "The members report different cluster IDs. The operator waits until you decide which cluster to keep.",
+        blocked=True,
+    )
 
 
 def _leaderless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.leader is not None:
         return None
     if resumes(world):
-        return Wait("Resuming", "The members start. Until a quorum has elected a leader, the membership cannot change.")
-    return Wait("WaitingForLeader", "No leader has a quorum. Without one, the membership cannot change.")
+        return Wait("Resuming", "The members are starting. The membership cannot change until they elect a leader.")
+    return Wait("WaitingForLeader", "The cluster has no leader with a quorum, so the membership cannot change.")
 
 
 def _uncommitted(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.confirmed:
         return None
-    return Wait("ChangeInProgress", "A change of the membership is not committed yet.")
+    return Wait("ChangeInProgress", "Waiting for a membership change to be committed.")
 
 
 RULES: tuple[Rule, ...] = (

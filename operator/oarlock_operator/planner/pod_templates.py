@@ -1,10 +1,12 @@
-"""Which pod template the pods shall have, and which have it. Pure.
+"""Determines the desired Pod template, and which Pods already use it. Pure.
 
-* The template is written to the StatefulSet only under a latched operation: until a rolling update may begin, a pod
-  that is made anew, for whatever reason, comes back as it was.
-* What is changed while a cluster hibernates waits as well: it resumes as it was, and is then updated pod by pod.
-* A template whose first member did not start is not tried again until the spec asks for another one.
-* The controller's `updateRevision` is believed only once the controller has seen the object as it is.
+Invariants:
+
+* A new template is written to the StatefulSet only after its rolling update has been recorded in `status.operation`.
+  Until then, a Pod that is recreated for any reason gets the old template.
+* Changes made during hibernation also wait. The cluster resumes with its old template, and is then updated Pod by Pod.
+* If the first member fails to start with a template, that template is not retried until the spec requests another.
+* `updateRevision` is trusted only after the StatefulSet controller has observed the current generation.
 """
 
 from __future__ import annotations
@@ -20,18 +22,18 @@ from ..state.tls_stage import of_template
 
 
 def rendered(world: ObservedState) -> Template:
-    """What the spec asks for."""
+    """Returns the template that the spec requests."""
     return template(world.cluster, world.default_image, stage(world), recorded_defaults.of(world))
 
 
 def failed(world: ObservedState) -> bool:
-    """Is the template of the spec one that failed, with another to go back to?"""
+    """Returns True if the template that the spec requests has failed, and there is a good template to roll back to."""
     rollout = world.cluster.status.rollout
     return rollout is not None and bool(rollout.good_hash) and rollout.failed_hash == rendered(world).hash
 
 
 def wanted(world: ObservedState) -> Template:
-    """What the spec asks for, or the last good one when that failed."""
+    """Returns the template that the spec requests, or the last good template if the requested template has failed."""
     if not failed(world):
         return rendered(world)
     rollout = world.cluster.status.rollout
@@ -40,9 +42,13 @@ def wanted(world: ObservedState) -> Template:
 
 
 def to_write(world: ObservedState) -> Template:
-    """What the StatefulSet shall hold now: the wanted template only where nothing stands, or once it was latched."""
+    """Returns the template to write to the StatefulSet.
+
+    This is the desired template if the StatefulSet does not exist or the rolling update has been recorded. Otherwise it
+    is the template that the StatefulSet already has.
+    """
     want, live = wanted(world), world.statefulset
-    if has_foreign_template(world):  # It was copied from another namespace, and no pod can run with it.
+    if has_foreign_template(world):  # It was copied from another namespace, and no Pod can run with it.
         return rendered(world)
     if live is None or live_hash(world) == want.hash or (is_recorded(world) and not _rests(world)):
         return want
@@ -50,7 +56,7 @@ def to_write(world: ObservedState) -> Template:
 
 
 def starting(world: ObservedState) -> bool:
-    """Does the cluster resume, with pods that are as they were, and have not had the time to start?"""
+    """Returns True if the cluster is resuming from hibernation and its outdated Pods have not had time to start."""
     young = any(world.now - pod.created <= START_SECONDS for pod in outdated(world))
     return resumes(world) and (young or not world.pods)
 
@@ -60,19 +66,19 @@ def _rests(world: ObservedState) -> bool:
 
 
 def is_recorded(world: ObservedState) -> bool:
-    """Was the rolling update to the wanted template written down, and read back?"""
+    """Returns True if `status.operation` records a rolling update to the desired template."""
     operation = world.cluster.status.operation
     return operation is not None and (operation.type, operation.target) == ("RollingUpdate", wanted(world).hash)
 
 
 def live_hash(world: ObservedState) -> str:
-    """Of the template that the StatefulSet holds; empty when it does not say."""
+    """Returns the hash of the StatefulSet's template, or an empty string if the annotation is missing."""
     meta: Manifest = (world.statefulset or {}).get("metadata", {})
     return str(meta.get("annotations", {}).get(names.TEMPLATE_ANNOTATION, ""))
 
 
 def revision(world: ObservedState) -> str:
-    """Of the live template; empty until the controller has seen it."""
+    """Returns the revision of the StatefulSet's template, or an empty string until its controller has observed it."""
     live = world.statefulset or {}
     status = live.get("status", {})
     if status.get("observedGeneration", -1) < live.get("metadata", {}).get("generation", 0):
@@ -81,7 +87,7 @@ def revision(world: ObservedState) -> str:
 
 
 def updated(world: ObservedState, pod: Pod) -> bool | None:
-    """Was this pod made from the wanted template? None while nobody can tell."""
+    """Returns whether the Pod was created from the desired template, or None if that is not known yet."""
     if live_hash(world) != wanted(world).hash:
         return False
     now = revision(world)
@@ -93,23 +99,26 @@ def outdated(world: ObservedState) -> list[Pod]:
 
 
 def refusal(world: ObservedState) -> str:
-    """For people; empty while Kubernetes refuses nothing."""
+    """Returns a message that explains why Kubernetes rejects the desired template, or an empty string."""
     if not world.refused:
         return ""
     return (
-        f"Kubernetes refuses pods as spec asks for them, so nobody is restarted: {world.refused.rstrip('.')}. Correct "
-        "spec, or make what is missing; it is asked again every 30 s."
+        f"Kubernetes rejects the Pods that the spec describes, so no member is restarted: {world.refused.rstrip('.')}. "
+        "Correct the spec or create the missing object. The operator checks again every 30 s."
     )
 
 
 def given_up(world: ObservedState, pod: Pod) -> bool:
-    """Was this pod made from the template that failed? Asked of outdated pods: all others run the last good one."""
+    """Returns True if this outdated Pod uses the failed template, which means any but the last good revision."""
     latch = world.cluster.status.rollout
     return latch is not None and failed(world) and pod.revision != latch.revision
 
 
 def _good(world: ObservedState) -> Manifest:
-    """The last good template as it stands, or stood; failing that, made anew for its image and resources."""
+    """Returns the last good template, from the StatefulSet or its ControllerRevision.
+
+    If neither has a usable template, this renders a new one with the last good image and resources.
+    """
     rollout, live = world.cluster.status.rollout, world.statefulset
     assert rollout is not None
     if live is not None and live_hash(world) == rollout.good_hash:
@@ -123,12 +132,12 @@ def _good(world: ObservedState) -> Manifest:
 
 
 def of_revision(revision: Manifest) -> Manifest:
-    """The pod template that a ControllerRevision keeps: a patch of the StatefulSet."""
+    """Returns the Pod template in a ControllerRevision, which stores it as a patch of the StatefulSet."""
     body = {key: value for key, value in revision["data"]["spec"]["template"].items() if key != "$patch"}
     return _as_applied(body)
 
 
 def _as_applied(body: Manifest) -> Manifest:
-    """A template as read, fit to be applied: older API servers write a creation time that nobody may set."""
+    """Returns the template without `creationTimestamp`, which older API servers add but clients may not apply."""
     meta = {key: value for key, value in body.get("metadata", {}).items() if key != "creationTimestamp"}
     return {**body, "metadata": meta}

@@ -1,8 +1,8 @@
 """Takes over the fields of a child object that a backup tool created. Pure.
 
-Server-side apply removes a field only if nobody else manages it. The tool that restores a StatefulSet manages all of
-its fields, so the operator could never remove a variable or a mount from it. Labels and annotations are not taken over,
-because the operator would then remove those that other people added.
+Server-side apply removes a field only if no other manager owns it. The tool that restores a StatefulSet owns all of its
+fields, so the operator could never remove a variable or a mount from it. Labels and annotations are not taken over,
+because the operator would then remove those that users added.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class TakeFields:
 
 
 def take_over(live: Manifest) -> TakeFields | None:
-    """Returns None if the operator has applied this object before, or if nobody manages its spec."""
+    """Returns the patch, or None if the operator has applied this object before or no manager owns its spec."""
     meta = live["metadata"]
     entries = meta.get("managedFields") or []
     creators = [one for one in entries if SPEC in one.get("fieldsV1", {}) and not one.get("subresource")]

@@ -1,4 +1,4 @@
-"""Decides which of a cluster's Secrets are replaced because they were copied, and how long the others live. Pure."""
+"""Replaces Secrets that were copied from another cluster, and sets the ownership of a cluster's own Secrets. Pure."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from .certificates import MakeCa, WriteCertificate, next_step
 
 @dataclass(frozen=True, slots=True)
 class ReplaceToken:
-    """Write a new random admin token to both of its Secrets. The members do not keep accepting the old one."""
+    """Write a new random admin token to both of its Secrets, with no period in which the old token is also valid."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplaceSecret:
-    """Write a Secret as it was read, with other metadata. Unlike an apply, this removes fields of any manager."""
+    """Replace a Secret to change its metadata. Unlike an apply, this can remove the fields of any field manager."""
 
     manifest: Manifest = field(repr=False)
 
 
 def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken | MakeCa | WriteCertificate]:
-    """Returns the next steps that replace credentials of another cluster.
+    """Returns the next steps to replace credentials that were copied from another cluster.
 
-    A cluster that has a leader is no copy. If somebody gave it another cluster's Secrets, they did so on purpose.
+    A cluster that has a leader is not a copy. If it has another cluster's Secrets, a user put them there on purpose.
     """
     if diagnosis.leader is not None:
         return []
@@ -42,13 +42,16 @@ def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken
     elif copies.inherits_certificate(world, is_copy=is_copy):
         key = f"Secret/{names.certificate_secret(world.cluster.name)}"
         step = next_step(replace(world, children={k: one for k, one in world.children.items() if k != key}))
-        if step is not None:  # It was planned as a first certificate, so the original's CA is no longer trusted.
+        if step is not None:  # It is planned as a first certificate, so it does not trust the original's CA.
             steps.append(replace(step, live=world.certificate) if isinstance(step, WriteCertificate) else step)
     return steps
 
 
 def amended(world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volumes: bool) -> Iterator[ReplaceSecret]:
-    """Records the scope on a Secret of a working cluster. `like_volumes`: it is deleted only when the volumes are."""
+    """Yields a step that records the scope on a Secret of a working cluster, if the Secret needs a change.
+
+    With `like_volumes`, the step also sets the owner so that the Secret is deleted only when the volumes are.
+    """
     live, cluster = copies.our_secret(world, name), world.cluster
     if live is None:
         return

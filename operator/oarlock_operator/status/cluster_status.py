@@ -1,7 +1,7 @@
-"""Status: what a user reads, as a pure function of what was seen. And the difference of two, as Events to post.
+"""Computes `RaftCluster.status` from the observed state, and derives events from changes of the status. Pure.
 
-Written by server-side apply under its own field manager, whole each time, and only when it changed. Latches are never
-in it: each has a manager of its own.
+The status is written only when it changes, always in full, by server-side apply with its own field manager. It never
+includes the recorded intents (`LATCHES`), because each of them has a separate field manager.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from . import conditions, stall_detection
 from .conditions import ConditionValue
 
 LATCHES = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
-BEHIND_ENTRIES = 10_000  # as in the member's own state Lagging
+BEHIND_ENTRIES = 10_000  # the same threshold as for the member state Lagging
 
 
 def status(
@@ -36,7 +36,7 @@ def status(
     now: datetime,
     stall: stall_detection.Stall | None = None,
 ) -> Status:
-    """`error` is what went wrong in this pass, as a sentence, or empty."""
+    """Returns the status. `error` is a sentence that describes this reconcile's failure, or an empty string."""
     cluster = world.cluster
     configuration, leader = diagnosis.configuration, diagnosis.leader
     before_members = cluster.status.members
@@ -61,7 +61,7 @@ def status(
     return Status(
         observed_generation=cluster.generation,
         selector=",".join(f"{key}={value}" for key, value in names.selector(cluster.name).items()),
-        # Nobody who answers is no news about who is a member, and `kubectl scale` goes by this number.
+        # Keep the last value if no member responds, because the membership is unknown and `kubectl scale` reads this.
         replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
         ready_replicas=sum(pod.ready for pod in world.pods),
         version=min(versions, key=_version_key, default=cluster.status.version),
@@ -77,8 +77,11 @@ def status(
 
 
 def served(wanted: Status, cluster: Cluster) -> bool | None:
-    """Are clients served, as the condition Available has it? None where nobody can tell, or where nobody expects it:
-    until the cluster has had all of its first voters, and while it hibernates, is paused or deleted."""
+    """Returns whether the cluster serves clients, according to the condition Available.
+
+    Returns None if that is unknown or not expected: before the cluster has reached its initial number of voters, and
+    while it is hibernated, paused or being deleted.
+    """
     available = next(one for one in wanted.conditions if one.type == "Available")
     silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
     if cluster.status.bootstrap is None or silent or cluster.paused or cluster.deleting:
@@ -101,19 +104,19 @@ def _tls(world: ObservedState) -> TlsStatus | None:
 
 
 def manifest(world: ObservedState, wanted: Status) -> dict[str, object]:
-    """What to apply to the status subresource."""
+    """Returns the manifest to apply to the status subresource."""
     body = wanted.model_dump(mode="json", by_alias=True, exclude=set(LATCHES), exclude_none=True)
     meta = {"name": world.cluster.name, "namespace": world.cluster.namespace, "uid": world.cluster.uid}
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "status": body}
 
 
 def seen_part(whole: Status) -> Status:
-    """Without the latches: what `status` makes."""
+    """Returns the status without the recorded intents, which is the part that `status` computes."""
     return whole.model_copy(update=dict.fromkeys(LATCHES))
 
 
 def with_recorded_intents(wanted: Status, live: Status) -> Status:
-    """What stands in the object after `wanted` was written."""
+    """Returns the status that the object has after `wanted` has been written."""
     return wanted.model_copy(update={latch: getattr(live, latch) for latch in LATCHES})
 
 
@@ -150,13 +153,13 @@ def _silent(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
 
 
 def _updated(world: ObservedState, seen: MemberObservation | None, before: bool) -> bool:
-    """As before while the StatefulSet controller has not caught up: nobody can tell then."""
+    """Returns whether the Pod is updated, or the previous value until the StatefulSet controller has caught up."""
     known = pod_templates.updated(world, seen.pod) if seen is not None else False
     return before if known is None else known
 
 
 def _suffrages(configuration: ConfigurationModel) -> list[tuple[str, str]]:
-    """Each id once, sorted by name: a voter of the new half, a learner, or one that is leaving."""
+    """Returns each node ID with its suffrage (Voter, Learner or Outgoing), sorted by node ID."""
     suffrages: dict[str, str] = {member.id: "Outgoing" for member in configuration.outgoing}
     suffrages |= {member.id: "Learner" for member in configuration.learners}
     suffrages |= {member.id: "Voter" for member in configuration.voters}
@@ -176,7 +179,7 @@ def _state(node_id: str, seen: MemberObservation | None, diagnosis: Diagnosis) -
 
 
 def _catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
-    """As the leader sees it: a member cannot know how far behind it is."""
+    """Returns the member's replication state as the leader sees it, because a member cannot know its own lag."""
     leading = diagnosis.leader.status if diagnosis.leader is not None else None
     if leading is None:
         return CatchUp.UNKNOWN
@@ -191,7 +194,7 @@ def _catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
 
 
 def condition(judgement: ConditionValue, before: Condition | None, generation: int, now: datetime) -> Condition:
-    """The transition time moves only when the status does."""
+    """Returns the condition. Its transition time changes only when its status changes."""
     value = {True: "True", False: "False", None: "Unknown"}[judgement.status]
     kept = before.last_transition_time if before is not None and before.status == value else None
     return Condition.model_validate(
@@ -222,7 +225,7 @@ def _stuck(status: Status) -> Condition | None:
 
 @dataclass(frozen=True, slots=True)
 class StatusChange:
-    """Something that changed between two statuses. `kind` is for the counter, None when it is no membership change."""
+    """An event to post. `kind` is the label for the membership change metric, or None for other events."""
 
     reason: str
     message: str
@@ -231,11 +234,11 @@ class StatusChange:
 
 
 def status_changes(before: Status, after: Status) -> list[StatusChange]:
-    """Each membership change and each change of leader, whoever caused it."""
+    """Returns the events for the differences between two statuses, whether or not the operator caused them."""
     old = {member.node_id: member for member in before.members}
     new = {member.node_id: member for member in after.members}
     found = []
-    if new:  # nobody seen is no news about the membership
+    if new:  # An empty list means that the membership is unknown.
         for node_id in sorted(new.keys() - old.keys()):
             suffrage = new[node_id].suffrage.lower()
             found.append(StatusChange("MemberAdded", f"{node_id} was added as a {suffrage}.", "added"))
@@ -256,18 +259,16 @@ def status_changes(before: Status, after: Status) -> list[StatusChange]:
                 StatusChange("SnapshotFailed", f"{node_id} could not take a snapshot: {last.failure}.", type="Warning")
             )
     if after.snapshot_now != before.snapshot_now:
-        message = f"Every participating member has taken the snapshot that was asked for ({after.snapshot_now})."
+        message = f"Every participating member has taken the requested snapshot ({after.snapshot_now})."
         found.append(StatusChange("SnapshotsTaken", message))
     if after.rotate_token and after.rotate_token != before.rotate_token:
-        found.append(
-            StatusChange("TokenReplaced", f"The admin token was replaced, as asked for ({after.rotate_token}).")
-        )
+        found.append(StatusChange("TokenReplaced", f"The admin token was rotated as requested ({after.rotate_token})."))
     if (blocked := _stuck(after)) is not None and _stuck(before) is None:
         found.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
     if _hibernates(after) and not _hibernates(before):
-        found.append(StatusChange("Hibernated", "All members stop, and their volumes are kept."))
+        found.append(StatusChange("Hibernated", "All members are stopping. Their volumes are kept."))
     if after.leader and after.leader != before.leader:
-        found.append(StatusChange("LeaderChanged", f"{after.leader} leads in term {after.term}."))
+        found.append(StatusChange("LeaderChanged", f"{after.leader} is the leader in term {after.term}."))
     if after.cluster_id and before.cluster_id and after.cluster_id != before.cluster_id:
-        found.append(StatusChange("ClusterChanged", f"The cluster id is now {after.cluster_id}.", type="Warning"))
+        found.append(StatusChange("ClusterChanged", f"The cluster ID changed to {after.cluster_id}.", type="Warning"))
     return found

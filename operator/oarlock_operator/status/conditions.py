@@ -1,4 +1,4 @@
-"""The conditions Available, Progressing and Degraded: one pure function each, a reason and a sentence."""
+"""Computes the conditions Available, Progressing and Degraded of a RaftCluster, with one pure function for each."""
 
 from __future__ import annotations
 
@@ -23,15 +23,17 @@ from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
 
 RECENT_SECONDS = 600.0
 DUPLICATES = (
-    "The members recently rejected a second process that uses the id of {}. It probably runs on a copy of a volume. "
-    "The members log its address. Stop that process, or detach its cluster."
+    "The members recently rejected a second process that uses the node ID {}. It probably runs on a copy of a volume. "
+    "The members' logs show its address. Stop that process, or detach its cluster."
 )
-HIBERNATED = "The cluster hibernates, as spec.hibernated says: no member runs, and all volumes are kept."
+HIBERNATED = (
+    "The cluster is hibernated because spec.hibernated is true. No member is running, and all volumes are kept."
+)
 
 
 @dataclass(frozen=True, slots=True)
 class ConditionValue:
-    """A condition before it has a time: `status` is True, False or None for Unknown."""
+    """A condition without its timestamp. A `status` of None means Unknown."""
 
     type: str
     status: bool | None
@@ -40,13 +42,13 @@ class ConditionValue:
 
 
 def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> ConditionValue:
-    """True: a leader answered a barrier in this pass, accepts writes, and a ready pod stands behind the Service."""
+    """Returns Available, which is True if a leader has completed the barrier, accepts writes, and a Pod is Ready."""
     say = partial(ConditionValue, "Available")
     if others := taken(world):
         return say(
             False,
             "NameTaken",
-            f"{', '.join(others)} exists already and belongs to something else; remove it or rename the cluster.",
+            f"{', '.join(others)} already exists and belongs to something else. Delete it, or rename the cluster.",
         )
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
@@ -63,18 +65,24 @@ def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) ->
             return say(
                 False,
                 "WaitingForVoters",
-                f"Writes are refused until the cluster has had {configuration.min_voters} voters; "
-                f"it has {len(configuration.voters)}.",
+                f"Writes are rejected until the cluster first reaches {configuration.min_voters} voters. "
+                f"It currently has {len(configuration.voters)}.",
             )
         if not any(pod.ready for pod in world.pods):
-            return say(False, "NoReadyPods", f"{diagnosis.leader.pod.name} leads, but no pod is Ready for clients yet.")
-        return say(True, "QuorumHealthy", f"{diagnosis.leader.pod.name} leads with a quorum.")
+            return say(
+                False, "NoReadyPods", f"{diagnosis.leader.pod.name} is the leader, but no Pod is Ready for clients yet."
+            )
+        return say(True, "QuorumHealthy", f"{diagnosis.leader.pod.name} is the leader and has a quorum.")
     if isinstance(decision, Wait) and decision.reason in ("ForeignVolumes", "SplitIdentity", "WaitingForPods"):
         new = decision.reason == "WaitingForPods" and not holds_data(world)
         reason = "AwaitingBootstrap" if new else decision.reason
         return say(False, "QuorumUncertain" if reason == "WaitingForPods" else reason, decision.message)
     if isinstance(decision, Wait) and decision.reason == "AdminTokenMissing":
-        return say(None, decision.reason, f"Clients may be served; the operator cannot ask. {decision.message}")
+        return say(
+            None,
+            decision.reason,
+            f"The cluster may be serving clients, but the operator cannot query the members. {decision.message}",
+        )
     match diagnosis.verdict:
         case ClusterHealth.UNINITIALISED:
             return say(False, "AwaitingBootstrap", "The cluster is being bootstrapped.")
@@ -82,29 +90,29 @@ def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) ->
             return say(
                 False,
                 "DataLost",
-                "Every disk is empty, but the cluster had data. To begin again with a backup: kubectl raft restore "
-                f"{world.cluster.name} -n {world.cluster.namespace} --from BACKUP",
+                "The cluster had data, but every member's disk is empty. To restore it from a backup, run: "
+                f"kubectl raft restore {world.cluster.name} -n {world.cluster.namespace} --from BACKUP",
             )
         case ClusterHealth.QUORUM_LOST:
             return say(False, "QuorumLost", f"{_fates(world, diagnosis)} {_remedy(world)}")
         case _:
-            return say(False, "QuorumUncertain", f"No leader has a quorum. {_silent(world)}".strip())
+            return say(False, "QuorumUncertain", f"The cluster has no leader with a quorum. {_silent(world)}".strip())
 
 
 def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> ConditionValue:
-    """True: the operator is changing something, or waits for a change to take effect."""
+    """Returns Progressing, which is True while the operator makes a change or waits for a change to take effect."""
     say = partial(ConditionValue, "Progressing")
     if error:
         return say(False, "ReconcileError", error)
     if world.cluster.ending:
         last = world.cluster.status.final_backup
         if last is None:
-            return say(True, "FinalBackup", "The last backup is about to begin.")
+            return say(True, "FinalBackup", "The final backup is about to start.")
         if last.reason == "JobStalled":
             return say(False, "JobStalled", last.message)
         return say(last.reason not in ("Failed", "Hibernated"), "FinalBackup", last.message)
     if isinstance(decision, TakeSnapshot | KeepRights):
-        decision = decision.calm  # nobody waits for it, and it must not flicker with each
+        decision = decision.calm  # These are background actions, and must not make the condition flap.
     if not isinstance(decision, Wait):
         latch = world.cluster.status.operation
         return say(
@@ -120,12 +128,12 @@ def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, 
         there = {pod.ordinal for pod in world.pods}
         missing = [ordinal for ordinal in range(diagnosis.replicas) if ordinal not in there]
         why = f" {names.pod(world.cluster.name, missing[0])}: {why_unreachable(world, missing[0])}." if missing else ""
-        return say(True, "ScalingPods", f"There are {len(world.pods)} of {diagnosis.replicas} pods.{why}")
+        return say(True, "ScalingPods", f"The cluster has {len(world.pods)} Pods and needs {diagnosis.replicas}.{why}")
     return say(False, "Idle", decision.message)
 
 
 def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
-    """True: less fault tolerance, or less of the spec, than was asked for."""
+    """Returns Degraded, which is True if fault tolerance is reduced or a part of the spec is not met."""
     say = partial(ConditionValue, "Degraded")
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
@@ -134,7 +142,8 @@ def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
             True,
             "PodCreationBlocked",
             " ".join(_ending(world, diagnosis, name) for name in blocked)
-            + " Until then Kubernetes creates no pod with that or a higher number, and the operator restarts no other.",
+            + " Until the deletion finishes, Kubernetes creates no Pod with the same or a higher ordinal, and the "
+            "operator restarts no other Pod.",
         )
     configuration = diagnosis.configuration
     if diagnosis.copied_from:
@@ -146,7 +155,7 @@ def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
     if configuration is None and (found := certificates.trouble(world)):
         return say(True, *found)
     if configuration is None and holds_data(world):
-        return say(True, "NoLeader", f"No member answers with its data. {_silent(world)}".strip())
+        return say(True, "NoLeader", f"No member that has the cluster's data is responding. {_silent(world)}".strip())
     if small := too_small(world.cluster):
         return say(True, "VolumesTooSmall", small)
     if configuration is None and (storage := _class_ignored(world)):
@@ -156,12 +165,12 @@ def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
     voters = voters_of(configuration)
     if away := sorted(voters - diagnosis.participating):
         spare = len(diagnosis.participating) - quorum(len(voters))
-        rest = f"{spare} more may fail" if spare > 0 else "no more may fail"
+        rest = f"{spare} more failure{'s' if spare > 1 else ''}" if spare > 0 else "no further failure"
         if diagnosis.leader is None:
-            return say(True, "NoLeader", f"No leader has a quorum. {_silent(world)}".strip())
-        verb = "does" if len(away) == 1 else "do"
+            return say(True, "NoLeader", f"The cluster has no leader with a quorum. {_silent(world)}".strip())
+        verb = "is" if len(away) == 1 else "are"
         hidden = world.around.hidden if world.around is not None else ""
-        text = f"{', '.join(away)} {verb} not participate; {rest}."
+        text = f"{', '.join(away)} {verb} not participating. The cluster can tolerate {rest}."
         return say(
             True,
             "MembersUnhealthy",
@@ -184,19 +193,21 @@ def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
     ]
     if smaller:
         return say(
-            True, "CannotShrinkVolumes", f"{', '.join(smaller)} are larger than storage.size; volumes cannot shrink."
+            True,
+            "CannotShrinkVolumes",
+            f"Volumes cannot shrink, so these PVCs remain larger than spec.storage.size: {', '.join(smaller)}.",
         )
     if any(differs(world, volume) for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas):
-        return say(True, "StorageClassDiffers", f"{progress(world)}; the others are replaced one by one.")
+        return say(True, "StorageClassDiffers", f"{progress(world)}. The other volumes are replaced one at a time.")
     if failed := " ".join(snapshots.failures(world)):
-        return say(True, "SnapshotFailed", f"{failed} It is tried again every minute while one is due.")
+        return say(True, "SnapshotFailed", f"{failed} The operator retries every minute while a snapshot is due.")
     if len(voters) % 2 == 0:
         return say(False, "EvenSize", f"All {len(voters)} voters participate. {_even(len(voters))}")
     return say(False, "AllHealthy", f"All {len(voters)} voters participate.")
 
 
 def _fates(world: ObservedState, diagnosis: Diagnosis) -> str:
-    """Of each voter, why there is no quorum."""
+    """Describes the state of each voter, to explain why the quorum is lost."""
     said = {status.node_id: status for _, status in answers(world)}
     voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
     fates = []
@@ -206,23 +217,23 @@ def _fates(world: ObservedState, diagnosis: Diagnosis) -> str:
             fates.append(f"The disk of {id_} is lost: {diagnosis.losses[id_].why}.")
         elif id_ in said:
             frozen = said[id_].state is State.FROZEN
-            fates.append(f"{id_} has its data{', and is frozen' if frozen else ''}.")
+            fates.append(f"{id_} still has its data{' and is frozen' if frozen else ''}.")
         else:
             fates.append(
-                f"{id_} does not answer: {why_unreachable(world, ordinal) if ordinal is not None else 'it has no pod'}."
+                f"{id_} is unreachable: {why_unreachable(world, ordinal) if ordinal is not None else 'it has no Pod'}."
             )
-    return " ".join((*fates, "Those that are left are not a quorum."))
+    return " ".join((*fates, "The remaining members cannot form a quorum."))
 
 
 def _remedy(world: ObservedState) -> str:
     name, latch = world.cluster.name, world.cluster.status.recovery
     if latch is not None and not latch.outcome:
         return "The cluster is being recovered."
-    return f"To go on with what they hold: kubectl raft recover {name} -n {world.cluster.namespace}"
+    return f"To continue with their data, run: kubectl raft recover {name} -n {world.cluster.namespace}"
 
 
 def _used(world: ObservedState, diagnosis: Diagnosis) -> list[Volume]:
-    """Returns the volumes without those that are retained after a scale-in, which no pod mounts."""
+    """Returns the volumes, except those that were retained after a scale-in and that no Pod mounts."""
     mounted = {pod.ordinal for pod in world.pods}
     return [one for one in world.volumes if one.ordinal < diagnosis.target or one.ordinal in mounted]
 
@@ -232,22 +243,25 @@ def _growing(world: ObservedState, diagnosis: Diagnosis) -> str:
 
 
 def _even(voters: int) -> str:
-    """An even size is allowed, and never the better choice: the quorum grows, the tolerance does not."""
+    """Explains that an even number of voters, although allowed, raises the quorum without adding fault tolerance."""
     tolerated = voters - quorum(voters)
-    more = {0: "no failure", 1: "one failure"}.get(tolerated, f"{tolerated} failures")
-    return f"{voters} tolerate {more}, as {voters - 1} would; {voters + 1} would tolerate one more."
+    more = {0: "no failures", 1: "one failure"}.get(tolerated, f"{tolerated} failures")
+    return (
+        f"A cluster of {voters} tolerates {more}, the same as a cluster of {voters - 1}. "
+        f"A cluster of {voters + 1} would tolerate one more."
+    )
 
 
 def _ending(world: ObservedState, diagnosis: Diagnosis, name: str) -> str:
-    """What a claim that is being deleted waits for."""
+    """Explains what a terminating PVC is waiting for."""
     volume = next(one for one in world.volumes if one.name == name)
     member = names.pod(world.cluster.name, volume.ordinal)
     why = obstacle(world, diagnosis, volume, next((id_ for id_ in diagnosis.lost if id_.startswith(f"{member}-")), ""))
-    return f"{name} is being deleted. {why or f'{member} gets a new volume once it is gone.'}"
+    return f"PVC {name} is being deleted. {why or f'{member} gets a new volume afterward.'}"
 
 
 def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
-    """A Node on which several voters run, so many that without it there is no quorum."""
+    """Returns a message if one Node runs several voters and its failure would cost the quorum, or an empty string."""
     at: dict[str, list[str]] = {}
     places = {world.ordinal(id_) for id_ in voters}
     for pod in world.pods:
@@ -256,20 +270,21 @@ def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
     for node, pods in sorted(at.items()):
         if len(pods) > 1 and len(voters) - len(pods) < quorum(len(voters)):
             return (
-                f"{', '.join(pods)} run on Node {node}: without it there is no quorum. Where another Node is free, "
-                "evict one of them, or delete its volume claim if that is bound to the Node: it is recreated elsewhere."
+                f"{', '.join(pods)} run on Node {node}, so the cluster loses its quorum if that Node fails. If another "
+                "Node is available, evict one of these Pods to move it. If its volume is tied to the Node, delete its "
+                "PVC instead."
             )
     return ""
 
 
 def _restarted(world: ObservedState) -> str:
-    """Members that ended by themselves a short while ago."""
+    """Returns a sentence for each member that crashed recently."""
     recent = [pod for pod in world.pods if pod.crash is not None and world.now - pod.crash.at < RECENT_SECONDS]
     return " ".join(f"{pod.name} was restarted after {restart(pod)}." for pod in recent)
 
 
 def restart(pod: Pod) -> str:
-    """How and when a member ended by itself; empty when it never did."""
+    """Returns how and when the member last crashed, or an empty string if it never did."""
     if pod.crash is None:
         return ""
     at = datetime.fromtimestamp(pod.crash.at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -279,12 +294,12 @@ def restart(pod: Pod) -> str:
 def _silent(world: ObservedState) -> str:
     silent = [seen.pod.ordinal for seen in world.seen if seen.status is None]
     return " ".join(
-        f"{names.pod(world.cluster.name, one)} does not answer: {why_unreachable(world, one)}." for one in silent
+        f"{names.pod(world.cluster.name, one)} is unreachable: {why_unreachable(world, one)}." for one in silent
     )
 
 
 def _class_ignored(world: ObservedState) -> str:
-    """A class that was changed after the volumes were made, and before there was a cluster to be moved."""
+    """Returns a message if the storage class was changed after the PVCs were created, but before the bootstrap."""
     wanted = world.cluster.spec.storage.storage_class_name
     templates = (world.statefulset or {}).get("spec", {}).get("volumeClaimTemplates", [])
     have = templates[0]["spec"].get("storageClassName") if templates else None
@@ -294,7 +309,7 @@ def _class_ignored(world: ObservedState) -> str:
     name, where = world.cluster.name, f"-n {world.cluster.namespace}"
     if world.volumes and all(volume.pending for volume in world.volumes):
         said += (
-            " No volume has a disk yet: delete the RaftCluster and its claims, and apply it again "
+            " No PVC is bound yet, so you can delete the RaftCluster and its PVCs and then apply it again "
             f"(kubectl delete {where} raft/{name}; kubectl delete {where} pvc -l {names.CLUSTER_LABEL}={name})."
         )
     return said

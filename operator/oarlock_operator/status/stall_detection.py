@@ -1,4 +1,4 @@
-"""Notices that a cluster makes no progress, and reports it in the condition Progressing. No input or output.
+"""Detects that a cluster is making no progress, and reports it in the condition Progressing. It performs no I/O.
 
 Progress is a state or a write that has not occurred since the cluster last had nothing to do. So a member that keeps
 crashing, or two steps that undo each other, are not progress. Being stuck changes only the status and the delay before
@@ -24,8 +24,8 @@ from .conditions import ConditionValue, progressing
 STUCK, PODS_REFUSED = "Stuck", "PodsRefused"
 PATIENCE_SECONDS = 300.0
 COPYING_SECONDS = 3600.0  # for copying or replaying data, whose progress the operator cannot see
-REFUSED_SECONDS = 10.0  # a pod is briefly missing in every restart, and the Event may be an old one
-REPEATS = 6  # writes in a row that were all made before
+REFUSED_SECONDS = 10.0  # A Pod is briefly missing during every restart, and the warning event may be old.
+REPEATS = 6  # the number of consecutive repeated writes that counts as stuck
 REMEMBERED = 1000  # states and writes
 SELF_EXPLANATORY = ("RestoreFailed", "FinalBackup", "Deleting")
 _REJECTION = re.compile(r"is forbidden|denied|is invalid|failed calling webhook")
@@ -79,7 +79,7 @@ class ProgressTracker:
         return Stall(seconds, self._last_write if repeating else "")
 
     def delay_seconds(self) -> float:
-        """Returns the least delay after a write. It doubles while writes repeat, in whatever order."""
+        """Returns the minimum delay after a write. It doubles while writes repeat, in any order."""
         return min(LONGEST_SECONDS, 2.0 ** min(self._repeats - 2, 10)) if self._repeats >= 2 else 0.0
 
     def _is_new(self, what: Hashable) -> bool:
@@ -97,7 +97,7 @@ def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, st
     if stall.repeated:
         message = (
             f"The operator keeps repeating a step that has no lasting effect: {stall.repeated}. Check whether an "
-            "admission webhook or another controller undoes it, and look at the members' logs."
+            "admission webhook or another controller undoes it, and check the members' logs."
         )
         return replace(found, status=False, reason=STUCK, message=message)
     if not _busy(world, found):
@@ -114,7 +114,7 @@ def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, st
 
 
 def is_idle(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> bool:
-    """Returns True if the operator has nothing to do for the cluster, and waits for nothing."""
+    """Returns True if the operator has nothing to do for the cluster and is not waiting for anything."""
     return isinstance(decision, Wait) and not _busy(world, progressing(world, diagnosis, decision, ""))
 
 
@@ -145,7 +145,7 @@ def _patience_seconds(world: ObservedState, diagnosis: Diagnosis, found: Conditi
 
 
 def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, found: ConditionValue) -> float:
-    """A cluster that the previous operator reported as stuck stays so, if it still waits for the same thing."""
+    """Returns the initial stall time. A cluster stays stuck across an operator restart if it has the same cause."""
     for told in world.cluster.status.conditions:
         if told.type != "Progressing" or told.observed_generation != world.cluster.generation:
             continue
@@ -164,7 +164,7 @@ def _subject(world: ObservedState) -> str:
 
 
 def _refused(world: ObservedState) -> str:
-    """Returns why Kubernetes does not create a missing pod, according to the StatefulSet's last warning."""
+    """Returns why Kubernetes does not create a missing Pod, according to the StatefulSet's last warning."""
     name, there = world.cluster.name, {pod.ordinal for pod in world.pods}
     warning = world.around.warnings.get(name, "") if world.around is not None else ""
     missing = [names.pod(name, one) for one in range(world.live_replicas or 0) if one not in there]
@@ -177,5 +177,5 @@ def _refused(world: ObservedState) -> str:
 
 
 def rejects(warning: str, pods: Sequence[str]) -> bool:
-    """Returns True if this warning of a StatefulSet says that one of these pods, or its claim, was rejected."""
+    """Returns True if this StatefulSet warning reports that one of these Pods, or its PVC, was rejected."""
     return _REJECTION.search(warning) is not None and any(f"Pod {pod} " in warning for pod in pods)

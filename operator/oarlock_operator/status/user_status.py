@@ -1,4 +1,4 @@
-"""`RaftUser.status`: one condition, Ready, as a pure function of what was seen. Written only when it changed."""
+"""Computes `RaftUser.status`, which has the single condition Ready, from the observed state. Pure."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from .conditions import ConditionValue
 
 
 def status(world: ObservedState, access: ObservedAuth, user: User, now: datetime) -> UserStatus:
-    """As it stands, where nothing new is known."""
+    """Returns the user's new status, or its current status if this reconcile has no new information."""
     found = ready(world, access, user)
     return user.status if found is None else of(user, found, now)
 
@@ -29,22 +29,25 @@ def of(user: User, found: ConditionValue, now: datetime) -> UserStatus:
 
 
 def manifest(user: User, wanted: UserStatus) -> Manifest:
-    """What to apply to the status subresource."""
+    """Returns the manifest to apply to the status subresource."""
     meta = {"name": user.name, "namespace": user.namespace, "uid": user.uid}
     body = wanted.model_dump(mode="json", by_alias=True)
     return {"apiVersion": names.API_VERSION, "kind": names.USER_KIND, "metadata": meta, "status": body}
 
 
 def ready(world: ObservedState, access: ObservedAuth, user: User) -> ConditionValue | None:
-    """True: its Secret is right, and the members know the token in it. None: nobody has looked."""
+    """Returns Ready, which is True if the user's Secret is correct and its token is registered with the members.
+
+    Returns None if this reconcile did not read the user's Secret.
+    """
     cluster = world.cluster
     say, where = partial(ConditionValue, "Ready"), f"{cluster.namespace}/{cluster.name}"
     if not accepted(cluster, user):
         return say(
             False,
             "NotAccepted",
-            f"RaftCluster {where} takes no RaftUsers from namespace {user.namespace}: whoever runs it can add that to "
-            "its spec.auth.userNamespaces.",
+            f"RaftCluster {where} does not accept RaftUsers from namespace {user.namespace}. Ask its administrator to "
+            "add the namespace to spec.auth.userNamespaces.",
         )
     if why := access.failures.get(user.key):
         return failed(why)
@@ -55,19 +58,23 @@ def ready(world: ObservedState, access: ObservedAuth, user: User) -> ConditionVa
         return say(False, "SecretTaken", _taken(user, live or {}))
     if is_right(world, user, live) and registered(user, live, access):
         off = cluster.spec.auth is not None and not cluster.spec.auth.enabled
-        rest = f" RaftCluster {where} does not ask for tokens yet: its spec.auth.enabled is false." if off else ""
-        return say(True, "TokenIssued", f"Secret {user.name} holds the endpoint, and a token with these rights.{rest}")
-    return say(False, "TokenPending", "The token, or its change, is on its way to the members.")
+        rest = f" RaftCluster {where} does not require tokens yet, because spec.auth.enabled is false." if off else ""
+        return say(
+            True,
+            "TokenIssued",
+            f"Secret {user.name} holds the endpoint and a token with the requested permissions.{rest}",
+        )
+    return say(False, "TokenPending", "The new or changed token has not been registered with the members yet.")
 
 
 def failed(why: str) -> ConditionValue:
     say = partial(ConditionValue, "Ready")
-    return say(False, "TokenNotIssued", f"{why} It is tried again every minute.")
+    return say(False, "TokenNotIssued", f"{why} The operator retries every minute.")
 
 
 def _taken(user: User, live: Manifest) -> str:
     owners = live["metadata"].get("ownerReferences") or []
     if any((owner["kind"], owner["name"]) == (names.USER_KIND, user.name) for owner in owners):
         return f"Secret {user.name} belongs to an earlier RaftUser of this name, and is being deleted with it."
-    what = f"Secret {user.name} exists already and belongs to something else"
-    return f"{what}: remove it, or give the RaftUser another name."
+    what = f"Secret {user.name} already exists and belongs to something else"
+    return f"{what}. Delete it, or give the RaftUser a different name."

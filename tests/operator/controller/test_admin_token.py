@@ -111,7 +111,7 @@ async def test_a_member_that_cannot_accept_two_tokens_is_named(monkeypatch: pyte
     await sim.run(10, reconciler)
     assert token_of(sim) == before
     assert progressing(sim).reason == "RotatingToken"
-    assert "demo-2 (version 0.2.0 reads its token only once: update its image)" in progressing(sim).message
+    assert "demo-2 (version 0.2.0 cannot reload its token; update its image)" in progressing(sim).message
 
 
 async def test_a_cluster_made_again_gets_a_token_of_its_own() -> None:

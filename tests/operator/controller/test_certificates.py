@@ -201,7 +201,7 @@ async def test_a_certificate_of_cert_manager_and_its_next_authority() -> None:
     assert "CertificateMissing: Secret mine (spec.tls.secretName) does not exist yet" in said(sim, "Degraded")
     give(sim, authority(sim), ["somebody.example"])
     await sim.run(5, reconciler)
-    assert f"members need *.{NAME}-peers.default.svc in it" in said(sim, "Degraded")
+    assert f"members need *.{NAME}-peers.default.svc among its names" in said(sim, "Degraded")
     first = give(sim, authority(sim), HOSTS)
     await sim.run(40, reconciler)
     assert (urls(sim), shown(sim)) == ({"https"}, {first})
@@ -216,7 +216,7 @@ async def test_a_certificate_of_cert_manager_and_its_next_authority() -> None:
     sim.now += 80 * DAY
     await sim.run(5, reconciler)
     assert "CertificateExpires: The members' certificate is valid until" in said(sim, "Degraded")
-    assert "renew Secret mine" in said(sim, "Degraded")
+    assert "Renew Secret mine" in said(sim, "Degraded")
 
 
 async def test_a_running_cluster_says_that_it_waits_for_a_certificate() -> None:
@@ -279,7 +279,7 @@ async def test_what_belongs_to_others_is_left_alone(kind: str, naming: Callable[
     sim.edit(tls={})
     await sim.run(60, reconciler)
     assert sim.objects[(kind, naming(NAME))]["data"] == data
-    assert f"NameTaken: {kind}/{naming(NAME)} exists already" in said(sim, "Available")
+    assert f"NameTaken: {kind}/{naming(NAME)} already exists" in said(sim, "Available")
     assert stages(sim) == ({""} if kind == "Secret" else {"Required"})
 
 
@@ -323,10 +323,10 @@ async def test_a_given_certificate_that_would_cut_members_off_is_refused() -> No
     reconciler = await sim.run(40)
     give(sim, mine, HOSTS, tls_key=mine.key)
     await sim.run(5, reconciler)
-    assert "has no tls.crt and tls.key in PEM that belong together" in said(sim, "Degraded")
+    assert "does not contain a matching tls.crt and tls.key in PEM format" in said(sim, "Degraded")
     give(sim, mine, HOSTS, ca_crt=authority(sim).certificate)
     await sim.run(5, reconciler)
-    assert "has a ca.crt that has not signed its tls.crt" in said(sim, "Degraded")
+    assert "has a tls.crt that was not signed by its ca.crt" in said(sim, "Degraded")
     assert shown(sim) == {first}
 
 

@@ -147,7 +147,7 @@ async def test_rights_are_edited_while_the_secret_stays() -> None:
     sim.add_user("web", "team", read=["a/"], lock=["l/"])
     reconciler = await sim.run()
     secret, said = sim.objects[("Secret", "web")], sim.ready("web")
-    assert said == ("True", "TokenIssued", "Secret web holds the endpoint, and a token with these rights.")
+    assert said == ("True", "TokenIssued", "Secret web holds the endpoint and a token with the requested permissions.")
     assert secret["metadata"]["namespace"] == "team"
     assert secret["metadata"]["ownerReferences"][0]["uid"] == sim.objects[(names.USER_KIND, "web")]["metadata"]["uid"]
     token, changes = sim.secret("web")["token"], len(sim.calls)
@@ -202,7 +202,7 @@ async def test_a_user_goes_over_to_another_cluster() -> None:
     assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
 
 
-@pytest.mark.parametrize(("status", "why"), [(404, "are not served"), (403, "may not be listed")])
+@pytest.mark.parametrize(("status", "why"), [(404, "are not served"), (403, "cannot be listed")])
 async def test_users_that_cannot_be_listed_keep_their_tokens(status: int, why: str) -> None:
     """As after an upgrade of the image alone, before that of the CustomResourceDefinitions or of the rights."""
     sim = Land()
@@ -274,7 +274,7 @@ async def test_tokens_can_be_given_out_before_they_are_needed() -> None:
     reconciler = await sim.run()
     assert not sim.book.on
     assert sim.lets_in("web")
-    assert "does not ask for tokens yet" in sim.ready("web")[2]
+    assert "does not require tokens yet" in sim.ready("web")[2]
     sim.edit(auth={"enabled": True})
     await sim.run(5, reconciler)
     assert sim.book.on

@@ -108,7 +108,7 @@ def test_a_template_that_waits_is_no_difference() -> None:
 @pytest.mark.parametrize("away", [1, 2])
 def test_no_update_begins_while_a_quorum_hangs_on_everybody(away: int) -> None:
     found = world(image="a:2", live_image="a:1", answers={away: None})
-    assert "2 must" in waits(decide(found))
+    assert "a quorum needs 2" in waits(decide(found))
     assert pod_templates.to_write(found).hash == hash_of("a:1")
 
 
@@ -236,7 +236,7 @@ def test_a_revision_is_believed_only_when_the_controller_has_seen_the_template()
 def test_one_member_and_two_are_restarted_with_a_warning() -> None:
     only = decide(rolling(size=1))
     assert isinstance(only, RemovePod)
-    assert "nothing is served" in only.warning
+    assert "the cluster is unavailable" in only.warning
     two = decide(rolling(size=2))
     assert isinstance(two, RemovePod)
     assert "no write is accepted" in two.warning

@@ -180,8 +180,8 @@ def test_a_member_stays_on_its_ending_disk_while(how: str) -> None:
     said = conditions.degraded(found, diagnose(found))
     assert (said.status, said.reason) == (True, "PodCreationBlocked")
     words = {"foreign finalizer": "finalizer example.com/hold", "another pod": "debug", "one is away": node_id(4)}
-    assert words.get(how, "not seen yet") in said.message
-    assert words.get(how, "not seen yet") in decision.message
+    assert words.get(how, "has not yet checked") in said.message
+    assert words.get(how, "has not yet checked") in decision.message
 
 
 def test_scaling_in_goes_past_a_claim_that_hangs() -> None:

@@ -81,9 +81,11 @@ def test_whether_clients_are_served_is_told_only_where_somebody_expects_it() -> 
 def test_a_member_that_is_away_is_named() -> None:
     kind, reason, message = condition(told(world(answers={1: None})), "Degraded")
     assert (kind, reason) == ("True", "MembersUnhealthy")
-    assert message == f"{node_id(1)} does not participate; no more may fail."
+    assert message == f"{node_id(1)} is not participating. The cluster can tolerate no further failure."
     five = told(world(spec=5, config=configuration(range(5)), answers={1: None}))
-    assert condition(five, "Degraded")[2] == f"{node_id(1)} does not participate; 1 more may fail."
+    assert (
+        condition(five, "Degraded")[2] == f"{node_id(1)} is not participating. The cluster can tolerate 1 more failure."
+    )
 
 
 def test_an_error_is_told() -> None:

@@ -1,1 +1,4 @@
-"""The planner's rules, one file per concern. Pure: (world, diagnosis) -> an action, a wait, or None for "not mine"."""
+"""The planner's rules, with one module for each concern.
+
+A rule is a pure function of `(world, diagnosis)`. It returns an action, a `Wait`, or None if it does not apply.
+"""

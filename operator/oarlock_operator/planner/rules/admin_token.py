@@ -1,9 +1,14 @@
-"""Rules of the admin token: where it is gone, and how it is replaced while everybody goes on.
+"""Reports a missing admin token, and rotates the token without interrupting the cluster.
 
-    asked for --> `next`: all accept it --> it is `token`, the old one `previous`: all send it --> the old one ends
+A rotation changes the keys of the admin Secret in three steps:
 
-A member reads its files again when Kubernetes has brought them up to date, which takes up to two minutes. It says by
-`token_id` which tokens it has. Before each step every pod must, also those that are no members yet.
+1. The new token is added as `next`, and the members start to accept it.
+2. The new token becomes `token` and the old token becomes `previous`. The members start to send the new token.
+3. The old token is removed.
+
+A member reloads its token files after Kubernetes has updated them, which takes up to two minutes, and reports the
+`token_id` of each token. Each step waits until every Pod has completed the previous step, including Pods that have not
+joined the cluster yet.
 """
 
 from __future__ import annotations
@@ -23,24 +28,28 @@ REQUEST_LENGTH = 128
 
 
 def tokenless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Pods run, and nobody but they knows the token any more."""
+    """Returns a blocked `Wait` if Pods are running but the operator has no admin token."""
     running = [pod.name for pod in world.pods if pod.started]
     if world.token or not running:
         return None
     name, where = names.admin_secret(world.cluster.name), f"-n {world.cluster.namespace}"
     gone = f"Secret/{name}" not in world.children
-    what = f"Secret {name} is gone, and its copy too." if gone else f"Secret {name} has no usable `token`: delete it."
+    what = (
+        f"Secret {name} and its copy are both missing."
+        if gone
+        else f"Secret {name} has no usable `token` key. Delete that Secret first."
+    )
     return Wait(
         "AdminTokenMissing",
-        f"{what} The members go on, and still have the token in a file. Make the Secret again: kubectl create secret "
-        f'generic {name} {where} --from-literal=token="$(kubectl exec {where} {running[0]} -- '
+        f"{what} The members keep running and still have the token in a file. To recreate the Secret, run: "
+        f'kubectl create secret generic {name} {where} --from-literal=token="$(kubectl exec {where} {running[0]} -- '
         'cat /etc/oarlock/token/token)"',
         blocked=True,
     )
 
 
 def rotate(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """The next step of replacing the token. What is under way is finished before another request begins."""
+    """Returns the next step of a token rotation. A rotation in progress finishes before another starts."""
     live = world.children.get(f"Secret/{names.admin_secret(world.cluster.name)}")
     if live is None or not owned(live, world.cluster) or world.cluster.status.operation is not None:
         return None
@@ -50,24 +59,24 @@ def rotate(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     now = tokens[TOKEN]
     asked = world.cluster.annotations.get(names.ROTATE_ANNOTATION, "")[:REQUEST_LENGTH]
     if (len(tokens) > 1 or asked not in ("", request)) and not copied(world, live):
-        return _wait("its copy must be written first")
+        return _wait("the copy of the admin Secret must be updated first")
     if PREVIOUS in tokens:
         if away := _without(world, lambda known: known[:1] == [token_id(now)]):
-            return _wait(f"{away} must send the new token before the old one ends")
-        return WriteTokens(live, {TOKEN: now}, asked, "every member sends the new admin token: the old one ends")
+            return _wait(f"{away} must start sending the new token before the old token is removed")
+        return WriteTokens(live, {TOKEN: now}, asked, "every member sends the new token, so the old token is removed")
     if NEXT in tokens:
         coming = tokens[NEXT]
         if away := _without(world, lambda known: token_id(coming) in known):
-            return _wait(f"{away} must accept the new token before it is sent")
+            return _wait(f"{away} must accept the new token before any member sends it")
         both = {TOKEN: coming, PREVIOUS: now}
-        return WriteTokens(live, both, request, "every member accepts the new admin token: it is sent from now on")
+        return WriteTokens(live, both, request, "every member accepts the new token, so it becomes the active token")
     if asked in ("", request):
         return None
-    return WriteTokens(live, {TOKEN: now, NEXT: ""}, request, f"a new admin token was asked for ({asked})")
+    return WriteTokens(live, {TOKEN: now, NEXT: ""}, request, f"a new admin token was requested ({asked})")
 
 
 def _without(world: ObservedState, has: Callable[[list[str]], bool]) -> str:
-    """Pods whose member does not have what it must, with the reason; empty when all have."""
+    """Lists the Pods whose tokens do not satisfy `has`, with the cause if it is known, or returns an empty string."""
     away = [seen for seen in world.seen if seen.status is None or not has(seen.status.tokens)]
     return ", ".join(f"{seen.pod.name}{_why(seen)}" for seen in away)
 
@@ -75,8 +84,8 @@ def _without(world: ObservedState, has: Callable[[list[str]], bool]) -> str:
 def _why(seen: MemberObservation) -> str:
     if seen.status is None:
         return f" ({seen.why})"
-    return "" if seen.status.tokens else f" (version {seen.status.version} reads its token only once: update its image)"
+    return "" if seen.status.tokens else f" (version {seen.status.version} cannot reload its token; update its image)"
 
 
 def _wait(why: str) -> Wait:
-    return Wait("RotatingToken", f"The admin token is being replaced: {why}. This takes up to two minutes.")
+    return Wait("RotatingToken", f"The admin token is being rotated: {why}. This takes up to two minutes.")

@@ -1,11 +1,11 @@
-"""Rule of access rights: `spec.auth`, and a token for each RaftUser. It acts while all other rules only wait.
+"""Reconciles `spec.auth` and the token of each RaftUser. This rule acts only while all other rules are waiting.
 
-    a Secret with a token  -->  its digest is registered at the members  -->  another, when its rights or secret differ
-    the RaftUser is gone, or accepted no more  -->  revoked
+The operator writes a token to a Secret, and then registers its digest with the members. It registers the token again if
+the Secret or the permissions change, and revokes it if the RaftUser is deleted or is not accepted.
 
-The Secret always comes first: a token of which nobody has the secret would be lost with the operator that drew it. What
-the members know is compared in each pass, so it does not matter where the last operator ended. A member that is away,
-or a pod that cannot start, does not hold up a revocation: only a leader is needed.
+The Secret is always written first, because a token that is registered but not stored would be lost if the operator
+stopped. Every reconcile compares the Secrets with the registered tokens, so an operator can be interrupted at any step.
+Only a leader is needed, so an unreachable member or a Pod that cannot start does not delay a revocation.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ from ..actions import IDLE, KeepRights, Wait
 
 
 def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> KeepRights | Wait | None:
-    """The next step, or what it waits for if nothing else is to be said. `calm`: what the plan says else."""
+    """Returns the next authentication step. `calm` is the decision of the other rules.
+
+    If authentication is blocked, this returns the cause instead, but only if the cluster is otherwise idle.
+    """
     auth = world.cluster.spec.auth
     if auth is None or not may_ask(world, diagnosis):
         return None
@@ -39,7 +42,7 @@ def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> Ke
 
 
 def may_ask(world: ObservedState, diagnosis: Diagnosis) -> bool:
-    """Is there somebody who can tell who has which rights, and change it?"""
+    """Returns True if the operator manages the cluster and it has a leader that can list and change tokens."""
     latch, configuration = world.cluster.status.bootstrap, diagnosis.configuration
     founded = latch is not None and bool(latch.cluster_id) and diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY
     writable = diagnosis.leader is not None and configuration is not None and not configuration.min_voters
@@ -52,7 +55,7 @@ def accepted(cluster: Cluster, user: User) -> bool:
 
 
 def registered(user: User, live: Manifest | None, access: ObservedAuth) -> bool:
-    """Do the members know the token in this Secret, with the rights of the spec?"""
+    """Returns True if the token in this Secret is registered with the permissions in the user's spec."""
     known, secret = access.tokens.get(user.token_name), token_in(live, user)
     return known is not None and bool(secret) and known.sha256 == digest(secret) and same_permissions(user, known)
 
@@ -64,14 +67,14 @@ def same_permissions(user: User, known: TokenModel) -> bool:
 
 
 def _steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
-    """Each with its reason, in the order in which they are to be done."""
+    """Yields the pending steps in order, each with its reason."""
     yield from _switched(world, diagnosis, access)
     users = [user for user in access.users or () if accepted(world.cluster, user) and not user.deleting]
     if access.users is not None:
         wanted = {user.token_name for user in users} | access.unread
         for name in sorted(access.tokens):
             if name.startswith(names.USER_TOKENS) and name not in wanted:
-                yield Revoke(name), f"no RaftUser that is accepted has the token {name}"
+                yield Revoke(name), f"token {name} does not belong to an accepted RaftUser"
     for user in users:
         if user.key not in access.secrets or user.key in access.failures:
             continue
@@ -79,13 +82,14 @@ def _steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> 
         if taken(world.cluster, user, live):
             continue
         if not is_right(world, user, live):
-            yield WriteSecret(user, live, kept_token(live, user)), f"the Secret of RaftUser {who} is not as it shall be"
+            why = f"the Secret of RaftUser {who} is missing or outdated"
+            yield WriteSecret(user, live, kept_token(live, user)), why
         elif not registered(user, live, access):
-            yield Issue(user, digest(token_in(live, user))), f"the members do not know the token of RaftUser {who}"
+            yield Issue(user, digest(token_in(live, user))), f"the token of RaftUser {who} is new or has changed"
 
 
 def _switched(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
-    """The administrator's token, and access rights with it."""
+    """Yields the steps that set up the administrator's token and enable or disable authentication."""
     cluster, auth, leader = world.cluster, world.cluster.spec.auth, diagnosis.leader
     on = leader is not None and leader.status is not None and leader.status.access_rights
     if auth is None or not auth.enabled:
@@ -97,13 +101,13 @@ def _switched(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) 
     token = kept_token(access.admin, None)
     if not is_right(world, None, access.admin):
         name = names.client_admin(cluster.name)
-        yield WriteSecret(None, access.admin, token), f"Secret {name} is not as it shall be"
+        yield WriteSecret(None, access.admin, token), f"Secret {name} is missing or outdated"
         return
     known = access.tokens.get(names.ADMIN_TOKEN)
     if not on:
         yield Switch(on=True, sha256=digest(token)), "spec.auth.enabled is true"
     elif known is None or known.sha256 != digest(token) or not known.admin or known.expires_at:
-        yield Switch(on=True, sha256=digest(token)), "the members do not know the administrator's token"
+        yield Switch(on=True, sha256=digest(token)), "the administrator's token is not registered with the members"
 
 
 def _outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
@@ -114,8 +118,8 @@ def _outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     versions = sorted({f"{status.name} ({status.version})" for _, status in answers(world)})
     return Wait(
         "WaitingForVersion",
-        "Access rights begin once every member runs version 0.2 or newer, and the cluster has gone over to that. There "
-        f"are {', '.join(versions)}: change spec.image if one of them is older.",
+        "Authentication requires that every member runs version 0.2 or newer and that the cluster version has been "
+        f"raised. The members are {', '.join(versions)}. If any of them is older, update spec.image.",
         blocked=True,
     )
 
@@ -123,7 +127,7 @@ def _outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
 def _hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:
     if access.users is not None:
         return None
-    return Wait("UsersHidden", f"{access.hidden} Until then no token of a RaftUser is made or revoked.", blocked=True)
+    return Wait("UsersHidden", f"{access.hidden} Until then, no RaftUser token is issued or revoked.", blocked=True)
 
 
 def _name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
@@ -132,8 +136,8 @@ def _name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
     name = names.client_admin(cluster.name)
     return Wait(
         "SecretTaken",
-        f"Secret {name} exists already and belongs to something else, so there is no place for the administrator's "
-        "token, without which access rights are not turned on. Remove it: "
+        f"Authentication cannot be enabled, because Secret {name}, which must hold the administrator's token, already "
+        "exists and belongs to something else. To delete it, run: "
         f"kubectl delete -n {cluster.namespace} secret {name}",
         blocked=True,
     )

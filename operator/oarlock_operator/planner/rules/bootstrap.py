@@ -1,14 +1,18 @@
-"""Rules until a cluster exists: found a new one, or adopt the one that is on the disks.
+"""Bootstraps a new cluster, or adopts the cluster that is already on the volumes.
 
-A second founding would be a second cluster under the same name, so all of this must hold in one pass: every volume of
-this name was made for this very object; every pod answers Idle with its current uid; and the latch in status, which
-names the seed, was read back. Never beside an old disk.
+Bootstrapping twice would create two clusters with the same name, so the operator never bootstraps next to an old disk.
+All of the following must hold in a single reconcile:
 
-A RaftCluster that was deleted before it had data, and applied again, finds volumes of its predecessor. They are taken
-over with proof alone, since a disk that was wiped or reset calls itself empty too: see `_held`.
+* Every PVC with this cluster's name belongs to this exact RaftCluster object.
+* The member in every Pod reports Idle, along with the Pod's current UID.
+* `status.bootstrap`, which names the seed member, has been written and read back.
 
-    all Idle ──latch──> all Idle, latched ──bootstrap──> the seed has a cluster id ──latch──> founded
-                 │  the seed's disk vanished before it answered: latch anew (its id is part of the request)
+If a RaftCluster is deleted before it has data and is then applied again, it finds the PVCs of its predecessor. These
+are adopted only with proof that they never held data, because a wiped or reset disk also reports Idle. See `_held`.
+
+    all Idle --> record the seed --> bootstrap --> the seed reports a cluster ID --> record the cluster ID
+
+If the seed loses its disk before it responds, the seed is recorded again, because its node ID is part of the request.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ from ..actions import Bootstrap, Decision, Note, TakeVolume, Wait, WriteLatch
 
 
 def bootstrap_cluster(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Everything before `status.bootstrap.clusterID` is set; None afterwards."""
+    """Returns the next bootstrap or adoption step, or None once `status.bootstrap.clusterID` is set."""
     latch = world.cluster.status.bootstrap
     if latch is not None and latch.cluster_id:
         return None
@@ -34,14 +38,14 @@ def bootstrap_cluster(world: ObservedState, diagnosis: Diagnosis) -> Decision | 
         return _existing(world, diagnosis, latch)
     missing = _not_idle(world, diagnosis)
     if missing and holds_data(world):
-        return Wait("WaitingForPods", f"The volumes hold a cluster's data; waiting for its members: {missing}.")
+        return Wait("WaitingForPods", f"The volumes hold an existing cluster. Waiting for its members: {missing}.")
     if missing:
-        return Wait("WaitingForPods", f"The cluster is bootstrapped once every member is up and empty: {missing}.")
+        return Wait("WaitingForPods", f"The cluster is bootstrapped once every member is running and empty: {missing}.")
     if old := foreign(world):
         if held := {volume.name: why for volume in world.volumes if (why := _held(world, volume))}:
             return Wait("ForeignVolumes", _foreign_words(world, old, held), blocked=True)
         volume = next(volume for volume in world.volumes if volume.name in old)
-        return TakeVolume(volume, f"{volume.name} was made for an earlier RaftCluster, and never had data")
+        return TakeVolume(volume, f"{volume.name} was created for an earlier RaftCluster and has never held data")
     for seen in world.seen:
         note = note_needed(world, seen)
         if note is not None:
@@ -50,63 +54,68 @@ def bootstrap_cluster(world: ObservedState, diagnosis: Diagnosis) -> Decision | 
 
 
 def _held(world: ObservedState, volume: Volume) -> str:
-    """Why this volume may have held data, or may not stay; empty where it is proven that it never did.
+    """Returns why this PVC cannot be adopted, or an empty string if it has provably never held data.
 
-    The member on it is Idle: `found` has made sure of that. It must have looked for quarantines, and found none.
+    The caller has checked that its member is Idle. That member must also have checked for quarantined data and found
+    none. The result completes a sentence that starts with the PVC's name.
     """
     seen = world.at(volume.ordinal)
     if volume.member:
         return f"was the disk of {volume.member}"
     if volume.terminating:
-        return "is being deleted, and its pod holds it"
+        return "is being deleted but is still in use by its Pod"
     if volume.pending:
-        return ""  # there never was a disk
+        return ""  # It was never bound to a volume.
     if _goes(world, volume):
-        return "is deleted with the RaftCluster that it was made for"
+        return "will be deleted with the RaftCluster that it was created for"
     if seen is None or seen.status is None:
-        return "has no member that could say what it holds"
+        return "has no running member that can report its contents"
     if seen.status.storage.quarantines:
-        return "holds data that was set aside"
+        return "holds quarantined data"
     if not seen.status.storage.quarantines_known:
-        return f"has a member of version {seen.status.version}, which cannot say whether data was set aside"
+        return f"is used by a member of version {seen.status.version}, which cannot report quarantined data"
     return ""
 
 
 def _goes(world: ObservedState, volume: Volume) -> bool:
-    """Does an earlier RaftCluster own it, and take it along?"""
+    """Returns True if an earlier RaftCluster owns the PVC, so that garbage collection will delete it."""
     return any(owner["uid"] != world.cluster.uid for owner in volume.owners if owner["kind"] == names.KIND)
 
 
 def leaving(world: ObservedState) -> list[str]:
-    """Returns the claims that garbage collection deletes together with an earlier RaftCluster."""
+    """Returns the PVCs that garbage collection deletes together with an earlier RaftCluster."""
     return [volume.name for volume in world.volumes if _goes(world, volume)]
 
 
 def untouched(world: ObservedState, seen: MemberObservation) -> TakeVolume | None:
-    """Take over the volume of an Idle member that was made for an earlier RaftCluster, if it never held data."""
+    """Returns an action that adopts an Idle member's PVC from an earlier RaftCluster, if it has never held data."""
     volume = world.volume(seen.pod.ordinal)
     if volume is None or ours(world.cluster, volume) or _held(world, volume):
         return None
-    return TakeVolume(volume, f"{volume.name} was made for an earlier RaftCluster, and never had data")
+    return TakeVolume(volume, f"{volume.name} was created for an earlier RaftCluster and has never held data")
 
 
 def _foreign_words(world: ObservedState, old: list[str], held: dict[str, str]) -> str:
     both = " ".join(f"pvc/{name} pod/{name.removeprefix('data-')}" for name in held)
     return (
-        f"{', '.join(old)} were made for an earlier RaftCluster, and may have held its data: "
-        f"{'; '.join(f'{name} {why}' for name, why in held.items())}. If that data may go, delete the claims with "
-        f"their pods: kubectl delete -n {world.cluster.namespace} {both}. Else bring its other members back."
+        f"Some PVCs ({', '.join(old)}) were created for an earlier RaftCluster and may have held its data: "
+        f"{'; '.join(f'{name} {why}' for name, why in held.items())}. To keep that data, bring back the other members "
+        "of the earlier cluster. To discard it, delete the PVCs and their Pods: "
+        f"kubectl delete -n {world.cluster.namespace} {both}"
     )
 
 
 def _existing(world: ObservedState, diagnosis: Diagnosis, latch: BootstrapStatus | None) -> Decision:
-    """Somebody holds data already: the cluster we asked for, or one that was here before this object."""
+    """Handles members that already have data, either from the requested bootstrap or from an earlier RaftCluster."""
     leader = diagnosis.leader
     if going := leaving(world):
-        return Wait("ForeignVolumes", f"{', '.join(going)} are deleted with the RaftCluster that they were made for.")
+        return Wait(
+            "ForeignVolumes",
+            f"Waiting for Kubernetes to delete the PVCs that an earlier RaftCluster owns: {', '.join(going)}.",
+        )
     if leader is None or leader.status is None:
         reason = "ForeignVolumes" if foreign(world) else "WaitingForLeader"
-        return Wait(reason, "Members hold data of a cluster; the operator adopts it when a quorum answers.")
+        return Wait(reason, "The members hold an existing cluster. The operator adopts it once it has a quorum.")
     ours = latch is not None and diagnosis.cluster_id.startswith(f"{latch.requested_cluster_id}+")
     if ours and latch is not None:
         finished = latch.model_copy(update={"cluster_id": diagnosis.cluster_id})
@@ -117,12 +126,12 @@ def _existing(world: ObservedState, diagnosis: Diagnosis, latch: BootstrapStatus
     return WriteLatch(
         adopted,
         world.cluster.resource_version,
-        f"The volumes hold cluster {diagnosis.cluster_id}, which has a quorum: adopted",
+        f"adopting cluster {diagnosis.cluster_id}, which is already on the volumes and has a quorum",
     )
 
 
 def _not_idle(world: ObservedState, diagnosis: Diagnosis) -> str:
-    """Who is not yet up and empty, in words; empty when all are."""
+    """Describes the members that are not yet running and Idle. Returns an empty string if there are none."""
     reasons = []
     for ordinal in range(diagnosis.replicas):
         name = names.pod(world.cluster.name, ordinal)
@@ -134,17 +143,17 @@ def _not_idle(world: ObservedState, diagnosis: Diagnosis) -> str:
         elif seen.status.state is not State.IDLE:
             reasons.append(f"{name} is {seen.status.state}")
         elif world.volume(ordinal) is None:
-            reasons.append(f"{name} has no volume claim")
+            reasons.append(f"{name} has no PVC")
     return "; ".join(reasons)
 
 
 def _found(world: ObservedState, latch: BootstrapStatus | None) -> Decision:
     seed = world.at(0)
     if seed is None or seed.status is None:
-        return Wait("WaitingForPods", "The first member does not answer yet.")
+        return Wait("WaitingForPods", "Waiting for the first member to respond.")
     node_id = seed.status.node_id
     if latch is None or latch.node_id != node_id:
-        # The incarnation is random, so the request is new exactly when the seed's disk is.
+        # The incarnation in a node ID is random, so the request ID changes exactly when the seed gets a new disk.
         wanted = BootstrapStatus(
             seed=seed.pod.name,
             node_id=node_id,
@@ -152,21 +161,25 @@ def _found(world: ObservedState, latch: BootstrapStatus | None) -> Decision:
             requested_cluster_id=f"{world.cluster.name}-{world.cluster.uid}",
             min_voters=world.cluster.spec.replicas,
         )
-        return WriteLatch(wanted, world.cluster.resource_version, f"{seed.pod.name} bootstraps the cluster")
+        return WriteLatch(wanted, world.cluster.resource_version, f"{seed.pod.name} will bootstrap the cluster")
     if world.cluster.spec.bootstrap is not None and world.cluster.spec.bootstrap.restore is not None:
-        said = world.cluster.status.restore  # by the loop of backups, whose Job asks the seed for the same
+        said = world.cluster.status.restore  # The backup loop writes this, and its Job bootstraps the seed.
         if said is not None and said.reason == "RestoreFailed":
             return Wait("RestoreFailed", said.message)
         if said is not None and said.reason == "JobStalled":
             return Wait("JobStalled", said.message, blocked=True)
         return Wait(
-            "Restoring", said.message if said is not None and said.message else "The cluster begins with a backup."
+            "Restoring",
+            said.message if said is not None and said.message else "The cluster is being restored from a backup.",
         )
     return Bootstrap(seed.pod, latch)
 
 
 def note_needed(world: ObservedState, seen: MemberObservation) -> Note | None:
-    """An Idle member is told its volume before it is admitted, so that a volume restored under it is noticed later."""
+    """Returns an action that sends a member the UID of its PVC, unless the member already has it.
+
+    An Idle member stores this UID before it joins, so that the operator can later detect a restored volume.
+    """
     volume = world.volume(seen.pod.ordinal)
     if seen.status is None or volume is None or seen.status.volume_uid == volume.uid:
         return None

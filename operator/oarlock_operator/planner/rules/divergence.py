@@ -1,6 +1,6 @@
-"""Rule for members that hold different states: while nobody knows which is wrong, the right copy must not go.
+"""Protects the members' data while their states have diverged and it is not known which state is correct.
 
-What is proven lost is replaced all the same (the rules before), and so is what a person gives up.
+Earlier rules still replace a member that is proven lost, or that a user has named in the replace annotation.
 """
 
 from __future__ import annotations
@@ -13,14 +13,17 @@ from .rolling_update import roll_pods
 
 
 def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Nothing that copies a state or removes one; but a leader that was given up hands over first, and a user's class
-    is updated: its next version may correct what made them differ."""
+    """Blocks the later rules, which could copy or remove a member's state.
+
+    There are two exceptions. A leader that is marked for replacement transfers its leadership. A cluster with a custom
+    state machine still gets rolling updates, because the next version may fix the cause of the divergence.
+    """
     leader = diagnosis.leader
     if leader is None or leader.status is None or not differing(diagnosis):
         return None
     own = leader.status.node_id
     if own in diagnosis.lost and (target := transfer_target(diagnosis, {own})):
-        return Transfer(leader.pod, target, f"{own} leads, and is to be replaced")
+        return Transfer(leader.pod, target, f"{own} is the leader and is about to be replaced")
     update = roll_pods(world, diagnosis) if leader.status.class_version else None
     return update or Wait("StatesDiffer", sentence(diagnosis), blocked=True)
 
@@ -30,17 +33,17 @@ def sentence(diagnosis: Diagnosis) -> str:
     assert diagnosis.leader.status is not None
     leader, others = diagnosis.leader.status, ", ".join(differing(diagnosis))
     said = (
-        f"{others} applied the same log to another state than the leader {leader.node_id}. Where a majority shows who "
-        "is wrong, that one is replaced within seconds. If this stays, "
+        f"The state of {others} differs from the state of the leader {leader.node_id} after applying the same log. "
+        "If a majority agrees on one state, a diverged member is replaced within seconds. If this condition persists, "
     )
     if leader.class_version:
         return (
-            f"{said}a command of your state machine comes to another result on each member. Correct it, raise the "
-            "class's version, and update the image: all members then take the leader's state. Until then no member is "
-            "added or removed."
+            f"{said}a command of your state machine is not deterministic. Fix the command, raise the class's version, "
+            "and update the image. All members then adopt the leader's state. Until then, no member is added or "
+            "removed."
         )
     return (
-        f"{said}keep all volumes, compare what the members hold (GET /v1/kv?consistency=stale from each), and give up "
-        f"the one that is wrong by the annotation {names.REPLACE_ANNOTATION}=ID. Until then no member is added, "
-        "removed or updated."
+        f"{said}keep all volumes and compare the members' data (GET /v1/kv?consistency=stale on each member). Then "
+        f"replace the incorrect member by setting the annotation {names.REPLACE_ANNOTATION}=ID. Until then, no member "
+        "is added, removed or updated."
     )

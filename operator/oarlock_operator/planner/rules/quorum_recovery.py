@@ -1,14 +1,17 @@
-"""Rule that recovers a lost quorum, on request alone (docs/rules.md, 37).
+"""Recovers a lost quorum, but only on request. See safety rule 37 (quorum recovery) in docs/rules.md.
 
-    asked, and proven ──latch──> latched ──Recover──> one member leads a new cluster ──latch──> that is this cluster now
-                                    └── not asked any more: Wake                                  └── grown back: done
+1. A user requests the recovery. Once the loss is proven, the operator records it in `status.recovery`.
+2. `Recover` makes one member the leader of a new cluster. If the request is withdrawn first, `Wake` unfreezes the
+   members instead.
+3. The operator records the new cluster ID in `status.bootstrap`.
+4. The recovery finishes when the cluster has grown back to its full size.
 
-The request is the annotation `oarlock.dev/recover` with the uid of this very object. It is carried out once: what came
-of it stands in `status.recovery` for as long as the annotation does. Nobody is frozen before every place is accounted
-for: the member in it answers, or its disk is gone for good.
+The request is the annotation `oarlock.dev/recover` with the UID of this RaftCluster. It is carried out only once, and
+its outcome stays in `status.recovery` until the annotation is removed. No member is frozen until every ordinal is
+accounted for, which means that its member responds or its disk is permanently lost.
 
-The same request detaches a copy from its original, and makes a cluster on restored volumes manageable
-(`wait_for_detach.py`).
+The same request detaches a copy from its original, and lets the operator manage a cluster on restored volumes (see
+`wait_for_detach.py`).
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ from .rolling_update import repair_pods, stamp
 
 def recover(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     decision = _next(world, diagnosis)
-    # A pod whose template was corrected may bring back whom the recovery waits for.
+    # Recreating a Pod with a corrected template may bring back the member that the recovery is waiting for.
     return (repair_pods(world, diagnosis) or decision) if isinstance(decision, Wait) else decision
 
 
@@ -39,26 +42,26 @@ def _next(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if latch is None:
         if asked(cluster):
             return _begin(world, diagnosis)
-        return _wake(world, "a recovery was cancelled") if _frozen_by_us(world) else None
+        return _wake(world, "the recovery was canceled") if _frozen_by_us(world) else None
     founded = cluster.status.bootstrap
     settled = bool(latch.outcome) or (founded is not None and founded.recovered_from == latch.cluster_id)
     if settled and not asked(cluster):
-        return WriteRecovery(None, cluster.resource_version, "the request to recover the cluster was taken back")
+        return WriteRecovery(None, cluster.resource_version, "the recovery request was removed")
     if latch.outcome:
         return None
     if settled:
         whole = diagnosis.verdict is ClusterHealth.HEALTHY and len(diagnosis.participating) >= diagnosis.target
-        return _end(world, latch, "Recovered", "every member is back") if whole else None
+        return _end(world, latch, "Recovered", "all members are participating again") if whole else None
     if found := successors(world, latch.cluster_id):
         return _adopt(world, latch, found)
     if not asked(cluster):
         if _frozen_by_us(world):
-            return _wake(world, "nobody asks for a recovery any more")
-        return WriteRecovery(None, cluster.resource_version, "the recovery was cancelled")
+            return _wake(world, "the recovery request was removed")
+        return WriteRecovery(None, cluster.resource_version, "the recovery was canceled")
     if _has_quorum(world, diagnosis):
         if _frozen_by_us(world):
-            return _wake(world, "enough members are back")
-        return _end(world, latch, "NotNeeded", "enough members are back") if diagnosis.leader is not None else None
+            return _wake(world, "a quorum is available again")
+        return _end(world, latch, "NotNeeded", "a quorum is available again") if diagnosis.leader is not None else None
     return _blocked(world, diagnosis) or Recover(latch, f"the quorum of {latch.cluster_id} is lost")
 
 
@@ -67,7 +70,7 @@ def asked(cluster: Cluster) -> bool:
 
 
 def successors(world: ObservedState, lost: str) -> dict[str, MemberObservation]:
-    """First members of clusters that began with this one's data, by cluster id."""
+    """Returns a member of each cluster that was recovered from the cluster `lost`, by cluster ID."""
     return {
         status.cluster_id: seen
         for seen, status in answers(world)
@@ -76,7 +79,7 @@ def successors(world: ObservedState, lost: str) -> dict[str, MemberObservation]:
 
 
 def accounts(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
-    """Who may still come back with data, and what to do about it: a sentence for each."""
+    """Yields a message for each member or volume that may still return with data, including what to do about it."""
     replace, cluster = names.REPLACE_ANNOTATION, world.cluster
     known = {member.id for member in everybody(diagnosis.configuration)} if diagnosis.configuration else set()
     known |= {volume.member for volume in world.volumes if volume.member and _has_place(world, volume.ordinal)}
@@ -84,10 +87,10 @@ def accounts(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
     for id_ in sorted(known - here):
         if not permanently_gone(world, id_):
             ordinal = world.ordinal(id_)
-            why = why_unreachable(world, ordinal) if ordinal is not None else "it has no pod"
+            why = why_unreachable(world, ordinal) if ordinal is not None else "it has no Pod"
             yield (
-                f"{id_} may come back ({why}): start it, or if its disk is lost for good, say so: kubectl annotate "
-                f"-n {cluster.namespace} raft/{cluster.name} --overwrite {replace}={id_}."
+                f"{id_} is unreachable but may still have its data ({why}). Start it, or if its disk is permanently "
+                f"lost, run: kubectl annotate -n {cluster.namespace} raft/{cluster.name} --overwrite {replace}={id_}."
             )
     placed = {world.ordinal(id_) for id_ in known}
     for volume in world.volumes:
@@ -96,7 +99,10 @@ def accounts(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
         unknown = silent and volume.ordinal not in placed and _has_place(world, volume.ordinal) and not volume.pending
         if unknown and not stranded(world, seen.pod if seen is not None else None, volume):
             pod = names.pod(cluster.name, volume.ordinal)
-            yield f"Nobody knows what {volume.name} holds ({why_unreachable(world, volume.ordinal)}): start {pod}."
+            yield (
+                f"The contents of PVC {volume.name} are unknown ({why_unreachable(world, volume.ordinal)}). "
+                f"Start Pod {pod}."
+            )
 
 
 def _begin(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -112,30 +118,32 @@ def _begin(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         started_time=stamp(world.now),
     )
     if not lost or (diagnosis.leader is not None and not suspect):
-        return _end(world, latch, "NotNeeded", "the cluster has a quorum" if lost else "there is no cluster yet")
+        return _end(world, latch, "NotNeeded", "the cluster has a quorum" if lost else "the cluster does not exist yet")
     if successors(world, lost):
-        return WriteRecovery(latch, cluster.resource_version, f"{lost} was recovered by hand")
+        return WriteRecovery(latch, cluster.resource_version, f"cluster {lost} was already recovered manually")
     if diagnosis.verdict is ClusterHealth.DATA_LOST:
         return None
     if suspect:
         what = f"is a copy of {diagnosis.copied_from}" if diagnosis.copied_from else "runs on restored volumes"
-        why = f"{lost} {what}, and a person has asked to continue with its data"
+        why = f"cluster {lost} {what}, and a user has requested to continue with its data"
         return _blocked(world, diagnosis) or WriteRecovery(latch, cluster.resource_version, why)
     if diagnosis.verdict is not ClusterHealth.QUORUM_LOST:
-        return _blocked(world, diagnosis) or Wait("WaitingForLeader", "Enough members answer to elect a leader.")
+        return _blocked(world, diagnosis) or Wait(
+            "WaitingForLeader", "Enough members are responding to form a quorum. Waiting for them to elect a leader."
+        )
     return _blocked(world, diagnosis) or WriteRecovery(
-        latch, cluster.resource_version, f"the quorum of {lost} is lost, and a person has asked to recover it"
+        latch, cluster.resource_version, f"cluster {lost} has lost its quorum, and a user has requested a recovery"
     )
 
 
 def _take_over(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """A re-created RaftCluster has no status. It must record the cluster on its volumes before a recovery."""
+    """Records the cluster that is on the volumes. A recreated RaftCluster has no status, but a recovery needs it."""
     holders = [(seen, status) for seen, status in answers(world) if status.cluster_id == diagnosis.cluster_id]
     if not holders or leaving(world):
         return None
     seen, status = holders[0]
     latch = BootstrapStatus(seed=seen.pod.name, node_id=status.node_id, cluster_id=diagnosis.cluster_id, adopted=True)
-    why = f"the volumes hold cluster {diagnosis.cluster_id}, and a person has asked to recover it"
+    why = f"the volumes hold cluster {diagnosis.cluster_id}, and a user has requested a recovery"
     return WriteLatch(latch, world.cluster.resource_version, why)
 
 
@@ -149,12 +157,14 @@ def _adopt(world: ObservedState, latch: RecoveryStatus, found: dict[str, MemberO
     if len(found) > 1 or founded is None or founded.cluster_id != latch.cluster_id:
         both = " and ".join(sorted(found))
         return Wait(
-            "SplitIdentity", f"{latch.cluster_id} was recovered as {both}: decide which is right.", blocked=True
+            "SplitIdentity",
+            f"Cluster {latch.cluster_id} was recovered as {both}. Decide which cluster to keep.",
+            blocked=True,
         )
     ((cluster_id, seen),) = found.items()
     assert seen.status is not None
     if (note := note_needed(world, seen)) is not None:
-        return note  # Its volume was restored. From now on it is the original.
+        return note  # The member's volume was restored. This records the restored PVC as its own.
     volume = world.volume(seen.pod.ordinal)
     changed = {
         "adopted": founded.adopted or (volume is not None and volume.name in foreign(world)),
@@ -163,14 +173,14 @@ def _adopt(world: ObservedState, latch: RecoveryStatus, found: dict[str, MemberO
         "seed": seen.pod.name,
         "node_id": seen.status.node_id,
     }
-    why = f"{seen.pod.name} goes on with its data as the first member of {cluster_id}"
+    why = f"{seen.pod.name} continues with its data as the first member of cluster {cluster_id}"
     if latch.lost:
-        why += f"; writes that only {', '.join(latch.lost)} had are lost"
+        why += f"; any writes that were stored only on {', '.join(latch.lost)} are lost"
     return WriteLatch(founded.model_copy(update=changed), world.cluster.resource_version, why)
 
 
 def _has_quorum(world: ObservedState, diagnosis: Diagnosis) -> bool:
-    """Do so many voters answer with their data that the cluster goes on by itself, once they are awake?"""
+    """Returns True if enough voters respond with intact data to form a quorum once they are unfrozen."""
     if diagnosis.configuration is None or diagnosis.copied_from:
         return False
     halves = [voters_of(diagnosis.configuration), frozenset(m.id for m in diagnosis.configuration.outgoing)]
@@ -193,7 +203,7 @@ def _wake(world: ObservedState, why: str) -> Wake | None:
 
 
 def _frozen_by_us(world: ObservedState) -> bool:
-    """Members of this cluster that the operator froze. What a person froze by hand stays so."""
+    """Returns True if the operator has frozen a member of this cluster. Manually frozen members are left frozen."""
     founded = world.cluster.status.bootstrap
     ours = founded.cluster_id if founded is not None else ""
     return any(s.cluster_id == ours and (s.frozen_by or "").startswith(_prefix(world)) for _, s in answers(world))

@@ -1,7 +1,8 @@
-"""Rules that heal: take a lost identity out of the configuration, and empty a disk that may not come back as it is.
+"""Removes lost members from the configuration, and resets members whose old data must not rejoin the cluster.
 
-Removing before adding costs no tolerance (of three with one dead: 2 of 3 alive, none to spare; after: 2 of 2, none to
-spare) and there are never two identities at one address. One at a time, and only while the others are a quorum.
+A lost member is removed before its replacement is added, so two node IDs never share an address. This costs no fault
+tolerance: with 2 of 3 voters alive the cluster tolerates no further failure, and the same is true with 2 of 2. Members
+are removed one at a time, and only while the remaining members form a quorum.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from .volume_replacement import obstacle
 
 
 def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Take the first lost member out that may go. Its place is filled by the rule that adds members.
+    """Removes the first lost member that can be removed safely. The rule `add_members` then adds its replacement.
 
-    Those whose disk is gone already come before those that are given up and participate still.
+    Members whose disks are already gone come before members that are marked for replacement but still participate.
     """
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None or leader.status is None:
@@ -27,14 +28,16 @@ def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     refusal: Wait | None = None
     for victim, loss in sorted(diagnosis.losses.items(), key=lambda item: (item[1].given_up, item[0])):
         if loss.given_up and not whole and victim in diagnosis.participating:
-            continue  # one at a time: what it holds is needed until the last one that left is back
+            continue  # Its data is needed until the previously removed member has been replaced.
         wait = _may_not_go(world, diagnosis, victim)
         if wait is not None:
             refusal = refusal or wait
             continue
         if victim == leader.status.node_id:
             return Transfer(
-                leader.pod, transfer_target(diagnosis, {victim}), f"{victim} leads, and its disk is lost: {loss.why}"
+                leader.pod,
+                transfer_target(diagnosis, {victim}),
+                f"{victim} is the leader, and its disk is lost: {loss.why}",
             )
         return Configure(
             leader=leader.pod,
@@ -55,8 +58,8 @@ def _may_not_go(world: ObservedState, diagnosis: Diagnosis, victim: str) -> Wait
         away = ", ".join(sorted(remaining - staying))
         return Wait(
             "CannotReplace",
-            f"The disk of {victim} is lost ({loss.why}), but without it too few members would participate to go on "
-            f"safely{f': {away} must participate again' if away else ''}.",
+            f"The disk of {victim} is lost ({loss.why}), but the member cannot be removed safely because too few "
+            f"other voters are participating{f'. Waiting for {away} to participate again' if away else ''}.",
         )
     if not loss.given_up:
         return None
@@ -64,16 +67,17 @@ def _may_not_go(world: ObservedState, diagnosis: Diagnosis, victim: str) -> Wait
     if volume is not None and volume.terminating:
         ordinal_stays = volume.ordinal < diagnosis.target
         if ordinal_stays and (why := obstacle(world, diagnosis, volume, victim)):
-            return Wait("PodCreationBlocked", f"{volume.name} is being deleted under {victim}. {why}")
+            return Wait("PodCreationBlocked", f"PVC {volume.name} is being deleted while {victim} uses it. {why}")
     elif away := ", ".join(sorted(remaining - staying)):
-        return Wait("CannotReplace", f"{victim} is to be replaced; {away} must participate before it is removed.")
+        return Wait("CannotReplace", f"{victim} is marked for replacement, but {away} must participate first.")
     return None
 
 
 def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """A member below the target whose old identity may not return: quarantine its data, so that it comes back empty.
+    """Quarantines the data of a member whose old node ID must not rejoin, so that it can join as an empty member.
 
-    Permitted only for an id that the confirmed configuration lacks. Members at or above the target leave anyway.
+    This is allowed only for a node ID that is not in the confirmed configuration. Ordinals at or above the target are
+    skipped, because their Pods are deleted anyway.
     """
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
@@ -84,15 +88,15 @@ def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
             continue
         volume = world.volume(seen.pod.ordinal)
         if volume is not None and outlived(world, volume):
-            continue  # it gets a new volume
+            continue  # Its volume is about to be replaced.
         founded = world.cluster.status.bootstrap
         lost = founded.recovered_from if founded is not None else ""
         if founded is not None and lost and status.cluster_id == lost:
-            why = f"its cluster lost its quorum, and was recovered as {founded.cluster_id}"
+            why = f"the member's old cluster lost its quorum and was recovered as {founded.cluster_id}"
             return Reset(seen.pod, status.node_id, why, lost=lost)
         if status.copied_from and status.cluster_id:  # Such a member must be frozen before it can be reset.
-            why = f"its volume is a copy from {status.copied_from}"
+            why = f"the member's volume was copied from {status.copied_from}"
             return Reset(seen.pod, status.node_id, why, lost=status.cluster_id)
         if status.state not in (State.IDLE, State.REPLAYING, State.DRAINING, State.FROZEN):
-            return Reset(seen.pod, status.node_id, f"{status.node_id} was removed and its id may not return")
+            return Reset(seen.pod, status.node_id, f"{status.node_id} was removed, and node IDs are never reused")
     return None

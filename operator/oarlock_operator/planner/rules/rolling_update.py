@@ -1,14 +1,15 @@
-"""Rules of the rolling update: every pod comes to run the current template, and a quorum participates all the while.
+"""Updates every Pod to the current template while keeping a quorum of members participating.
 
-    spec changes --> latch what is good now --> latch the operation --> write the template --> pods, one by one --> done
-                                                        ^                       |
-                                     the last good one  |                       |  the first member fails its bound
-                                                        +----- latch failed <---+
+When the spec changes, the operator records the last good template, records the operation, writes the new template to
+the StatefulSet, and recreates the Pods one by one. If the first updated member crashes or does not start in time, the
+operator records the template as failed and rolls out the last good template in the same way.
 
-* `mend` asks for no quorum: it removes pods whose member does not participate anyway, so that a corrected template
-  reaches a cluster that a bad one broke. `roll` removes pods that participate: followers, then the leader.
-* One pod at a time, whoever it is: what looks silent from here may be half of a quorum elsewhere.
-* Nothing is removed while a pod is missing or ending, or could not be made again.
+* `repair_pods` needs no quorum. It recreates Pods whose members are not participating anyway, so that a corrected
+  template can reach a cluster that a bad template broke.
+* `roll_pods` recreates Pods whose members are participating: first the followers, then the leader.
+* Only one Pod is removed at a time, whatever its state, because a member that the operator cannot reach may still be
+  part of a quorum.
+* No Pod is removed while another is missing or terminating, or if it could not be recreated.
 """
 
 from __future__ import annotations
@@ -29,22 +30,22 @@ from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, Write
 ROLLING: Literal["RollingUpdate"] = "RollingUpdate"
 
 NAMED_SECONDS = 120.0
-"""A new pod fails when after this long Kubernetes names an error (ImagePullBackOff, CrashLoopBackOff): its back-off has
-doubled several times by then, and one more try would not tell more."""
+"""A new Pod has failed if Kubernetes reports an error (ImagePullBackOff, CrashLoopBackOff) after this long. The backoff
+has doubled several times by then, so another attempt is unlikely to succeed."""
 SILENT_SECONDS = 600.0
-"""A new pod fails when after this long its member has not answered, and Kubernetes names no error: it may be a slow
-pull, or a node on its way. Kubernetes' own deadline for a Deployment. A member that answers does not fail, should it
-replay for an hour."""
+"""A new Pod has failed if its member has not responded after this long, although Kubernetes reports no error. This
+allows for a slow image pull or a Node that is starting, and equals the default progress deadline of a Deployment. The
+deadline does not apply to a member that responds, even if it replays its log for an hour."""
 
 
 def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Give up a template that its first member did not start with; renew pods whose members take no part."""
+    """Marks a template as failed if its first member did not start, and recreates Pods that are not participating."""
     if world.statefulset is None:
         return None
     if (given_up := _give_up(world, diagnosis)) is not None:
         return given_up
     ends = _cannot_be_made(world, diagnosis)
-    dying = {one.ordinal for one in world.volumes if one.terminating}  # such a pod holds what is left of its disk
+    dying = {one.ordinal for one in world.volumes if one.terminating}  # Only the Pod keeps such a PVC from deletion.
     outdated = [pod for pod in pod_templates.outdated(world) if pod.ordinal not in dying]
     outdated = [pod for pod in outdated if ends is None or pod.ordinal < ends]
     broken = [pod for pod in outdated if _idle_pod(world, diagnosis, pod)]
@@ -52,21 +53,22 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if pod_templates.starting(world) or not (broken or (unwritten and _missing(world, diagnosis))):
         return None
     if not unwritten and _moving(world, diagnosis, ends) is not None:
-        return None  # nothing could be removed now: another rule's operation keeps its slot
-    # It never waits: what is mended by other rules must not wait for this one, nor this one for other clusters.
+        return None  # No Pod can be removed yet, so do not displace the operation of another rule.
+    # This rule never waits, because it must not block repairs by later rules or be blocked by other clusters.
     if (first := _begin(world, diagnosis, urgent=True)) is not None:
         return None if isinstance(first, Wait) else first
     if not broken or _moving(world, diagnosis, ends) is not None:
         return None
-    # Those that are not Ready first: the disruption budget may not let the others go before one of them is back.
+    # Pods that are not Ready go first. The disruption budget may protect the other Pods until one of these is back.
     pod = max(broken, key=lambda one: (not one.ready, one.ordinal))
     return RemovePod(
-        pod, f"{pod.name} does not participate ({_state(world, pod)}) and is recreated with the current template"
+        pod,
+        f"{pod.name} is not participating ({_state(world, pod)}) and is being recreated with the current template",
     )
 
 
 def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Renew the pods whose members participate. Comes last: whatever else is to be done is done first."""
+    """Recreates outdated Pods whose members are participating. It runs after all membership and volume changes."""
     if world.statefulset is None or diagnosis.configuration is None or diagnosis.leader is None:
         return None
     pods = pod_templates.outdated(world)
@@ -75,54 +77,57 @@ def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if not pods:
         return _begin(world, diagnosis) or _finish(world, diagnosis)
     if world.refused:
-        return None  # `refused` says so, once all else is done
+        return None  # The rule `refused` reports this once no other rule has work to do.
     step = _step(world, diagnosis, pods)
     unwritten = pod_templates.live_hash(world) != pod_templates.wanted(world).hash
     if isinstance(step, Wait) and not pod_templates.is_recorded(world) and unwritten:
-        return step  # the template stays as it is until a first pod may be renewed
+        return step  # Keep the old template until the first Pod can be recreated.
     return _begin(world, diagnosis) or step
 
 
 def rolled_back(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """All is as it was before a template that failed: say so until the spec asks for another."""
+    """Reports a completed rollback until the spec requests a different template."""
     latch = world.cluster.status.rollout
     if latch is None or not pod_templates.failed(world):
         return None
     return Wait(
         "RolledBack",
         f"The update was rolled back: {latch.failed_reason}. The members run the last good template "
-        f"(image {latch.good_image}); change image, resources or pod in spec to go on.",
+        f"(image {latch.good_image}). To try again, change spec.image, spec.resources or spec.pod.",
         blocked=True,
     )
 
 
 def refused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """The members run on as they are, for as long as Kubernetes would not take their new pods."""
+    """Reports that Kubernetes would reject the new Pods. The members keep running unchanged in the meantime."""
     return Wait("TemplateRefused", pod_templates.refusal(world), blocked=True) if world.refused else None
 
 
-# ---- beginning and ending
+# ---- starting and finishing an update
 
 
 def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) -> Decision | None:
-    """Latch what is good, then the operation; then wait until the template was written and seen. None: go on."""
+    """Records the last good template and the operation, then waits until the StatefulSet has the new template.
+
+    Returns None once Pods can be recreated.
+    """
     want, version = pod_templates.wanted(world).hash, world.cluster.resource_version
     unwritten = pod_templates.live_hash(world) != want
     if not pod_templates.is_recorded(world):
         if world.refused:
             return Wait("TemplateRefused", pod_templates.refusal(world), blocked=True)
         if not (world.may_roll or urgent):
-            return Wait("WaitingForOtherClusters", "Waiting for updates of other clusters to finish.")
+            return Wait("WaitingForOtherClusters", "Waiting for the rolling updates of other clusters to finish.")
         if not pod_templates.revision(world):
             return _wait(world, "the StatefulSet controller has not processed the last change yet")
         latch = _good_now(world, diagnosis)
         if latch != (world.cluster.status.rollout or RolloutStatus()):
-            return WriteRollout(latch, version, "recorded the template for a rollback")
+            return WriteRollout(latch, version, "saving the last good template in case of a rollback")
         operation = OperationStatus(
-            type=ROLLING, target=want, step="write the pod template", started_time=stamp(world.now)
+            type=ROLLING, target=want, step="writing the Pod template", started_time=stamp(world.now)
         )
         before = world.cluster.status.operation
-        return WriteOperation(operation, before, version, f"{len(world.pods)} pods must get the new template")
+        return WriteOperation(operation, before, version, f"the new template must be applied to {len(world.pods)} Pods")
     if unwritten:
         return _wait(world, "the new template is being written to the StatefulSet")
     if not pod_templates.revision(world):
@@ -131,7 +136,11 @@ def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) 
 
 
 def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
-    """The live template, when its own update was finished and somebody participates on it; else what was latched."""
+    """Returns the rollout status with the last good template.
+
+    The StatefulSet's template is good if its own update finished and a participating member runs it. Otherwise the
+    previously recorded template is kept.
+    """
     latch = world.cluster.status.rollout or RolloutStatus()
     live, revision, operation = (
         pod_templates.live_hash(world),
@@ -159,7 +168,7 @@ def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
 
 
 def _give_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Latch a template as failed: its first pod crashed, or does not come up in time and nobody participates on it."""
+    """Records the template as failed if its first Pod crashed, or if a Pod is overdue and no new Pod participates."""
     latch, want = world.cluster.status.rollout, pod_templates.wanted(world).hash
     new = [pod for pod in world.pods if pod_templates.updated(world, pod)]
     if latch is None or latch.good_hash in ("", want) or not pod_templates.is_recorded(world):
@@ -172,11 +181,11 @@ def _give_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if why is None:
         return None
     failed = latch.model_copy(update={"failed_hash": want, "failed_reason": why})
-    return WriteRollout(failed, world.cluster.resource_version, f"{why}: rolling back to {latch.good_image}")
+    return WriteRollout(failed, world.cluster.resource_version, f"{why}; rolling back to {latch.good_image}")
 
 
 def _proven(world: ObservedState, pod: Pod) -> bool:
-    """Has it been Ready for long enough?"""
+    """Returns True if the Pod has been Ready for at least `spec.minReadySeconds`."""
     return pod.ready and world.now - pod.ready_since >= world.cluster.spec.min_ready_seconds
 
 
@@ -185,38 +194,38 @@ def _crashed(pod: Pod) -> str | None:
 
 
 def _overdue(world: ObservedState, pod: Pod) -> str | None:
-    """Why a new pod is given up, as half a sentence; None while it may still come up."""
+    """Returns a clause that explains why a new Pod has failed, or None if it may still start."""
     seen, age = world.at(pod.ordinal), world.now - pod.created
     said = seen.status.state if seen is not None and seen.status is not None else None
     if pod.ready or pod.terminating or not pod.created or said not in (None, State.OUTDATED):
         return None
-    if said is State.OUTDATED:  # time would not help
-        return f"{pod.name} cannot go on from the cluster's data ({_state(world, pod)})"
+    if said is State.OUTDATED:  # Waiting would not help.
+        return f"{pod.name} cannot run with the cluster's data ({_state(world, pod)})"
     if age <= (NAMED_SECONDS if pod.waiting else SILENT_SECONDS):
         return None
     return f"{pod.name} did not start within {age:.0f} s ({_state(world, pod)})"
 
 
 def _finish(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """All pods are new: wait until their members participate. None: done."""
+    """Waits until the members in all updated Pods are participating. Returns None when the update is complete."""
     why = unsettled(world, diagnosis) or next(_not_back(world, diagnosis), None)
     return _wait(world, why) if why else None
 
 
 def _forget(world: ObservedState) -> Decision | None:
-    """The spec asks for something else than what failed, and it stands: that one may be tried again."""
+    """Clears the record of a failed template once a different template is in place, so that it can be retried."""
     latch = world.cluster.status.rollout
     if latch is None or not latch.failed_hash or pod_templates.failed(world):
         return None
     cleared = latch.model_copy(update={"failed_hash": "", "failed_reason": ""})
-    return WriteRollout(cleared, world.cluster.resource_version, "the spec no longer asks for the template that failed")
+    return WriteRollout(cleared, world.cluster.resource_version, "the spec no longer requests the failed template")
 
 
-# ---- the next pod
+# ---- choosing the next Pod
 
 
 def _step(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) -> Decision:
-    """Which pod is next, or why none is."""
+    """Returns the action for the next Pod, or the reason why no Pod can be restarted yet."""
     leader, configuration = diagnosis.leader, diagnosis.configuration
     assert leader is not None
     assert leader.status is not None
@@ -228,40 +237,43 @@ def _step(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) -> Decisi
     if not ours:
         silent = ", ".join(f"{pod.name} ({_state(world, pod)})" for pod in pods)
         return _wait(
-            world, f"{silent}: it is recreated once it participates again, or once Kubernetes reports an error"
+            world, f"waiting for {silent} to participate again, or for Kubernetes to report an error, before restarting"
         )
     pod = max(followers, key=lambda one: one.ordinal, default=leader.pod)
     voters, left = len(voters_of(configuration)), len(diagnosis.participating) - 1
     if voters > 2 and left < quorum(voters):
-        why = f"without it {left} of {voters} voters participate, and {quorum(voters)} must"
+        why = f"without it, {left} of {voters} voters would participate, but a quorum needs {quorum(voters)}"
         return _wait(world, f"{pod.name} cannot be restarted: {why}")
     if voters == 2 and left < 1:
         return _wait(world, f"{pod.name} cannot be restarted until the other voter participates")
     if pod.uid != leader.pod.uid or voters == 1:
-        return RemovePod(pod, f"{pod.name} is restarted; {_count(world)}", _warning(voters, pod))
+        return RemovePod(pod, f"{pod.name} is being restarted; {_count(world)}", _warning(voters, pod))
     heirs = diagnosis.participating - {leader.status.node_id}
     target = max(sorted(heirs), key=lambda id_: _match(leader, id_))
-    return Transfer(leader.pod, target, f"{pod.name} leads and is restarted last; {_count(world)}")
+    return Transfer(leader.pod, target, f"{pod.name} is the leader and is restarted last; {_count(world)}")
 
 
 def unsettled(world: ObservedState, diagnosis: Diagnosis) -> str | None:
-    """Why no pod may be removed just now, whatever it is."""
+    """Returns why no Pod at all may be removed at the moment, or None."""
     if claims := blocked_claims(world, diagnosis):
-        return f"{', '.join(claims)} is being deleted, and a pod removed now might not come back"
+        return f"waiting for PVC {', '.join(claims)} to be deleted, because until then a Pod might not be recreated"
     return _moving(world, diagnosis)
 
 
 def _moving(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None) -> str | None:
-    """Which pod is on its way out or in; `ends`: the first ordinal that cannot be made now, for which nobody waits."""
+    """Returns a clause that names the terminating or missing Pods, or None.
+
+    Ordinals from `ends` upward are ignored, because their Pods cannot be created at the moment.
+    """
     if ending := [pod.name for pod in world.pods if pod.terminating and (ends is None or pod.ordinal < ends)]:
-        return f"{', '.join(ending)} is ending"
+        return f"waiting for {', '.join(ending)} to terminate"
     if missing := _missing(world, diagnosis, ends):
-        return f"{', '.join(missing)} is not there yet"
+        return f"waiting for {', '.join(missing)} to be created"
     return None
 
 
 def _cannot_be_made(world: ObservedState, diagnosis: Diagnosis) -> int | None:
-    """The first ordinal whose claim is ending and whose pod is not there: it and all later ones are not made."""
+    """Returns the first ordinal with a terminating PVC and no Pod. Kubernetes creates no Pod from that ordinal up."""
     there = {pod.ordinal for pod in world.pods if not pod.terminating}
     blocked = [one.ordinal for one in world.volumes if one.name in blocked_claims(world, diagnosis)]
     return min((ordinal for ordinal in blocked if ordinal not in there), default=None)
@@ -274,7 +286,10 @@ def _missing(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None
 
 
 def _not_back(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
-    """New pods that are not back: nobody else is disturbed until they are. Ready, so that clients find them too."""
+    """Yields a clause for each updated Pod that the update must wait for.
+
+    The Pod must be Ready as well as participating, so that clients can reach it before the next Pod is restarted.
+    """
     for pod in world.pods:
         if pod_templates.updated(world, pod) is not True:
             continue
@@ -288,9 +303,9 @@ def _not_back(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
 
 
 def _idle_pod(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
-    """Is nothing lost by removing this pod? Kubernetes says that it does not run, or its member that it does nothing.
+    """Returns True if removing the Pod costs nothing, because it is not running or its member is doing no work.
 
-    A member that only does not answer, and one that reads its log or copies data, is left alone.
+    A member that is merely unreachable, or that is replaying its log or copying data, is left alone.
     """
     seen = world.at(pod.ordinal)
     if seen is None or pod.terminating:
@@ -302,7 +317,7 @@ def _idle_pod(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
     return seen.status.state in (State.IDLE, State.OUTDATED)
 
 
-# ---- words
+# ---- helpers and messages
 
 
 def _takes_part(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
@@ -318,7 +333,7 @@ def _match(leader: MemberObservation, node_id: str) -> int:
 def _state(world: ObservedState, pod: Pod) -> str:
     seen = world.at(pod.ordinal)
     if seen is None:
-        return pod.why or "not asked yet"
+        return pod.why or "its status has not been requested yet"
     if seen.status is None:
         return seen.why
     return f"{seen.status.state}: {seen.status.reason}" if seen.status.state is State.OUTDATED else seen.status.state
@@ -326,13 +341,13 @@ def _state(world: ObservedState, pod: Pod) -> str:
 
 def _warning(voters: int, pod: Pod) -> str:
     if voters == 1:
-        return f"{pod.name} is the only member: until it is back nothing is served."
-    return f"{pod.name} is one of two members: until it is back no write is accepted." if voters == 2 else ""
+        return f"{pod.name} is the only member, so the cluster is unavailable until it has restarted."
+    return f"{pod.name} is one of two members, so no write is accepted until it has restarted." if voters == 2 else ""
 
 
 def _count(world: ObservedState) -> str:
     new = sum(pod_templates.updated(world, pod) is True for pod in world.pods)
-    return f"{new} of {len(world.pods)} pods run the current template"
+    return f"{new} of {len(world.pods)} Pods run the current template"
 
 
 def _wait(world: ObservedState, why: str) -> Wait:

@@ -1,7 +1,8 @@
-"""Rules that remove members: the leader moves first, then one change takes all of them out, then their pods go.
+"""Removes surplus members.
 
-The pods go because the number of replicas follows the confirmed configuration (`diagnose`), never before it.
-Names that are not ours (`<cluster>-<ordinal>`) are never removed.
+If the leader is one of them, leadership is transferred first. One membership change then removes them all. Their Pods
+are deleted only afterward, because the number of replicas follows the confirmed configuration (see `diagnose`). A
+member whose name is not of the form `<cluster>-<ordinal>` is never removed.
 """
 
 from __future__ import annotations
@@ -27,14 +28,18 @@ def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
     staying = voters_of(configuration) - victims
     coming = [member.id for member in configuration.learners if member.promote and member.id not in victims]
     if coming and voters_of(configuration) & victims:
-        return Wait("CatchingUp", f"{', '.join(coming)} become voters before others are removed.")
+        return Wait("CatchingUp", f"Waiting for {', '.join(coming)} to be promoted before other members are removed.")
     if not staying:
-        return Wait("CannotShrink", "None of the members that would stay is a voter.", blocked=True)
+        return Wait(
+            "CannotShrink",
+            "The cluster cannot scale in, because none of the remaining members is a voter.",
+            blocked=True,
+        )
     if away := sorted(staying - diagnosis.participating):
-        return Wait("WaitingForMembers", f"{', '.join(away)} must participate before others are removed.")
+        return Wait("WaitingForMembers", f"{', '.join(away)} must participate before other members are removed.")
     if leader.status.node_id in victims:
         target = _most_caught_up(leader.status, staying)
-        return Transfer(leader.pod, target, f"{leader.status.node_id} leads and is to be removed")
+        return Transfer(leader.pod, target, f"{leader.status.node_id} is the leader and is about to be removed")
     return Configure(
         leader=leader.pod,
         voters=tuple(member for member in configuration.voters if member.id in staying),
@@ -45,5 +50,5 @@ def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
 
 
 def _most_caught_up(leader: StatusResponse, staying: frozenset[str]) -> str:
-    """Whoever has most of the leader's log; the name decides between equals, so that a plan is a function."""
+    """Returns the voter with the highest match index. Ties are broken by node ID, so the plan is deterministic."""
     return max(sorted(staying), key=lambda id_: leader.peers[id_].match_index if id_ in leader.peers else -1)

@@ -1,8 +1,8 @@
-"""Rule that adds members: pod first, learner second, voter last.
+"""Adds members. A new member starts as an empty Pod, joins as a learner, and is then promoted to voter.
 
-All that are missing are added in one change, as learners that the leader promotes together once they have caught up,
-so that a cluster never stands at an even size on its way (an even size tolerates no more failures than one less).
-While some pods are not there yet, only so many are added as make the number of voters odd.
+All missing members are added in one change, and the leader promotes them together once they have caught up. This avoids
+passing through an even number of voters, which tolerates no more failures than one voter fewer. If some Pods are not
+available yet, the operator adds only as many members as keep the number of voters odd.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         return Wait("WaitingForPods", f"Waiting for {_words(world, diagnosis, missing)} before adding them.")
     for seen in ready:
         if world.volume(seen.pod.ordinal) is None:
-            return Wait("WaitingForPods", f"{seen.pod.name} has no volume claim yet.")
+            return Wait("WaitingForPods", f"{seen.pod.name} has no PVC yet.")
         if (first := untouched(world, seen) or note_needed(world, seen)) is not None:
             return first
-    scheme = "https" if schemes(configuration) == {"https"} else "http"  # as those that are there
+    scheme = "https" if schemes(configuration) == {"https"} else "http"  # the same as the existing members
     added = tuple(_member(world, seen, scheme) for seen in ready)
     return Configure(
         leader=leader.pod,
@@ -47,7 +47,7 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def joining(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
-    """Ordinals without a member, and those of them that the next change adds."""
+    """Returns the ordinals that have no member, and the Pods among them that the next membership change adds."""
     configuration = diagnosis.configuration
     if configuration is None:
         return [], []
@@ -61,16 +61,16 @@ def joining(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list
 
 
 def catching_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Learners that the leader promotes by itself: nothing else is changed meanwhile."""
+    """Blocks the later rules while there are learners that the leader will promote automatically."""
     configuration = diagnosis.configuration
     learners = [member.id for member in configuration.learners if member.promote] if configuration else []
     if not learners:
         return None
-    return Wait("CatchingUp", f"{', '.join(learners)} copy the data before they become voters.")
+    return Wait("CatchingUp", f"Waiting for {', '.join(learners)} to catch up with the leader and be promoted.")
 
 
 def _idle(world: ObservedState, seen: MemberObservation) -> bool:
-    """Empty, and there to stay."""
+    """Returns True if the member is Idle, and neither its Pod nor its PVC is about to be deleted."""
     volume = world.volume(seen.pod.ordinal)
     ending = seen.pod.terminating or (volume is not None and (volume.terminating or outlived(world, volume)))
     return seen.status is not None and seen.status.state is State.IDLE and not ending
@@ -87,7 +87,7 @@ def _words(world: ObservedState, diagnosis: Diagnosis, ordinals: list[int]) -> s
     for ordinal in ordinals:
         seen, volume, why_new = world.at(ordinal), world.volume(ordinal), condemned(world, ordinal)
         if volume is not None and why_new:
-            why = f"its volume claim {volume.name} {why_new}. {obstacle(world, diagnosis, volume)}".strip(" .")
+            why = f"{why_new}. {obstacle(world, diagnosis, volume)}".strip(" .")
         elif seen is None or seen.status is None:
             why = why_unreachable(world, ordinal)
         else:

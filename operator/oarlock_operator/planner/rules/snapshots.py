@@ -1,7 +1,7 @@
-"""Rule that has snapshots taken: one member at a time, the leader last, and only when nothing else is to be done.
+"""Requests snapshots while the cluster is otherwise idle, from one member at a time and from the leader last.
 
-Members take snapshots by themselves when their logs have grown; these come on top, by the clock, by the number of
-entries, or because a person asked.
+Members take snapshots automatically as their logs grow. This rule requests additional snapshots after a time interval,
+after a number of log entries, or when a user asks for them.
 """
 
 from __future__ import annotations
@@ -15,11 +15,14 @@ from ...state.observed import Cluster, ObservedState
 from ..actions import TakeSnapshot, Wait
 
 RETRY_SECONDS = 60.0  # after a failure
-SPACING_SECONDS = 30.0  # at least, between two for `entries`: each copies the whole state
+SPACING_SECONDS = 30.0  # the minimum interval for `spec.snapshots.entries`, since a snapshot copies the entire state
 
 
 def snapshot(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> TakeSnapshot | None:
-    """The next member whose snapshot is due; None while an operation is under way. `calm`: what the plan says else."""
+    """Returns a request to the next member whose snapshot is due, or None while an operation is in progress.
+
+    `calm` is the decision of the other rules.
+    """
     if world.cluster.status.operation is not None or not diagnosis.confirmed:
         return None
     taking_part = [(seen, status) for seen, status in answers(world) if status.node_id in diagnosis.participating]
@@ -31,7 +34,7 @@ def snapshot(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> TakeSnap
             continue
         request = requested(world.cluster)
         if _asked(request, record, world.cluster):
-            return TakeSnapshot(seen.pod, status.node_id, request, f"a snapshot was asked for ({request})", calm)
+            return TakeSnapshot(seen.pod, status.node_id, request, f"a snapshot was requested ({request})", calm)
         if why := _due(world.cluster, status, since):
             return TakeSnapshot(seen.pod, status.node_id, "", why, calm)
     return None
@@ -44,13 +47,13 @@ def _asked(request: str, record: LastSnapshot | None, cluster: Cluster) -> bool:
 
 
 def _due(cluster: Cluster, status: StatusResponse, since: float) -> str:
-    """Why a snapshot is due by `spec.snapshots`; empty when none is. `since`: seconds since the last."""
+    """Returns why `spec.snapshots` makes a snapshot due, or an empty string. `since` is the last snapshot's age."""
     wanted = cluster.spec.snapshots
     new = status.applied_index - (status.snapshot.index if status.snapshot is not None else 0)
     if wanted is None or new <= 0:
         return ""
     if wanted.entries is not None and new >= wanted.entries and since >= SPACING_SECONDS:
-        return f"{new} entries since the last one"
+        return f"{new} log entries were applied since the last snapshot"
     if wanted.interval_seconds is not None and since >= wanted.interval_seconds:
-        return f"the last one is older than {wanted.interval_seconds} s"
+        return f"the last snapshot is older than {wanted.interval_seconds} s"
     return ""

@@ -1,7 +1,8 @@
-"""Rule of another storage class: who leaves next, so that its place gets a new volume (`diagnosis/storage_class.py`).
+"""Removes the next member whose volume has the old storage class. See `diagnosis/storage_class.py` for the procedure.
 
-It comes after the rules that add members: the further one votes by then, and whoever left before is back. The rules of
-lost disks do the rest: they replace the volume of a place that no member holds, and fill the place.
+This rule runs after the rules that add members, so the extra member is already a voter and the previously removed
+member has been replaced. The rules for lost disks do the rest: they replace the PVC of an ordinal that has no member,
+and add a new member on it.
 """
 
 from __future__ import annotations
@@ -28,19 +29,21 @@ def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision
     if not old:
         return None
     if why := _not_now(world, diagnosis):
-        return Wait("WaitingForMembers", f"{progress(world)}. The next is replaced later: {why}.")
+        return Wait("WaitingForMembers", f"{progress(world)}. The next volume cannot be replaced yet: {why}.")
     own = leader.status.node_id
     victim = max(old, key=lambda id_: (id_ != own, old[id_].ordinal))
     if why := obstacle(world, diagnosis, old[victim], victim):
         return Wait("WaitingForMembers", f"{progress(world)}. {why}")
     if victim == own:
-        return Transfer(leader.pod, transfer_target(diagnosis, {own}), f"{own} leads, and its volume is replaced last")
+        return Transfer(
+            leader.pod, transfer_target(diagnosis, {own}), f"{own} is the leader, and its volume is the last to replace"
+        )
     return Configure(
         leader=leader.pod,
         voters=tuple(member for member in configuration.voters if member.id != victim),
         learners=tuple(configuration.learners),
         if_config=configuration.id,
-        why=f"{victim} gets a new volume; {progress(world)}",
+        why=f"removing {victim} to replace its volume; {progress(world)}",
     )
 
 
@@ -48,7 +51,7 @@ def _not_now(world: ObservedState, diagnosis: Diagnosis) -> str:
     assert diagnosis.configuration is not None
     voters = voters_of(diagnosis.configuration)
     if len(voters) <= world.cluster.spec.replicas:
-        return "a further member must be a voter first"
+        return "an extra member must become a voter first"
     if away := sorted(voters - diagnosis.participating):
-        return f"{', '.join(away)} must participate"
+        return f"{', '.join(away)} must participate first"
     return unsettled(world, diagnosis) or ""

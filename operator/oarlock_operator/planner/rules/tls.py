@@ -1,7 +1,6 @@
-"""Rules of `spec.tls`: the members' new URLs during a migration between plain HTTP and TLS, and
-what keeps them from it.
+"""Changes the members' URLs during a migration between plain HTTP and TLS, and reports a missing certificate.
 
-URLs change only between two rolling updates: what a template is rolled back to must be able to follow the URLs.
+URLs change only between rolling updates, because a rollback must return to a template that works with the current URLs.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from ..certificates import MISSING, trouble
 
 
 def uncertified(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Else all would seem to be as the spec asks."""
+    """Reports a missing or unusable certificate. Without this rule, the cluster would appear to match its spec."""
     found = trouble(world)
     return Wait(*found, blocked=True) if found is not None and found[0] == MISSING else None
 
@@ -36,7 +35,7 @@ def readdress(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     def moved(member: MemberModel) -> MemberModel:
         pod = names.member_name(member.id)
         if world.ordinal(member.id) is None:
-            return member  # not ours
+            return member  # The operator does not manage this member.
         peer, client = world.urls(pod, scheme)
         return member.model_copy(update={"peer_url": peer, "client_url": client})
 
@@ -45,5 +44,5 @@ def readdress(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         voters=tuple(map(moved, configuration.voters)),
         learners=tuple(map(moved, configuration.learners)),
         if_config=configuration.id,
-        why=f"members call each other by {scheme} from now on",
+        why=f"switching the members' URLs to {scheme}",
     )

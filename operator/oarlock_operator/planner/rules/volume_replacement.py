@@ -1,10 +1,10 @@
-"""Rules that give a place a new volume, and that take volumes away.
+"""Replaces the PVC of an ordinal, and deletes PVCs that are not needed.
 
-    its id is out of the configuration --> claim: delete --> pod: remove --> both gone --> claim and pod made anew
+    the member leaves the configuration --> delete the PVC --> remove the Pod --> the StatefulSet recreates both
 
-The claim first: the other way round the pod would return on the old disk, and the claim would hang for ever. Only where
-nothing else answers from that disk (a member that does is reset instead, and its data kept), and only while all other
-voters participate: until the pod is back, there is one less to spare.
+The PVC is deleted first. In the opposite order, the Pod would return on the old disk and the PVC would stay Terminating
+forever. A member that still responds is normally reset instead, which keeps its data in quarantine. A PVC is replaced
+only while all other voters participate, because the cluster has less fault tolerance until the Pod is back.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ PROTECTION = "kubernetes.io/pvc-protection"
 
 
 def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """The next step for the first condemned volume for which nothing stands in the way."""
+    """Returns the next step for the first volume that must be replaced and has no obstacle."""
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
@@ -29,42 +29,44 @@ def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         volume, why = world.volume(ordinal), condemned(world, ordinal)
         if volume is None or not why or obstacle(world, diagnosis, volume, taken.get(ordinal, "")):
             continue
-        if ordinal in taken and not volume.pending:  # one that never got a disk holds nobody's data
+        if ordinal in taken and not volume.pending:  # A PVC that was never bound holds no member's data.
             continue
         if not volume.terminating:
-            return DeleteVolume(volume, f"it {why}")
+            return DeleteVolume(volume, why)
         pod = next((pod for pod in world.pods if pod.ordinal == ordinal), None)
         if pod is not None and not pod.terminating:
-            return RemovePod(pod, f"its volume claim {volume.name} {why}, and goes once no pod holds it")
+            return RemovePod(pod, f"{why}, which cannot finish until its Pod is removed")
     return None
 
 
 def obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member: str = "") -> str:
-    """What keeps this volume from being replaced, and what would help, as a sentence; empty when nothing does.
+    """Returns a message that explains why this volume cannot be replaced and what to do, or an empty string.
 
-    `member` is who leaves with it, and need not participate itself.
+    `member` is the node ID that leaves with the volume. That member does not have to be participating.
     """
     if held := [finalizer for finalizer in volume.finalizers if finalizer != PROTECTION]:
         return (
-            f"{volume.name} is held by the finalizer {', '.join(held)}: whoever set it must remove it "
-            f"(kubectl get pvc {volume.name} -o yaml), and nothing else is disturbed until then."
+            f"PVC {volume.name} has the finalizer {', '.join(held)}, which the controller or user that set it must "
+            f"remove (see kubectl get pvc {volume.name} -o yaml). The operator disrupts no other member until then."
         )
     if not ours(world.cluster, volume):
-        return f"{volume.name} was made for another RaftCluster: delete it by hand if its data may go."
+        return f"PVC {volume.name} was created for another RaftCluster. Delete it manually if you do not need its data."
     pod = names.pod(world.cluster.name, volume.ordinal)
     if world.around is None:
-        return f"Whether another pod uses {volume.name} was not seen yet."
+        return f"The operator has not yet checked whether another Pod uses PVC {volume.name}."
     if others := [name for name in world.around.mounts.get(volume.name, ()) if name != pod]:
-        return f"{volume.name} is used by pod {', '.join(others)} too: delete that pod."
+        return f"PVC {volume.name} is also used by Pod {', '.join(others)}. Delete that Pod."
     voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
     if away := sorted(voters - diagnosis.participating - {member}):
-        return f"{', '.join(away)} must participate before the disk under {volume.name} is replaced."
+        return f"{', '.join(away)} must participate before PVC {volume.name} is replaced."
     return ""
 
 
 def drop_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Delete the claim of a member that the confirmed configuration lacks, its pod gone: with `whenScaled: Delete`, or
-    where there is nothing to keep."""
+    """Deletes the PVC of an ordinal that has no Pod and no member in the confirmed configuration.
+
+    This happens only with `whenScaled: Delete`, or if the PVC holds nothing worth keeping.
+    """
     configuration = diagnosis.configuration
     if not diagnosis.confirmed or configuration is None:
         return None
@@ -79,9 +81,9 @@ def drop_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def _to_drop(world: ObservedState, volume: Volume) -> str:
-    """Why a volume that no member needs is not kept; empty when it is."""
+    """Returns why an unused volume should be deleted, or an empty string if it is retained."""
     if world.cluster.spec.storage.retention.when_scaled == "Delete":
         return "its member was removed, and storage.retention.whenScaled is Delete"
     if volume.temporary:
-        return "its member was there only while the others got new volumes"
-    return "it never got a disk" if volume.pending else ""
+        return "it belonged to the temporary member of a storage class change"
+    return "it was never bound to a volume" if volume.pending else ""

@@ -1,7 +1,7 @@
-"""Rule that leaves a copied or restored cluster alone until a person asks for a recovery (`quorum_recovery.py`).
+"""Leaves a copied or restored cluster unchanged until a user requests a recovery (see `quorum_recovery.py`).
 
-Volumes are copied at different moments, so a member may have forgotten a vote or an entry that the others remember. A
-recovery continues with one member's log under a new cluster id, and discards the other logs.
+Volumes are copied at different times, so one member may lack a vote or a log entry that the others have recorded. A
+recovery continues with one member's log under a new cluster ID, and discards the other logs.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def await_request(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
 def copied_message(world: ObservedState, diagnosis: Diagnosis) -> str:
     text = f"This cluster is a copy of {diagnosis.copied_from}. It serves no clients and does not join the original."
     if pods := ", ".join(pod.name for pod in foreign_pods(world)):
-        return f"{text} The operator replaces the copied pods when their init containers have finished: {pods}."
+        return f"{text} The operator replaces the copied Pods when their init containers have finished: {pods}."
     cluster = world.cluster
     return (
         f"{text} To make it an independent cluster with the copied data, run: "
@@ -34,7 +34,7 @@ def copied_message(world: ObservedState, diagnosis: Diagnosis) -> str:
 def restored_message(world: ObservedState, diagnosis: Diagnosis) -> str:
     cluster = world.cluster
     return (
-        f"The volumes of {', '.join(sorted(diagnosis.restored))} were restored, possibly from different moments, so "
+        f"The volumes of {', '.join(sorted(diagnosis.restored))} were restored, possibly from different times, so "
         "the members may disagree. The operator does not scale, update or repair the cluster until you run: "
         f"kubectl raft recover {cluster.name} -n {cluster.namespace}"
     )
