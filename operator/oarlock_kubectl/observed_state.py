@@ -15,6 +15,7 @@ from typing import Any
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
+from oarlock_operator.state.observed import is_paused
 
 Manifest = Mapping[str, Any]
 EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
@@ -65,7 +66,7 @@ class ObservedCluster:
 
     @property
     def paused(self) -> bool:
-        return self.annotations.get(names.PAUSED_ANNOTATION) == "true"
+        return is_paused(self.annotations)
 
     @property
     def replicas(self) -> int:

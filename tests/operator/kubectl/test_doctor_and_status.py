@@ -454,3 +454,10 @@ def test_the_end_of_a_backup_is_waited_for() -> None:
         with pytest.raises(CommandError, match=words) as error:
             ends(*statuses)
         assert error.value.code == code
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"), [("true", True), ("Yes", True), ("1", True), ("false", False), ("", False)]
+)
+def test_plugin_reads_the_pause_annotation_as_the_operator_does(value: str, expected: bool) -> None:
+    assert changed(metadata={"annotations": {names.PAUSED_ANNOTATION: value}}).paused is expected
