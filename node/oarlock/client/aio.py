@@ -320,6 +320,10 @@ class Transaction:
             raise KeyError(key)
         return text
 
+    def __contains__(self, key: str) -> bool:
+        # Without this method, `in` would call `__getitem__` with 0, 1, 2 and so on forever.
+        raise TypeError("`in` cannot wait for a read; use `await transaction.get(key) is not None` instead")
+
     def __setitem__(self, key: str, value: object) -> None:
         self.draft.write(key, value)
 

@@ -29,3 +29,9 @@ def parameters_by_method(cls: type) -> dict[str, list[tuple[object, ...]]]:
 )
 def test_both_clients_have_the_same_methods_and_parameters(blocking: type, awaitable: type) -> None:
     assert parameters_by_method(blocking) == parameters_by_method(awaitable)
+
+
+async def test_in_operator_on_an_async_transaction_raises_instead_of_looping() -> None:
+    async with aio.AsyncClient("http://127.0.0.1:1") as client:
+        with pytest.raises(TypeError, match="await transaction.get"):
+            assert "key" in aio.Transaction(client)
