@@ -141,7 +141,8 @@ class Acceptor:
     def _tell(self, why: str) -> None:
         """Logs a failed handshake at most once per minute for each reason, because anyone can cause such failures."""
         now = self._loop.time()
-        if now >= self._silent_until.get(why, 0.0) and len(self._silent_until) < MAX_REASONS:
+        self._silent_until = {reason: until for reason, until in self._silent_until.items() if until > now}
+        if why not in self._silent_until and len(self._silent_until) < MAX_REASONS:
             self._silent_until[why] = now + SILENT_SECONDS
             log.warning("handshake_failed", why=why, port=self._listener.getsockname()[1])
 
