@@ -19,6 +19,7 @@ from pydantic import BaseModel, ValidationError
 from oarlock.admin.membership_edits import Edit
 from oarlock.client.diagnostics import (
     CONNECT_SECONDS,
+    NOT_APPLIED_SENTENCE,
     call_error,
     check_port,
     connect_failed,
@@ -258,7 +259,10 @@ def after_change(change: str) -> Iterator[None]:
     try:
         yield
     except CallError as e:
-        raise CallError(f"{e}. Before this error, {change}", unknown=True, reason=e.reason, problem=e.problem) from None
+        cause = str(e).replace(NOT_APPLIED_SENTENCE, "").rstrip(". ")
+        raise CallError(
+            f"{cause}. Before this error, {change}", unknown=True, reason=e.reason, problem=e.problem
+        ) from None
 
 
 def _leaderless(url: str, status: StatusResponse) -> CallError:

@@ -170,7 +170,7 @@ def test_failure_after_a_change_does_not_say_that_nothing_was_changed() -> None:
         pytest.raises(CallError, match=r"no leader\. Before this error, m4 became a learner") as error,
         after_change("m4 became a learner"),
     ):
-        raise CommandError("no leader")
+        raise CommandError("no leader. Nothing was changed.")
     assert exit_code(error.value) == UNKNOWN
 
 
