@@ -45,7 +45,7 @@ fresh_only = Depends(known_parameters("fresh"))
 
 def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> FastAPI:
     typed = node.machine if isinstance(node.machine, TypedMachine) else None
-    title, description = (typed.name, inspect.getdoc(typed.cls) or "") if typed else ("Oarlock", DESCRIPTION)
+    title, description = (typed.name, inspect.cleandoc(typed.cls.__doc__ or "")) if typed else ("Oarlock", DESCRIPTION)
     app = make_app(title, description, (MACHINE_TAGS if typed else KV_TAGS) | TAGS, docs=True)
     add_token_routes(app, TokenAdmin(node, limits), "/v1", client_caller, lambda: _as_text(common()))
 

@@ -123,7 +123,7 @@ class KeyRoutes:
         if b"if-match" in headers and not (item and strongly_matches(headers[b"if-match"], item.mod_revision)):
             raise PreconditionFailed(item.mod_revision if item else 0, self._node.revision)
         if item is None:
-            raise ApiError("key_not_found", "there is no such key" + (" at that revision" if revision else ""))
+            raise ApiError("key_not_found", "the key does not exist" + (" at that revision" if revision else ""))
         lines = _KEY_LINES % (item.mod_revision, item.create_revision, item.version)
         if item.lease:
             lines += LEASE_LINE % item.lease

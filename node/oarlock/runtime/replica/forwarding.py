@@ -147,7 +147,9 @@ def unpack(message: Forward) -> list[Own]:
 
 def leader_requests_of(message: Forward) -> list[PendingWrite]:
     """Splits a forward into individual leader-only requests, for when they cannot be served together."""
-    return [PendingWrite(command, slot, grows, 0.0, asks) for slot, command, grows, asks in unpack(message)]
+    return [
+        PendingWrite(command, slot, grows, at=0.0, size=0, asks=asks) for slot, command, grows, asks in unpack(message)
+    ]
 
 
 def to_wire(error: RequestError) -> ForwardResult:
