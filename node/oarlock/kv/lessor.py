@@ -1,14 +1,19 @@
-"""How long leases still last, as the leader counts it (rule 29). See machine.protocol.LeaderState.
+"""Tracks lease deadlines on the leader, handles keepalives, and proposes the revocation of expired leases.
 
-Rules of this module:
-* A lease never ends early. Every doubt (a new leader, a pause of this process, a command under way) gives it time.
-* The log says which leases there are; here is only when each would end, in seconds of the leader's monotonic clock.
-* While a command for a lease is under way, nothing is answered about it: what is answered must still hold afterwards.
-* A keepalive does not wait until unrelated commands are applied (pending_lease_changes.py). A lease does not expire
-  while one waits.
+`Lessor` implements `machine.interface.LeaderState`. The replicated state determines which leases exist. This module
+keeps only their deadlines, in seconds of the leader's monotonic clock.
 
-The remainder of a lease longer than a minute is written to the log every minute, and a new leader grants that: or daily
-restarts would keep a key for ever. A keepalive takes it back, before it is answered.
+Invariants (safety rule 29, lease timing):
+* A lease never expires early. Any uncertainty, such as a leader change, a pause of this process or a command in flight,
+  extends the lease.
+* While the leader has a command in flight for a lease, requests about that lease wait, because the command could
+  invalidate the response.
+* A keepalive does not wait for unrelated commands to be applied (see pending_lease_changes.py). A lease does not expire
+  while its keepalive is waiting.
+
+For leases longer than a minute, the remaining TTL is checkpointed in the log every minute, and a new leader resumes
+from the checkpoint. Otherwise daily restarts could keep a key alive forever. The leader clears the checkpoint before it
+acknowledges a keepalive.
 """
 
 from __future__ import annotations
@@ -25,19 +30,21 @@ from oarlock.kv.pending_lease_changes import LeaseBacklog
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 
-MAX_LEARNED: Final = 5_000  # leases in one look
+MAX_LEARNED: Final = 5_000  # new leases that one call to `look` loads
 MAX_REVOKED: Final = 2_000
-AGAIN_SECONDS: Final = 1.0  # after so long it is seen whether a lease has ended by what was proposed
-LONG_MS: Final = 60_000  # the remainder of longer ones is stored,
-ROUND_SECONDS: Final = 60.0  # so often
-LATE_SECONDS: Final = 0.5  # two looks further apart than this: the process stood still, and could hear no keepalive
+AGAIN_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
+LONG_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
+ROUND_SECONDS: Final = 60.0  # the interval between checkpoints
+LATE_SECONDS: Final = 0.5  # A longer gap between calls means that the process was paused and could not read keepalives.
 
 
 class Renew(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """A keepalive. OK, with the lease's whole time in milliseconds, or LEASE_NOT_FOUND.
+    """A keepalive request. Returns OK with the lease's full TTL in milliseconds, or LEASE_NOT_FOUND.
 
-    With `name`, it renews the lease of that lock's holder, if the holder has `token`: OK, with the TTL and the lease,
-    or STALE_FENCE. `lease` is then 0, so a leader that does not know these fields responds with LEASE_NOT_FOUND."""
+    With `name`, it renews the lease of that lock's holder, provided that the holder has `token`. It then returns OK
+    with the TTL and the lease ID, or STALE_FENCE. `lease` is 0 in such a request, so a leader that does not know these
+    fields responds with LEASE_NOT_FOUND.
+    """
 
     lease: int
     name: bytes = b""
@@ -45,7 +52,7 @@ class Renew(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class TimeLeft(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """OK, with the whole time and what is left of it."""
+    """A request for the remaining time of a lease. Returns OK with the full and the remaining TTL in milliseconds."""
 
     lease: int
 
@@ -73,14 +80,14 @@ class Lessor:
     def lead(self, term: int, now: float) -> None:
         self._term = term
         self._looked_at = self._round_at = now
-        self._stood_still = 0.0  # seconds that count for no lease
-        self._seen = 0  # the order of the last lease that is known here
+        self._stood_still = 0.0  # total seconds of process pauses, which do not count against any lease
+        self._seen = 0  # the order of the last lease that has been loaded
         self._ends: dict[int, Expiry] = {}
-        self._due: list[tuple[float, int]] = []  # heap; an entry may be early: what `_ends` says counts
+        self._due: list[tuple[float, int]] = []  # A heap of deadlines. They may be too early: `_ends` is authoritative.
         self._busy: dict[int, bytes] = {}  # the command in flight for each lease
         self._backlog = LeaseBacklog()
-        self._shortened: dict[int, int] = {}  # renewed while the log says that less is left; with their orders
-        self._round: list[int] = []  # that are still to be visited
+        self._shortened: dict[int, int] = {}  # the order of each renewed lease whose checkpoint must be cleared
+        self._round: list[int] = []  # the leases that the current checkpoint round has not visited yet
 
     def look(self, trees: Trees, now: float) -> list[bytes]:
         time = self._time(now)
@@ -115,7 +122,8 @@ class Lessor:
         if isinstance(question, Renew):
             if not belongs_to(trees, lease, rights):
                 return None if behind else Result(Status.FORBIDDEN, 0)
-            self._set(lease, Expiry(time + found.ttl_ms / 1000, found.order, found.ttl_ms))  # also if it has to wait
+            # The deadline is extended even if the response has to wait.
+            self._set(lease, Expiry(time + found.ttl_ms / 1000, found.order, found.ttl_ms))
         if lease in self._busy:
             return None
         if behind and self._backlog.may_end(trees, lease, found):
@@ -137,11 +145,10 @@ class Lessor:
         try:
             command = decode_operation(payload)
             self._backlog.add(command, index, term, own_term=term == self._term)
-        except (msgspec.DecodeError, RecursionError):  # applying it changes nothing
+        except (msgspec.DecodeError, RecursionError):  # An undecodable command changes nothing when it is applied.
             return
-        if (
-            isinstance(command, CheckpointLeases) and command.term == term
-        ):  # from now on the backlog knows the checkpoint
+        if isinstance(command, CheckpointLeases) and command.term == term:
+            # The backlog tracks the checkpoint from here on, so requests for these leases need not wait for it.
             for lease, *_ in command.remaining:
                 if self._busy.get(lease) == payload:
                     del self._busy[lease]
@@ -154,11 +161,11 @@ class Lessor:
         assert isinstance(command, (RevokeLease, CheckpointLeases))
         leases = [command.lease] if isinstance(command, RevokeLease) else [lease for lease, *_ in command.remaining]
         for lease in leases:
-            if self._busy.get(lease) is payload:  # a later command for the lease can have equal bytes
+            if self._busy.get(lease) is payload:  # A later command for the lease can have the same bytes.
                 del self._busy[lease]
 
     def _time(self, now: float) -> float:
-        """Returns the time by which leases are counted. It leaves out the pauses of this process."""
+        """Returns the time against which leases are measured, which excludes pauses of this process."""
         self._stood_still += max(0.0, now - self._looked_at - LATE_SECONDS)
         self._looked_at = now
         return now - self._stood_still
@@ -169,25 +176,25 @@ class Lessor:
         return payload
 
     def _set(self, lease: int, end: Expiry) -> None:
-        """A renewal leaves the entry in the heap where it is: it is moved when it comes up."""
+        """Sets a lease's deadline. An existing heap entry stays in place, and is rescheduled when it becomes due."""
         if lease not in self._ends:
             heapq.heappush(self._due, (end.at, lease))
         self._ends[lease] = end
 
     def _learn(self, trees: Trees, time: float) -> None:
-        """Those whose time has begun since: their whole time is counted from now."""
+        """Loads the leases that were granted since the last call, and starts counting their TTL or checkpoint now."""
         head = read_lease_metadata(trees)
         if head is None or head.order == self._seen:
             return
         begun = begun_after(trees, self._seen, MAX_LEARNED)
         for order, lease in begun:
             found = get_lease(trees, lease)
-            assert found is not None, "an order without its lease"
+            assert found is not None, "the lease order index refers to a missing lease"
             at, known = time + (found.remaining_ms or found.ttl_ms) / 1000, self._ends.get(lease)
             if known is not None and known.order == order:
                 at = max(at, known.at)
             elif known is not None:
-                heapq.heappush(self._due, (at, lease))  # it may end sooner now than the entry that is there
+                heapq.heappush(self._due, (at, lease))  # The new deadline may be earlier than the existing heap entry.
             self._set(lease, Expiry(at, order, found.ttl_ms))
         self._seen = begun[-1][0] if len(begun) == MAX_LEARNED else head.order
 
@@ -210,7 +217,7 @@ class Lessor:
         return commands
 
     def _visit(self, trees: Trees, time: float, now: float) -> list[tuple[int, int, int]]:
-        """Looks at each lease once a minute: forgets those that were revoked, and says what is left of long ones."""
+        """Visits each lease once a minute. Drops revoked leases, and returns the checkpoints for long leases."""
         if not self._round:
             if now - self._round_at < ROUND_SECONDS:
                 return []

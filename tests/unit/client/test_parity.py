@@ -33,5 +33,5 @@ def test_both_clients_have_the_same_methods_and_parameters(blocking: type, await
 
 async def test_in_operator_on_an_async_transaction_raises_instead_of_looping() -> None:
     async with aio.AsyncClient("http://127.0.0.1:1") as client:
-        with pytest.raises(TypeError, match="await transaction.get"):
+        with pytest.raises(TypeError, match=r"await transaction\.get"):
             assert "key" in aio.Transaction(client)
