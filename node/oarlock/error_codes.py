@@ -1,4 +1,5 @@
-"""Lists every error code of the HTTP APIs with its status. The reference in docs/api.md is generated from this table.
+"""Lists every error code of the HTTP APIs with its status. The reference in docs/reference/errors.md is generated from
+this table.
 
 The codes are a stable interface: add rows, but never rename a code or change its status. A user's state machine may
 return its own codes. This module imports no other module of the project.
@@ -27,9 +28,9 @@ CLIENT_ERRORS: Final = (
     ErrorCode(400, "unknown_parameter", "The route does not support this query parameter."),
     ErrorCode(400, "future_revision", "The revision does not exist yet. For a read, see `current_revision`."),
     ErrorCode(400, "malformed_request", "The request is not valid HTTP/1.1."),
-    ErrorCode(400, "tls_required", "The port accepts only [TLS](tls.md)."),
+    ErrorCode(400, "tls_required", "The port accepts only [TLS](../guides/tls.md)."),
     ErrorCode(401, "unauthenticated", "The token is missing, unknown, expired or revoked."),
-    ErrorCode(403, "forbidden", "The token lacks a [permission](access.md)."),
+    ErrorCode(403, "forbidden", "The token lacks a [permission](../guides/authentication.md)."),
     ErrorCode(403, "foreign_origin", "A web page from a different origin sent the request."),
     ErrorCode(404, "key_not_found", "The key does not exist."),
     ErrorCode(404, "lease_not_found", "The lease has expired, was revoked, or never existed."),
@@ -45,12 +46,17 @@ CLIENT_ERRORS: Final = (
     ErrorCode(409, "idempotency_expired", "The `Idempotency-Key` is too old to be checked. See `key_age_seconds`."),
     ErrorCode(409, "token_exists", "A token with this name already exists."),
     ErrorCode(409, "access_rights_off", "Tokens cannot be managed on this port while authentication is disabled."),
-    ErrorCode(409, "rejected", "A [user's state machine](machines.md) rejected the call. It may set another code."),
+    ErrorCode(
+        409,
+        "rejected",
+        "A [state machine](../guides/state-machines.md) rejected the call. It may set its own code, and the built-in "
+        "checks use `key_too_long` and `result_too_large`.",
+    ),
     ErrorCode(409, "nothing_applied", "A snapshot was requested before any entry had been applied."),
     ErrorCode(410, "compacted", "The revision has been compacted. For a read or a watch, see `compact_revision`."),
     ErrorCode(412, "precondition_failed", "A condition is not met. For a key, see `current_mod_revision`."),
     ErrorCode(412, "stale_fence", "The fencing token does not belong to the current holder of the lock."),
-    ErrorCode(413, "request_too_large", "The key or the body exceeds a [limit](#limits)."),
+    ErrorCode(413, "request_too_large", "The key or the body exceeds a [limit](http-api.md#limits)."),
     ErrorCode(415, "packed_body", "The request has a `Content-Encoding`, which members do not decode."),
     ErrorCode(422, "idempotency_key_reused", "The `Idempotency-Key` was used for a different request."),
     ErrorCode(429, "overloaded", "The member has too much work in progress. See `Retry-After`."),
@@ -76,7 +82,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(503, "corrupt", "The member's data is damaged or has diverged."),
     ErrorCode(503, "outdated", "The member's data needs a newer version of Oarlock or of the state machine."),
     ErrorCode(503, "frozen", "The member is frozen for a quorum recovery."),
-    ErrorCode(503, "copied", "The member runs on a [copy](copies.md) of another member's data."),
+    ErrorCode(503, "copied", "The member runs on a [copy](../concepts/cluster-copies.md) of another member's data."),
     ErrorCode(503, "too_many_connections", "The port has its maximum number of connections, and none is idle."),
     ErrorCode(503, "too_slow", "The client did not read its watch. It can resume at the revision in `from`."),
     ErrorCode(503, "rights_changed", "The token's permissions changed while the request was in progress."),
@@ -106,7 +112,7 @@ ADMIN_ERRORS: Final = (
     ErrorCode(409, "member_unreachable", "The leader cannot reach the new member."),
     ErrorCode(409, "member_refused", "The new member rejected the leader's handshake."),
     ErrorCode(409, "superseded", "Another leader's entry replaced the membership change.", "conflict"),
-    ErrorCode(409, "bad_target", "The target of the transfer is unknown, a learner, or the leader."),
+    ErrorCode(409, "bad_target", "The target of the transfer is unknown, or is not a voter."),
     ErrorCode(409, "still_a_member", "The member cannot be reset before its removal is committed."),
     ErrorCode(409, "wrong_node", "The node ID in the reset request is not this member's node ID."),
     ErrorCode(409, "frozen", "A frozen member can be reset only after its cluster has been recovered.", "conflict"),

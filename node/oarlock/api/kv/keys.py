@@ -150,6 +150,10 @@ class KeyRoutes:
         prefix = checked_prefix(parameters.get("prefix", b""), self._limits)
         if not prefix and not flag(parameters, "all"):
             raise bad_request("this request would delete every key; specify a prefix, or add all=true", "empty_key")
+        if b"if-match" in headers or b"if-none-match" in headers:
+            raise bad_request(
+                "If-Match and If-None-Match apply to one key; use /v1/txn to delete a prefix conditionally"
+            )
         result = await self._keys.delete_prefix(headers.write_context(), prefix)
         return json_response({"deleted": result.deleted, "revision": result.revision}, result.revision)
 
