@@ -57,7 +57,7 @@ CLIENT = [
     ("PUT", "/v1/kv", {}, b"", 400, "empty_key"),
     ("DELETE", "/v1/kv?prefixes=a", {}, b"", 400, "unknown_parameter"),
     ("DELETE", "/v1/kv?prefix=", {}, b"", 400, "empty_key"),
-    ("DELETE", "/v1/kv?prefix=a", {"if-match": '"1"'}, b"", 400, "bad_request"),
+    ("DELETE", "/v1/kv?prefix=a", {"if-match": '"1"'}, b"", 400, "invalid_argument"),
     ("PUT", "/v1/kv/a?ttl=5", {}, b"", 400, "unknown_parameter"),
     ("PUT", "/v1/kv/a?prev=true", {}, b"", 400, "unknown_parameter"),
     ("PUT", "/v1/kv/a?consistency=stale", {}, b"", 400, "unknown_parameter"),
