@@ -1,13 +1,13 @@
-"""Measures Oarlock beside etcd on this machine, and writes docs/performance.md and its plots.
+"""Benchmarks Oarlock and etcd on this host, and updates docs/concepts/performance.md and its plots.
 
-    python -m benchmarks                        all parts
-    python -m benchmarks --only puts failover   some; the others keep what this machine found last
-    python -m benchmarks --quick                all with tiny numbers, which mean nothing: is the code sound?
+    python -m benchmarks                        runs all parts
+    python -m benchmarks --only puts failover   runs these parts, and reuses the last results of the others
+    python -m benchmarks --quick                tests the benchmark code with tiny workloads
 
-Rules:
-* The page is written when every part has a result of this machine, and not before. A quick run writes its own one,
-  build/bench/quick/performance.md.
-* A part that fails is told and has no result; the others go on. All end within `LIMIT_MINUTES`.
+The page is updated only when every part has a result from this host. A quick run produces meaningless figures, so it
+writes to build/bench/quick/performance.md instead. Targets appear only in the terminal output.
+
+If a part fails, its error is printed and the remaining parts still run. A run takes at most `LIMIT_MINUTES`.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ from benchmarks.report.table import Report, table
 from tools.ci import tiers
 
 LIMIT_MINUTES = 55
-PAGE = tiers.ROOT / "docs/performance.md"
+PAGE = tiers.ROOT / "docs/concepts/performance.md"
 
 
 @dataclass(frozen=True)
 class Part:
     measure: Callable[[Scale, Programs], Awaitable[Report]]
-    minutes: float  # of a full run on two cores
+    minutes: float  # the expected duration of a full run on two cores
 
 
-PARTS = {  # the longest one last: if a machine is too slow for it, the others are done
+PARTS = {  # The longest part is last, so that the others finish even if a slow host reaches the time limit.
     "puts": Part(puts.measure, 8),
     "machine": Part(user_machine.measure, 2),
     "calls": Part(function_calls.measure, 0.5),
@@ -54,7 +54,7 @@ PARTS = {  # the longest one last: if a machine is too slow for it, the others a
 
 
 async def measure(names: Collection[str], scale: Scale, found: Programs, kept: Kept) -> list[str]:
-    """The names of those that failed."""
+    """Runs the named parts, and returns the names of the parts that failed."""
     failed, end = [], time.monotonic() + LIMIT_MINUTES * 60
     for number, name in enumerate(names, 1):
         print(f"\n-- {name}, {number} of {len(names)}", flush=True)
@@ -67,18 +67,19 @@ async def measure(names: Collection[str], scale: Scale, found: Programs, kept: K
             failed.append(name)
             continue
         kept.add(name, report)
-        print(f"{table([report])}\n-- {name} took {(time.monotonic() - began) / 60:.1f} min", flush=True)
+        minutes = (time.monotonic() - began) / 60
+        print(f"{table([report], targets=True)}\n-- {name} took {minutes:.1f} min", flush=True)
     return failed
 
 
 class Kept:
-    """What this machine found last, in a file: a part that fails costs only itself."""
+    """Stores the last result of each part in a file, so that only a failed part has to be repeated."""
 
     def __init__(self, file: pathlib.Path) -> None:
         self._file = file
 
     def read(self) -> dict[str, Report]:
-        """In the order of the parts."""
+        """Returns the stored reports in the order of `PARTS`."""
         if not self._file.exists():
             return {}
         found = msgspec.json.decode(self._file.read_bytes(), type=dict[str, Report])
@@ -98,31 +99,33 @@ def write(file: pathlib.Path, about: str, scale: Scale, reports: dict[str, Repor
         shutil.copyfile(PAGE, file)
     page.write_plots(file.with_suffix(""), reports)
     page.replace_table(file, "bench", page.text(about, scale, reports, found.missing, file.stem))
-    print(f"\nwritten: {file.relative_to(tiers.ROOT)}")
+    print(f"\nWrote {file.relative_to(tiers.ROOT)}")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=PARTS, metavar="NAME", help=f"some of {', '.join(PARTS)}")
-    parser.add_argument("--quick", action="store_true", help="tiny numbers, to try the code")
+    parser.add_argument(
+        "--only", nargs="+", choices=PARTS, metavar="NAME", help=f"run only these parts: {', '.join(PARTS)}"
+    )
+    parser.add_argument("--quick", action="store_true", help="use tiny workloads to test the benchmark code")
     arguments = parser.parse_args()
     if not shutil.which("wrk"):
-        raise SystemExit("wrk is missing: install Debian's package wrk")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # or the members would live on
+        raise SystemExit("wrk was not found: install the Debian package wrk")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # A normal exit also stops the members.
     scale, folder = (QUICK, DATA / "quick") if arguments.quick else (FULL, DATA)
     names, found, kept = arguments.only or list(PARTS), programs.find(), Kept(folder / "found.json")
     if not arguments.only:
         kept.forget()
     for what in found.missing:
-        print(f"missing, so its rows are left out: {what}")
+        print(f"Some rows will be omitted, because this program is not available: {what}")
     minutes = 3 if arguments.quick else sum(PARTS[name].minutes for name in names)
-    print(f"{len(names)} parts, about {minutes:g} minutes on two cores, {LIMIT_MINUTES} at most", flush=True)
+    print(f"Running {len(names)} parts: about {minutes:g} minutes on two cores, {LIMIT_MINUTES} at most", flush=True)
     compile_sources()
     about = page.facts(found)
     failed = asyncio.run(measure(names, scale, found, kept))
     reports = kept.read()
     if absent := [name for name in PARTS if name not in reports]:
-        print(f"\nThe page is not written: this machine has no result of {', '.join(absent)}")
+        print(f"\nThe page was not updated, because this host has no results for: {', '.join(absent)}")
     else:
         write(folder / PAGE.name if arguments.quick else PAGE, about, scale, reports, found)
     return 1 if failed else 0

@@ -1,8 +1,9 @@
-"""What leases, watches and locks must bear, each beside its bound, on three members of this machine.
+"""Measures leases, watches, authentication and TLS under load, on three members on this host.
 
-    python -m benchmarks.coordination [NAME...] [--write docs/performance.md]
+    python -m benchmarks.coordination [NAME...] [--write docs/concepts/performance.md]
 
-A bound is a ratio within one run, or far above what a sound member needs. The clients share the cores with the members.
+Each result is printed with its target, and the exit status is 1 if a target is missed. The clients share the cores with
+the members, so a target is either a ratio within one run or far above what a healthy member needs.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from benchmarks.harness.load_generators import wrk
 from benchmarks.harness.probes import own_memory
 from benchmarks.harness.request_formats import Case, OarlockDialect
 from benchmarks.report.page import replace_table
+from benchmarks.report.table import markdown
 from tests.support.process_cluster import Cluster, MemberProcess, cluster
 from tools.ci import tiers
 
@@ -37,13 +39,14 @@ from oarlock.cli.commands.dev_ca import DevCa
 
 WATCHERS, LEASES, KEYS = 10_000, 10_000, 100_000
 PUTS = Case("put", 64)
-PAIRS = 21  # of loads of one second: a machine changes its speed by more than a token costs, but not that fast
+PAIRS = 21  # pairs of one-second loads, which are short because the host's speed drifts by more than a token costs
 TICK = os.sysconf("SC_CLK_TCK")
 
 
 @dataclass
 class Row:
     load: str
+    measurement: str
     found: str
     bound: str
     holds: bool
@@ -76,9 +79,9 @@ async def idle_watchers(running: Cluster) -> AsyncIterator[Row]:
     await asyncio.sleep(2)
     after = await puts_a_second(leader.client_url)
     load = f"{WATCHERS:,} idle watchers on one member"
-    yield Row(load, f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
+    yield Row(load, "Additional memory on that member", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
     ratio = beside / statistics.mean((before, after))
-    yield Row("", f"puts at {ratio:.2f}x", "0.80x", ratio >= 0.8)
+    yield Row(load, "Put throughput, relative to no watchers", f"{ratio:.2f}x", "0.80x", ratio >= 0.8)
 
 
 async def one_write(running: Cluster) -> AsyncIterator[Row]:
@@ -105,11 +108,12 @@ async def one_write(running: Cluster) -> AsyncIterator[Row]:
             await asyncio.sleep(0.1)
     close(made)
     median = statistics.median(taken)
-    yield Row("one write, 1,000 watchers on three members", f"{median:.0f} ms to the last", "100 ms", median < 100)
+    load = "One write with 1,000 watchers on three members"
+    yield Row(load, "Median time until the last watcher receives it", f"{median:.0f} ms", "100 ms", median < 100)
 
 
 async def leases(running: Cluster) -> AsyncIterator[Row]:
-    """Each of 300 connections makes its share, and keeps each of them alive every 3 seconds."""
+    """Each of 300 connections creates its share of the leases, and renews each lease every 3 seconds."""
     connections, pause = 300, 3 * 300 / LEASES
     refused, over, made = [0], asyncio.Event(), []
     urls = [member.client_url for member in running.members.values()]
@@ -125,7 +129,7 @@ async def leases(running: Cluster) -> AsyncIterator[Row]:
         connection.heard, at = _count(refused), number
         while not over.is_set():
             for name in mine[:]:
-                if connection.lost:  # another member goes on
+                if connection.lost:  # Continue with the next member.
                     at += 1
                     try:
                         connection = await connect(urls[at % 3], _count(refused))
@@ -143,7 +147,7 @@ async def leases(running: Cluster) -> AsyncIterator[Row]:
         began, used = time.perf_counter(), processor_seconds(leader)
         await asyncio.sleep(15)
         share = (processor_seconds(leader) - used) / (time.perf_counter() - began)
-        assert not sum(refused), "leases ended before anything happened"
+        assert not sum(refused), "leases expired before any leader was killed"
         for _ in range(3):
             name = await running.leader()
             running.members[name].kill()
@@ -157,10 +161,10 @@ async def leases(running: Cluster) -> AsyncIterator[Row]:
         while page:
             answer = (await http.get(f"{running.members[await running.leader()].client_url}{page}")).json()
             left, page = left + len(answer["leases"]), answer.get("next", "")
-    load = f"{LEASES:,} leases, kept alive every 3 s"
-    yield Row(load, f"{share:.2f} of a core on the leader", "0.33", share < 1 / 3)
+    load = f"About {LEASES:,} leases, each renewed every 3 s"
+    yield Row(load, "CPU usage of the leader", f"{share:.2f} cores", "0.33 cores", share < 1 / 3)
     lost = len(made) - left + sum(refused)
-    yield Row("through three changes of leader", f"{lost} ended early", "0", lost == 0)
+    yield Row(load, "Leases that expired early during three leader changes", f"{lost}", "0", lost == 0)
 
 
 def _post(path: bytes, body: bytes) -> bytes:
@@ -185,7 +189,7 @@ async def fill(url: str, count: int, prefix: str, lease: str = "") -> None:
 
 
 async def waits(running: Cluster, method: str, over: asyncio.Event) -> list[float]:
-    """How long each call took, ten a second and more, on a connection of its own."""
+    """Repeats a request on its own connection until `over` is set, and returns the latency of each request."""
     url, taken = running.members[await running.leader()].client_url, []
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
         while not over.is_set():
@@ -199,7 +203,7 @@ async def waits(running: Cluster, method: str, over: asyncio.Event) -> list[floa
 
 
 async def beside(running: Cluster, work: Callable[[], Awaitable[Any]]) -> tuple[float, float, int]:
-    """The longest write and read beside `work`, and how many elections there were."""
+    """Runs `work`, and returns the longest write, the longest read and the number of elections during it."""
     over = asyncio.Event()
     term = (await running.status(await running.leader()))["term"]
     async with httpx.AsyncClient(trust_env=False) as http:
@@ -221,8 +225,10 @@ async def revoke(running: Cluster) -> AsyncIterator[Row]:
         write, read, elections = await beside(running, lambda: http.delete(f"{url}/v1/leases/{lease}"))
         left = (await http.get(f"{url}/v1/kv?prefix=leased&count_only=true")).json()["count"]
     assert left == 0
-    yield Row(f"revoking a lease with {KEYS:,} keys", f"writes wait {write:.2f} s at most", "2 s", write < 2)
-    yield Row("", f"reads wait {read:.2f} s at most, {elections} elections", "2 s, 0", read < 2 and not elections)
+    load = f"Revoking a lease with {KEYS:,} keys"
+    yield Row(load, "Longest concurrent write", f"{write:.2f} s", "2 s", write < 2)
+    yield Row(load, "Longest concurrent read", f"{read:.2f} s", "2 s", read < 2)
+    yield Row(load, "Leader elections", f"{elections}", "0", not elections)
 
 
 async def counting(running: Cluster) -> AsyncIterator[Row]:
@@ -235,8 +241,8 @@ async def counting(running: Cluster) -> AsyncIterator[Row]:
             assert answer.json()["count"] == 2 * KEYS
 
         write, _, _ = await beside(running, lambda: asyncio.gather(*[count() for _ in range(20)]))
-    load = f"20 concurrent count_only over {2 * KEYS:,} keys"
-    yield Row(load, f"puts wait {write * 1000:.0f} ms at most", "100 ms", write < 0.1)
+    load = f"20 concurrent `count_only` requests over {2 * KEYS:,} keys"
+    yield Row(load, "Longest concurrent write", f"{write * 1000:.0f} ms", "100 ms", write < 0.1)
 
 
 async def stalled(running: Cluster) -> AsyncIterator[Row]:
@@ -265,12 +271,13 @@ async def stalled(running: Cluster) -> AsyncIterator[Row]:
         said = msgspec.json.decode(line)
         told += said.get("code") == "too_slow" and said["from"] > 0
     close(made)
-    yield Row("1,000 watchers that stop reading", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
-    yield Row("", f"{told:,} are told from where to go on", "1,000", told == 1000)
+    load = "1,000 watchers that stop reading"
+    yield Row(load, "Additional memory on their member", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
+    yield Row(load, "Watchers that receive a revision to resume from", f"{told:,}", "1,000", told == 1000)
 
 
 async def tokens(running: Cluster) -> AsyncIterator[Row]:
-    """The same members with access rights, and without, in turn."""
+    """Alternates between disabled and enabled authentication on the same cluster."""
     leader = running.members[await running.leader()]
     await puts_a_second(leader.client_url)
     ratios = []
@@ -280,11 +287,12 @@ async def tokens(running: Cluster) -> AsyncIterator[Row]:
         ratios.append(await puts_a_second(leader.client_url, 1, f"Bearer {answer.json()['token']}") / without)
         await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": False})
     ratio = statistics.median(ratios)
-    yield Row("puts with a token, 64 connections", f"{ratio:.2f}x of those without", "0.95x", ratio >= 0.95)
+    load = "Puts with a token, 64 connections"
+    yield Row(load, "Throughput, relative to no authentication", f"{ratio:.2f}x", "0.95x", ratio >= 0.95)
 
 
 async def tls(running: Cluster) -> AsyncIterator[Row]:
-    """A cluster that speaks it on every port, and one that does not, in turn."""
+    """Alternates between a cluster with TLS on every port and a cluster without TLS."""
     plain = running.members[await running.leader()]
     await puts_a_second(plain.client_url)
     with tempfile.TemporaryDirectory(dir=DATA) as root:
@@ -295,10 +303,11 @@ async def tls(running: Cluster) -> AsyncIterator[Row]:
         ) as other:
             url = other.members[await other.leader()].client_url
             await puts_a_second(url)
-            # Loads of one second would measure the handshakes.
+            # With one-second loads, the TLS handshakes would dominate the result.
             ratios = [await puts_a_second(url) / await puts_a_second(plain.client_url) for _ in range(7)]
     ratio = statistics.median(ratios)
-    yield Row("puts over TLS, 64 connections", f"{ratio:.2f}x of plain ones", "0.75x", ratio >= 0.75)
+    load = "Puts over TLS, 64 connections"
+    yield Row(load, "Throughput, relative to plaintext", f"{ratio:.2f}x", "0.75x", ratio >= 0.75)
 
 
 LOADS = {
@@ -331,22 +340,28 @@ async def measure(names: Iterable[str], python: list[str]) -> list[Row]:
         async with members(python) as running:
             async for row in LOADS[name](running):
                 rows.append(row)
-                print(f"{row.load:46} {row.found:38} (bound: {row.bound}){'' if row.holds else '  MISSED'}", flush=True)
+                target = f"(target: {row.bound}){'' if row.holds else '  MISSED'}"
+                print(f"{row.load}. {row.measurement}: {row.found} {target}", flush=True)
     return rows
+
+
+def table(rows: Iterable[Row]) -> str:
+    """Formats the results for the page, without their targets."""
+    return markdown(("Workload", "Measurement", "Result"), [(row.load, row.measurement, row.found) for row in rows])
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", choices=[[], *LOADS], metavar="NAME", help=", ".join(LOADS))
-    parser.add_argument("--write", type=pathlib.Path, help="replace the table in this file")
+    parser.add_argument(
+        "names", nargs="*", choices=[[], *LOADS], metavar="NAME", help=f"run only these workloads: {', '.join(LOADS)}"
+    )
+    parser.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
     arguments = parser.parse_args()
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     rows = asyncio.run(measure(arguments.names or LOADS, tiers.python_313()))
     if arguments.write:
-        lines = ["| load | found | bound |", "|---|---|---|"]
-        lines += [f"| {row.load} | {'' if row.holds else '**missed:** '}{row.found} | {row.bound} |" for row in rows]
-        replace_table(arguments.write, "loads", "\n".join(lines))
+        replace_table(arguments.write, "loads", table(rows))
     return 0 if all(row.holds for row in rows) else 1
 
 

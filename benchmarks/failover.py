@@ -1,4 +1,4 @@
-"""How long nobody's write is accepted after the leader is killed, with the same timeouts in both systems."""
+"""Measures how long a cluster accepts no writes after its leader is killed. Both systems use the same timeouts."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
 from benchmarks.report.table import Plot, Report, at_most, compare, seconds
 
-NAME = f"without writes after the leader is killed, elections after {ELECTION_MS} ms, heartbeats {HEARTBEAT_MS} ms"
+NAME = (
+    "Time without writes after the leader is killed"
+    f" (election timeout {ELECTION_MS} ms, heartbeat interval {HEARTBEAT_MS} ms)"
+)
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
-    """Beside the newest etcd."""
+    """Measures Oarlock and the newest etcd."""
     systems = makers(programs.etcds[-1:])
     found: dict[str, list[float]] = {name: [] for name in systems}
     for number in range(scale.rounds):
@@ -30,9 +33,9 @@ async def measure(scale: Scale, programs: Programs) -> Report:
 
 
 async def kill_leader(system: System) -> float:
-    """Seconds until another member accepts a write. The one that was killed is back when this returns."""
+    """Kills the leader, and returns the seconds until another member accepts a write. Restarts the killed member."""
     await all_accept(system)
-    await asyncio.sleep(1)  # so that each has heard a few heartbeats
+    await asyncio.sleep(1)  # Let every follower receive a few heartbeats.
     leader = await system.leader()
     system.kill(leader)
     killed = time.monotonic()
@@ -42,6 +45,6 @@ async def kill_leader(system: System) -> float:
 
 
 def report(found: dict[str, float]) -> Report:
-    theirs = next((taken for name, taken in found.items() if name != "Oarlock"), None)
-    plot = Plot("failover", "Seconds without writes after the leader is killed (median)", {"": found}, digits=2)
-    return Report([compare(NAME, found["Oarlock"], theirs, seconds, at_most(1))], [plot])
+    etcd = next((name for name in found if name != "Oarlock"), "")
+    plot = Plot("failover", "Median time without writes after the leader is killed, in seconds", {"": found}, digits=2)
+    return Report([compare(NAME, found["Oarlock"], found.get(etcd), seconds, at_most(1), baseline=etcd)], [plot])

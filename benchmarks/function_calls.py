@@ -1,4 +1,4 @@
-"""How many function calls a put costs the leader: the page's row for what benchmarks/harness/call_profile.py counts."""
+"""Reports the number of function calls per put on the leader, which benchmarks/harness/call_profile.py counts."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
 from benchmarks.report.table import Report, Row
 
-NAME = "function calls for each put on the leader"
-MOST = {1: 450, 64: 130}  # by connections
+NAME = "Function calls per put on the leader"
+MOST = {1: 450, 64: 130}  # the target for each number of connections
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
@@ -21,9 +21,9 @@ async def measure(scale: Scale, programs: Programs) -> Report:
 
 
 def report(found: dict[int, float]) -> Report:
-    """By connections."""
+    """`found` maps the number of connections to the calls per put."""
     made = Report()
     for number, calls in found.items():
         name, most = f"{NAME}, {number} connection{'s' * (number > 1)}", MOST[number]
-        made.rows.append(Row(name, f"{calls:.0f}", "", f"{calls:.0f}", f"≤ {most}", calls <= most))
+        made.rows.append(Row(name, f"{calls:.0f}", target=f"≤ {most}", holds=calls <= most))
     return made

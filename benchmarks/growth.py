@@ -1,7 +1,8 @@
-"""What becomes of the figures with more keys, and after kill -9 of all members.
+"""Measures how throughput, memory, disk usage and restart time depend on the number of keys.
 
-The stores are filled first. Then both systems start each of theirs in turn, take puts, and are killed. At last the
-stores of one size take turns at puts; the largest also with the smallest.
+The benchmark first fills one cluster for each system and size. In each round, every cluster is then started, loaded
+with puts and killed with SIGKILL. Finally, the put throughput is compared between the clusters of each size, and
+between Oarlock's largest and smallest clusters.
 """
 
 from __future__ import annotations
@@ -41,23 +42,23 @@ from oarlock.storage.snapshots import META_FILE, decode_meta
 
 @dataclass
 class Store:
-    """Of one system, with one number of keys."""
+    """The measurements of one system with one number of keys."""
 
     disk: list[float] = field(default_factory=list)
-    plain: list[float] = field(default_factory=list)  # on the disk, if nothing were compressed
-    puts: list[float] = field(default_factory=list)  # by round; those of the smallest store are of the largest's rounds
+    plain: list[float] = field(default_factory=list)  # the disk usage if no snapshot were compressed
+    puts: list[float] = field(default_factory=list)  # by round; the smallest store runs in the rounds of the largest
     memory: list[float] = field(default_factory=list)
     again: list[float] = field(default_factory=list)  # seconds until all members accept writes
 
 
-LOADED_SECONDS = 5  # before each kill -9
-REST_SECONDS = 2.0  # without a new byte on the disk, before a load begins
+LOADED_SECONDS = 5  # the duration of the load before each SIGKILL
+REST_SECONDS = 2.0  # how long the disk usage must be constant before a load starts
 
-Found = dict[str, dict[int, Store]]  # by the system's name and the number of keys; the newest etcd comes last
+Found = dict[str, dict[int, Store]]  # by system name and number of keys; the newest etcd is last
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
-    """Beside the newest etcd; with most keys, beside an older one too: the target of the restart was set by that."""
+    """Measures Oarlock and the newest etcd. An older etcd runs at the largest size, for the restart target."""
     systems = makers(programs.etcds)
     older = [program.name for program in programs.etcds[:-1]]
     sizes = {**dict.fromkeys(systems, scale.keys[1:]), **dict.fromkeys(older, scale.keys[-1:]), "Oarlock": scale.keys}
@@ -94,11 +95,11 @@ async def measure(scale: Scale, programs: Programs) -> Report:
 
 
 async def side_by_side(stores: dict[tuple[int, str], System], scale: Scale) -> dict[tuple[int, str], list[Figure]]:
-    """By the number of keys and the system's name."""
+    """Compares the put throughput of `stores`, which are keyed by number of keys and system name."""
     for system in stores.values():
         await restart(system)
     compared = {one: on_leader(system, Case("puts", 64, keys=one[0])) for one, system in stores.items()}
-    found = await in_turn("puts by keys", compared, scale)
+    found = await in_turn("Puts by number of keys", compared, scale)
     for system in stores.values():
         kill_all(system)
     return found
@@ -115,19 +116,19 @@ def kill_all(system: System) -> None:
 
 
 async def restart(system: System) -> float:
-    """Seconds until all members accept writes. They are at rest when it returns."""
-    await asyncio.to_thread(os.sync)  # or this system would wait while the kernel writes the pages of the one before
+    """Starts all members, waits until they are idle, and returns the seconds until all of them accepted writes."""
+    await asyncio.to_thread(os.sync)  # Otherwise this system would wait for the dirty pages of the previous system.
     began = time.monotonic()
     for name in system.names:
         system.start(name)
     taken = await all_accept(system) - began
-    await settled(system.directory(await system.leader()), REST_SECONDS)  # snapshots have a row of their own
-    await asyncio.to_thread(os.sync)  # what the restart wrote is no cost of the puts
+    await settled(system.directory(await system.leader()), REST_SECONDS)  # Snapshots are measured separately.
+    await asyncio.to_thread(os.sync)  # The writes of the restart must not count against the puts.
     return taken
 
 
 async def once(system: System, store: Store, case: Case, lasting: int) -> None:
-    """From kill -9 to kill -9."""
+    """Measures one round: restarts a killed cluster, loads it, records its memory and kills it again."""
     store.again.append(await restart(system))
     await on_leader(system, case)(lasting)
     store.memory.append(own_memory(system.pid(await system.leader())))
@@ -144,26 +145,28 @@ def report(found: Found) -> Report:
 
     def beside(name: str, kind: str, told: Callable[[float], str], target: Target | None) -> None:
         other = statistics.median(getattr(theirs[most], kind)) if theirs else None
-        made.rows.append(compare(name, statistics.median(getattr(ours[most], kind)), other, told, target))
+        result = statistics.median(getattr(ours[most], kind))
+        made.rows.append(compare(name, result, other, told, target, baseline=newest))
 
-    name = f"puts with {most:,} keys (with {few:,} keys)"
-    made.rows.append(paired(name, ours[most].puts, ours[few].puts, a_second, at_least(1)))
-    beside(f"bytes on disk, {most:,} keys of 256 bytes", "disk", megabytes, at_most(1.2))
-    beside("the same without compression: these values compress better than real ones", "plain", megabytes, None)
-    beside(f"memory of the leader, {most:,} keys", "memory", megabytes, at_most(1))
-    name, again = f"until all members accept writes after kill -9 of all, {most:,} keys", ours[most].again
-    restarts = {f"{name} ({etcd})": statistics.median(stores[most].again) for etcd, stores in etcds.items()}
-    for number, (told, other) in enumerate((restarts or {name: None}).items()):
-        target = None if number else at_most(0.2)  # it was set by the oldest
-        made.rows.append(compare(told, statistics.median(again), other, seconds, target))
+    name, baseline = f"Puts, 64 connections, Oarlock with {most:,} keys", f"Oarlock with {few:,} keys"
+    made.rows.append(paired(name, ours[most].puts, ours[few].puts, a_second, at_least(1), baseline=baseline))
+    name = f"Disk usage of the leader, {most:,} keys with values of 256 bytes"
+    beside(name, "disk", megabytes, at_most(1.2))
+    beside(f"{name}, without snapshot compression", "plain", megabytes, None)
+    beside(f"Memory of the leader, {most:,} keys", "memory", megabytes, at_most(1))
+    name = f"Time until all members accept writes after all are killed with SIGKILL, {most:,} keys"
+    restarts = {etcd: statistics.median(stores[most].again) for etcd, stores in etcds.items()}
+    for number, (etcd, other) in enumerate((restarts or {"": None}).items()):
+        target = None if number else at_most(0.2)  # The target refers to the oldest etcd.
+        made.rows.append(compare(name, statistics.median(ours[most].again), other, seconds, target, baseline=etcd))
     for keys in sorted(ours)[1:]:
-        name = f"puts, 64 connections, {keys:,} keys"
-        made.rows.append(paired(name, ours[keys].puts, theirs[keys].puts if theirs else (), a_second, None))
+        name, others = f"Puts, 64 connections, {keys:,} keys", theirs[keys].puts if theirs else ()
+        made.rows.append(paired(name, ours[keys].puts, others, a_second, None, baseline=newest))
     kinds = {
-        "puts": ("keys-puts", "Puts a second by the number of keys", 1, 0),
-        "memory": ("keys-memory", "Memory of the leader by the number of keys, MB", 1e6, 0),
-        "disk": ("keys-disk", "Bytes on the leader's disk by the number of keys, MB", 1e6, 0),
-        "again": ("keys-again", "Seconds until all accept writes after kill -9 of all", 1, 2),
+        "puts": ("keys-puts", "Puts per second by number of keys", 1, 0),
+        "memory": ("keys-memory", "Memory of the leader by number of keys, in MB", 1e6, 0),
+        "disk": ("keys-disk", "Disk usage of the leader by number of keys, in MB", 1e6, 0),
+        "again": ("keys-again", "Restart time after all members are killed with SIGKILL, in seconds", 1, 2),
     }
     for kind, (file, title, unit, digits) in kinds.items():
         groups = {

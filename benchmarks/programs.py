@@ -1,8 +1,8 @@
-"""The programs of etcd that are measured: Debian's, and a newer one that is built from Go modules.
+"""Finds the versions of etcd to compare with: Debian's package, and a newer version that is built from Go modules.
 
-    python -m benchmarks.programs    builds that one, once for each content of benchmarks/etcd
+    python -m benchmarks.programs    builds the newer version, unless a build of the same sources is cached
 
-What is missing is named, and is no error: its rows are left out.
+A missing program is not an error. The benchmarks report it and omit its rows.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ SOURCES = pathlib.Path(__file__).parent / "etcd"
 
 @dataclass(frozen=True)
 class Program:
-    name: str  # with its version
+    name: str  # includes the version
     path: pathlib.Path
 
 
 @dataclass(frozen=True)
 class Programs:
-    etcds: tuple[Program, ...]  # the newest one last
-    client: pathlib.Path | None  # what loads them over gRPC
+    etcds: tuple[Program, ...]  # from oldest to newest
+    client: pathlib.Path | None  # the gRPC load generator
     missing: tuple[str, ...]
 
 
 def built() -> pathlib.Path:
-    """Where the program of `SOURCES` is, or is to be."""
+    """Returns the cache path of the program that is built from `SOURCES`. The file may not exist yet."""
     digest = hashlib.sha256(subprocess.run(["go", "version"], check=True, capture_output=True).stdout)
     for source in sorted(SOURCES.iterdir()):
         digest.update(source.read_bytes())
@@ -52,19 +52,19 @@ def build() -> pathlib.Path:
 
 
 def find() -> Programs:
-    """Those that are there. Nothing is built."""
+    """Returns the programs that are available, without building any."""
     etcds, missing, client = [], [], None
     if debian := shutil.which("etcd"):
         etcds.append(_named(pathlib.Path(debian)))
     else:
-        missing.append("etcd of Debian's package etcd-server")
+        missing.append("etcd from the Debian package etcd-server")
     if not shutil.which("go"):
-        missing.append("Go, to build a newer etcd and its client")
+        missing.append("Go, which is needed to build the newer etcd and its client")
     elif built().exists():
         client = built()
         etcds.append(_named(client))
     else:
-        missing.append("a newer etcd and its client, which could not be built")
+        missing.append("the newer etcd with its client (run `python -m benchmarks.programs` to build it)")
     return Programs(tuple(etcds), client, tuple(missing))
 
 

@@ -1,4 +1,7 @@
-"""Puts and linearizable reads a second, beside each etcd there is, through its JSON gateway and its Go client."""
+"""Compares the throughput and latency of puts and linearizable reads with each available version of etcd.
+
+etcd is measured through its JSON gateway, and for one workload through its Go client over gRPC.
+"""
 
 from __future__ import annotations
 
@@ -18,19 +21,19 @@ from benchmarks.programs import Programs
 from benchmarks.report.table import Plot, Report, a_second, at_least, milliseconds, paired
 
 GATEWAY = {
-    Case("puts, 1 connection", 1): at_least(1.2),
-    Case("puts, 64 connections", 64): at_least(2.5),
-    Case("puts, 256 connections", 256): at_least(2.5),
-    Case("linearizable reads, 64 connections", 64, writes=False): at_least(3),
+    Case("Puts, 1 connection", 1): at_least(1.2),
+    Case("Puts, 64 connections", 64): at_least(2.5),
+    Case("Puts, 256 connections", 256): at_least(2.5),
+    Case("Linearizable reads, 64 connections", 64, writes=False): at_least(3),
 }
-GRPC = Case("puts, 64 clients, etcd's over gRPC", 64)
+GRPC = Case("Puts, 64 clients (etcd over gRPC)", 64)
 GRPC_TARGET = at_least(1.5)
 
-Found = dict[Case, dict[str, list[Figure]]]  # by the system's name, one for each round
+Found = dict[Case, dict[str, list[Figure]]]  # by case and system name, with one figure for each round
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
-    """Each case on new clusters."""
+    """Measures each case on new clusters."""
     found: Found = {}
     for case in (*GATEWAY, GRPC) if programs.client else GATEWAY:
         async with contextlib.AsyncExitStack() as stack:
@@ -51,17 +54,17 @@ async def _grpc(client: pathlib.Path, system: System, seconds: int) -> Figure:
 
 
 def report(found: Found) -> Report:
-    """Each row beside the faster etcd."""
+    """The baseline of each case is the version of etcd with the highest throughput in that case."""
     made, groups = Report(), {}
     for case, target in {**GATEWAY, GRPC: GRPC_TARGET}.items():
         if case not in found:
-            made.remarks.append(f"{case.name}: not measured, as etcd's client is missing")
+            made.remarks.append(f'The workload "{case.name}" was not measured, because the Go client is missing.')
             continue
         medians = groups[case.name] = {name: statistics.median(rates(some)) for name, some in found[case].items()}
         fastest = max(medians.keys() - {"Oarlock"}, key=medians.__getitem__, default="")
         ours, theirs = found[case]["Oarlock"], found[case].get(fastest, [])
-        name = f"{case.name} ({fastest})" if fastest else case.name
-        made.rows.append(paired(name, rates(ours), rates(theirs), a_second, target))
-        made.rows.append(paired("p99 of these", p99s(ours), p99s(theirs), milliseconds, None))
-    made.plots.append(Plot("puts", "Puts and reads a second, three members", groups))
+        latency = f"{case.name}: p99 latency"
+        made.rows.append(paired(case.name, rates(ours), rates(theirs), a_second, target, baseline=fastest))
+        made.rows.append(paired(latency, p99s(ours), p99s(theirs), milliseconds, None, baseline=fastest))
+    made.plots.append(Plot("puts", "Puts and reads per second, three members", groups))
     return made

@@ -1,4 +1,4 @@
-"""How long writes take while the leader takes a snapshot of a large store: from the request to the answer."""
+"""Measures the p99 latency of puts while the leader takes a snapshot of a large store."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
 from benchmarks.report.table import Report, at_most, milliseconds, paired
 
-USUAL_SECONDS = 5  # about as long as a snapshot takes
+USUAL_SECONDS = 5  # the duration of the baseline load, which is about the duration of a snapshot
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
@@ -27,17 +27,18 @@ async def measure(scale: Scale, programs: Programs) -> Report:
         leader = await system.leader()
         url, script = system.url(leader), system.dialect.script(case)
         for number in range(2 * scale.rounds - 1):
-            await asyncio.gather(*[take_snapshot(system, name) for name in system.names])  # so that none is due
-            await settled(system.directory(leader), 5)  # the one before it is compressed, then its plain file freed
-            await asyncio.to_thread(os.sync)  # neither load pays for the pages of the one before
+            # Take a snapshot on every member, so that none becomes due during the baseline load.
+            await asyncio.gather(*[take_snapshot(system, name) for name in system.names])
+            await settled(system.directory(leader), 5)  # Wait until the older snapshot has been compressed.
+            await asyncio.to_thread(os.sync)  # Neither load should wait for the dirty pages of the previous load.
             usual.append((await load_generators.http(url, script, case, USUAL_SECONDS)).p99_ms)
             await asyncio.to_thread(os.sync)
             beside.append(
                 (await load_generators.http_during(url, script, case, lambda: take_snapshot(system, leader))).p99_ms
             )
-            print(f"round {number + 1}  p99 {usual[-1]:.1f} ms, {beside[-1]:.1f} ms beside a snapshot", flush=True)
-    name = f"p99 of puts while a snapshot of {scale.most_keys:,} keys is taken (without)"
-    return Report([paired(name, beside, usual, milliseconds, at_most(2))])
+            print(f"round {number + 1}  p99 {usual[-1]:.1f} ms, and {beside[-1]:.1f} ms during a snapshot", flush=True)
+    name = f"Puts during a snapshot of {scale.most_keys:,} keys: p99 latency"
+    return Report([paired(name, beside, usual, milliseconds, at_most(2), baseline="Oarlock without a snapshot")])
 
 
 async def take_snapshot(system: Oarlock, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Compares the commands of a user's state machine, on a small and on a large table, with the store's puts."""
+"""Compares the command throughput of a custom state machine, with a small and a large table, with key-value puts."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from tests.support.process_cluster import cluster
 from tools.ci import tiers
 
 OPTIONS = ("--machine", f"{pathlib.Path(__file__).parent / 'harness/sample_machine.py'}:Rows")
-AT_ONCE = 500  # rows
-PUTS = Case("the store's puts", 64)
+AT_ONCE = 500  # the rows that one fill command adds
+PUTS = Case("Oarlock key-value puts", 64)
 
 
 def script(case: Case) -> str:
@@ -42,12 +42,12 @@ async def measure(scale: Scale, programs: Programs) -> Report:
             async with cluster(pathlib.Path(root), *NAMES[:3], options=OPTIONS, python=tiers.python_313()) as members:
                 url = members.members[await members.leader()].client_url
                 for rows in (scale.keys[0], scale.keys[-2]):
-                    case = Case(f"commands of an own machine, 64 connections, {rows:,} rows", 64)
+                    case = Case(f"Commands of a custom state machine, 64 connections, {rows:,} rows", 64)
                     await fill_table(url, rows)
                     commands = functools.partial(load_generators.http, url, script(case), case)
                     found = await in_turn(case.name, {"commands": commands, "puts": on_leader(store, PUTS)}, scale)
-                    name = f"{case.name} ({PUTS.name})"
-                    made.rows.append(paired(name, rates(found["commands"]), rates(found["puts"]), a_second, None))
+                    ours, theirs = rates(found["commands"]), rates(found["puts"])
+                    made.rows.append(paired(case.name, ours, theirs, a_second, None, baseline=PUTS.name))
     return made
 
 

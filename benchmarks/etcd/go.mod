@@ -1,4 +1,4 @@
-// What the benchmarks measure beside Oarlock, compiled by them (see main.go).
+// The benchmarks build this module to compare Oarlock with etcd (see main.go).
 module etcd
 
 go 1.26.0

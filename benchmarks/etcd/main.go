@@ -1,7 +1,7 @@
-// Command etcd is what the benchmarks measure beside Oarlock, in one program:
+// Command etcd contains the etcd server that the benchmarks compare Oarlock with, and a load generator for it:
 //
-//	etcd load ENDPOINT CLIENTS SECONDS KEYS VALUE_BYTES    puts through etcd's Go client over gRPC
-//	etcd [FLAG...]                                         etcd itself
+//	etcd load ENDPOINT CLIENTS SECONDS KEYS VALUE_BYTES    sends puts through etcd's Go client over gRPC
+//	etcd [FLAG...]                                         runs the etcd server
 package main
 
 import (
@@ -42,8 +42,8 @@ func numbers(words []string) [4]int {
 	return found
 }
 
-// load prints puts a second, and the median and the 99th percentile of their times in milliseconds. Each client has a
-// connection of its own and one put under way, as each connection of wrk has.
+// load prints the puts per second, and their median and p99 latency in milliseconds. Like a connection of wrk, each
+// client has its own connection and one request in flight.
 func load(endpoint string, sizes [4]int) error {
 	clients, seconds, keys, value := sizes[0], sizes[1], sizes[2], strings.Repeat("x", sizes[3])
 	connections := make([]*clientv3.Client, clients)
@@ -53,7 +53,7 @@ func load(endpoint string, sizes [4]int) error {
 			return err
 		}
 		defer connection.Close()
-		if _, err := connection.Put(context.Background(), "key000000", value); err != nil { // so that it is connected
+		if _, err := connection.Put(context.Background(), "key000000", value); err != nil { // Connect before measuring.
 			return err
 		}
 		connections[i] = connection

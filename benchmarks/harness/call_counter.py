@@ -2,7 +2,7 @@
 
     python call_counter.py FILE -c PROGRAM ARGUMENTS...
 
-SIGUSR1 begins to count, SIGUSR2 ends it and writes the profile to FILE.
+SIGUSR1 starts counting. SIGUSR2 stops counting and writes the profile to FILE.
 """
 
 import cProfile

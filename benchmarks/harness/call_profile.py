@@ -1,8 +1,8 @@
-"""How many function calls a put costs the leader's event loop: a measure that a busy machine hardly changes.
+"""Counts the function calls per put on the leader's event loop. Unlike a timing, the count barely depends on host load.
 
     python -m benchmarks.harness.call_profile [--top 40]
 
-Calls of an idle leader in the same time are subtracted.
+The calls that an idle leader makes in the same time are subtracted.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from collections.abc import Awaitable
 from tests.support.process_cluster import MemberProcess, cluster
 
 PUTS = {1: 500, 64: 12_800}
-"""By connections."""
+"""The number of puts to send for each number of connections."""
 
 REQUEST = b"PUT /v1/kv/key%d HTTP/1.1\r\nHost: member\r\nContent-Length: 256\r\n\r\n" + b"x" * 256
 
 
 async def put(port: int, count: int) -> None:
-    """One after the other, on one connection."""
+    """Sends `count` puts sequentially on one connection."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     for number in range(count):
         writer.write(REQUEST % (number % 1000))
@@ -38,7 +38,7 @@ async def put(port: int, count: int) -> None:
 
 
 async def counted(member: MemberProcess, file: pathlib.Path, work: Awaitable[object]) -> tuple[pstats.Stats, float]:
-    """The calls of the member's event loop while `work` is done, and how many seconds that took."""
+    """Returns the profile of the member's event loop during `work`, and the duration in seconds."""
     began = time.monotonic()
     member.signal(signal.SIGUSR1)
     await work
@@ -48,7 +48,7 @@ async def counted(member: MemberProcess, file: pathlib.Path, work: Awaitable[obj
 
 
 def written(file: pathlib.Path) -> pstats.Stats:
-    while not file.exists():  # it is renamed to this name when it is whole
+    while not file.exists():  # The file gets this name only when it is complete.
         time.sleep(0.02)
     found = pstats.Stats(str(file))
     file.unlink()
@@ -56,7 +56,7 @@ def written(file: pathlib.Path) -> pstats.Stats:
 
 
 async def calls_per_put(root: pathlib.Path) -> dict[int, tuple[float, pstats.Stats]]:
-    """By connections: the number, and the profile that it comes from."""
+    """Returns the calls per put and the underlying profile for each number of connections."""
     found = {}
     program, file = pathlib.Path(__file__).with_name("call_counter.py"), root / "calls"
     async with cluster(root, "a", "b", "c", python=(sys.executable, str(program), str(file))) as running:
@@ -70,18 +70,18 @@ async def calls_per_put(root: pathlib.Path) -> dict[int, tuple[float, pstats.Sta
             stats, seconds = await counted(leader, file, load)
             at_rest = idle.total_calls * seconds / idle_seconds
             found[connections] = ((stats.total_calls - at_rest) / puts, stats)
-        assert await running.leader() == name, "another member leads now: the machine was too busy"
+        assert await running.leader() == name, "the leader changed during the measurement, because the host is too busy"
     return found
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--top", type=int, default=0, help="list that many functions by the calls that they make")
+    parser.add_argument("--top", type=int, default=0, help="list the TOP functions that make the most calls")
     top = parser.parse_args().top
     with tempfile.TemporaryDirectory() as root:
         found = asyncio.run(calls_per_put(pathlib.Path(root)))
     for connections, (calls, stats) in found.items():
-        print(f"{connections:4} connections: {calls:.0f} calls a put")
+        print(f"{connections:4} connections: {calls:.0f} calls per put")
         made: dict[tuple[str, int, str], float] = {}
         for _, _, _, _, callers in stats.stats.values():  # type: ignore[attr-defined]  # typeshed leaves it out
             for caller, (_, times, _, _) in callers.items():

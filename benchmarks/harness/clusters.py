@@ -1,7 +1,7 @@
-"""Clusters of Oarlock and of etcd on loopback, which the benchmarks treat alike.
+"""Runs Oarlock and etcd clusters on the loopback interface, behind one common interface.
 
-Rules: both have the same timeouts, and their logs on the same disk with fsync on; what is started here ends with the
-body of `running`, by process id.
+Both systems use the same timeouts, and write their logs to the same disk with fsync enabled. Every process that is
+started here is killed by its PID when the `running` block exits.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.support.process_cluster import Cluster, free_ports
 from tools.ci import tiers
 
 NAMES = ("a", "b", "c", "d", "e")
-DATA = tiers.ROOT / "build/bench"  # on one disk for all, and where the members' Python can see it
+DATA = tiers.ROOT / "build/bench"  # All systems share this disk, and the members' Python can access the path.
 HEARTBEAT_MS, ELECTION_MS = 100, 1000
 
 
@@ -30,9 +30,9 @@ class System(Protocol):
 
     @property
     def dialect(self) -> OarlockDialect | EtcdDialect: ...
-    async def begin(self) -> None: ...  # a new cluster
+    async def begin(self) -> None: ...  # Bootstraps a new cluster.
     def start(self, name: str) -> None: ...
-    def kill(self, name: str) -> None: ...  # -9; it is gone when this returns
+    def kill(self, name: str) -> None: ...  # Sends SIGKILL, and waits until the process has exited.
     async def leader(self) -> str: ...
     def url(self, name: str) -> str: ...
     def pid(self, name: str) -> int: ...
@@ -68,7 +68,7 @@ class Oarlock:
 
     def pid(self, name: str) -> int:
         process = self.cluster.members[name].process
-        assert process is not None, "not started"
+        assert process is not None, f"member {name} has not been started"
         return process.pid
 
     def directory(self, name: str) -> pathlib.Path:
@@ -134,12 +134,12 @@ class Etcd:
 
 
 def compile_sources() -> None:
-    """For the members' Python, as in the image: or each start of a member would compile them."""
+    """Compiles the sources to bytecode, as the image does, so that a member does not compile them at every start."""
     subprocess.run([*tiers.python_313(), "-m", "compileall", "-q", str(tiers.ROOT / "node")], check=True)
 
 
 def makers(etcds: tuple[Program, ...]) -> dict[str, Make]:
-    """Oarlock first."""
+    """Returns a cluster factory for each system by name, with Oarlock first."""
 
     def of(program: Program) -> Make:
         return lambda root, members: Etcd(program, root, members)
@@ -149,7 +149,7 @@ def makers(etcds: tuple[Program, ...]) -> dict[str, Make]:
 
 @contextlib.asynccontextmanager
 async def running(make: Make, members: int = 3) -> AsyncIterator[System]:
-    """A new cluster with an empty store."""
+    """Runs a new cluster with an empty store."""
     DATA.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         system = make(pathlib.Path(root), members)

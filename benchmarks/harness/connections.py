@@ -1,4 +1,4 @@
-"""Bare connections to members, thousands of them: a client library would cost more than what is measured."""
+"""Opens thousands of raw connections to members. An HTTP client library would use more CPU than the members do."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import httpx
 
 
 class Connection(asyncio.Protocol):
-    """Sends requests, and counts or keeps what comes back."""
+    """A connection that passes all received data to the callback `heard`."""
 
     def __init__(self, heard: Callable[[bytes], None] = lambda _: None) -> None:
         self.heard = heard
@@ -32,14 +32,14 @@ async def connect(url: str, heard: Callable[[bytes], None] = lambda _: None) -> 
     place = httpx.URL(url)
     loop, client = asyncio.get_running_loop(), socket.socket()
     client.setblocking(False)
-    client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # so that a client that stops reading shows soon
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # The buffer fills quickly if the client stalls.
     await loop.sock_connect(client, (place.host, place.port))
     _, made = await loop.create_connection(lambda: Connection(heard), sock=client)
     return made
 
 
 async def watchers(urls: list[str], count: int, what: str, heard: Callable[[bytes], None]) -> list[Connection]:
-    """In turn on these members. `what`: the query, with {} for the number."""
+    """Opens `count` watches, spread over `urls`. `what` is the query string, with {} for the watcher's number."""
     made: list[Connection] = []
     for start in range(0, count, 200):
         some = await asyncio.gather(

@@ -1,6 +1,6 @@
-"""Programs that load a member, and what they count: wrk over HTTP, and etcd's Go client over gRPC.
+"""Runs the load generators and parses their results: wrk for HTTP, and etcd's Go client for gRPC.
 
-A load with a single refused or broken request does not count: it raises LoadFailed.
+A measurement raises LoadFailed if even one of its requests is rejected or fails.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from benchmarks.harness.request_formats import VALUE, Case
 
 
 class LoadFailed(Exception):
-    """With what the program said."""
+    """A load generator failed. The message contains its output."""
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class Figure:
 
 
 Load = Callable[[int], Awaitable[Figure]]
-"""Runs for so many seconds."""
+"""Runs a load for the given number of seconds."""
 
 
 def rates(figures: Iterable[Figure]) -> list[float]:
@@ -55,7 +55,7 @@ def _wrk(url: str, script: str, connections: int, seconds: int) -> str:
 
 
 def wrk_until(url: str, script: str, connections: int, requests: int, seconds: int = 1200) -> None:
-    """Sends until so many requests have succeeded. Nothing is measured, so one in a thousand may be refused."""
+    """Sends requests until `requests` have succeeded. This is not a measurement, so one in a thousand may fail."""
     counting = f"""
 local good, bad = 0, 0
 response = function(status, headers, body)
@@ -63,7 +63,7 @@ response = function(status, headers, body)
   if bad > {requests // 1000} then print(status, body); os.exit(1) end
   if good == {requests} then os.exit(0) end
 end
-done = function() print("only a part was sent in time"); os.exit(1) end
+done = function() print("wrk timed out before it had sent all requests"); os.exit(1) end
 """
     _wrk(url, script + counting, connections, seconds)
 
@@ -77,7 +77,7 @@ async def http(url: str, script: str, case: Case, seconds: int) -> Figure:
 
 
 async def http_during(url: str, script: str, case: Case, work: Callable[[], Awaitable[None]]) -> Figure:
-    """From a moment before `work` until it ends; two minutes at most."""
+    """Measures a load that starts shortly before `work` and stops when `work` ends, or after two minutes."""
     with _wrk_command(url, script, case.connections, 120) as command:
         load = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         try:
@@ -85,13 +85,13 @@ async def http_during(url: str, script: str, case: Case, work: Callable[[], Awai
             await work()
         finally:
             if load.returncode is None:
-                load.send_signal(signal.SIGINT)  # wrk ends, and prints its figures
+                load.send_signal(signal.SIGINT)  # On SIGINT, wrk prints its results and exits.
             output, _ = await load.communicate()
     return of_wrk(output.decode())
 
 
 async def grpc(program: pathlib.Path, url: str, case: Case, seconds: int) -> Figure:
-    """Puts by the program that benchmarks/etcd makes."""
+    """Measures puts with the Go program in benchmarks/etcd."""
     sizes = map(str, (case.connections, seconds, case.keys, len(VALUE)))
     output = await asyncio.to_thread(_run, [str(program), "load", url, *sizes])
     return Figure(*map(float, output.split()))

@@ -1,4 +1,4 @@
-"""A store gets its keys, and a cluster its first load, before anything is measured."""
+"""Fills a store with keys and warms up a cluster before a measurement."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from benchmarks.harness.clusters import System
 from benchmarks.harness.probes import client
 from benchmarks.harness.request_formats import Case, key
 
-AT_ONCE = 128  # puts in a transaction
+AT_ONCE = 128  # puts per transaction
 FILLERS = 8
 WARM = Case("warm", 16)
 
 
 async def warm(system: System) -> str:
-    """Its keys are there, and it has had some load; the leader's URL."""
+    """Writes the default keys, runs a short load and returns the leader's URL."""
     await fill(system, WARM.keys)
     url = system.url(await system.leader())
     await load_generators.http(url, system.dialect.script(WARM), WARM, 1)
@@ -23,13 +23,13 @@ async def warm(system: System) -> str:
 
 
 async def fill_singly(system: System, keys: int) -> None:
-    """One put for each key, scattered, as clients write. It is slow, and for figures that depend on the log's shape."""
+    """Writes each key with its own put, in scattered order. This is slow, but produces a log like a real workload's."""
     case, url = Case("fill", 256, keys=keys), system.url(await system.leader())
     await asyncio.to_thread(load_generators.wrk_until, url, system.dialect.script(case), case.connections, keys + 1)
 
 
 async def fill(system: System, keys: int) -> None:
-    """Each key is put once, in transactions."""
+    """Writes each key once, with many puts in each transaction."""
     url = system.url(await system.leader())
 
     async with client(60) as http:

@@ -1,4 +1,4 @@
-"""What is seen of a running cluster from outside: when it accepts writes, its memory, its bytes on the disk."""
+"""Observes a running cluster from outside: when it accepts writes, and how much memory and disk space it uses."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ def client(timeout: float = 2) -> httpx.AsyncClient:
 
 
 async def accepts(system: System, name: str) -> float:
-    """When this member first answered a put that was sent from now on, in seconds of the monotonic clock.
+    """Returns the monotonic time at which the member first acknowledges a put.
 
-    One is sent every 50 ms, whatever became of the others: a member may hold one back for seconds."""
+    A new put is sent every 50 ms without waiting for earlier puts, because a member may hold a request for seconds."""
     tries: set[asyncio.Task[float | None]] = set()
     try:
         while True:
@@ -40,10 +40,10 @@ async def accepts(system: System, name: str) -> float:
 
 
 async def _try(system: System, name: str) -> float | None:
-    """Without httpx, which would take a third of a core from the members that start."""
+    """Sends one put. It avoids httpx, which would take a third of a core away from the starting members."""
     put, url = system.dialect.put("beside"), urlsplit(system.url(name))
     head = f"{put.method} {put.path} HTTP/1.1\r\nhost: {url.netloc}\r\ncontent-length: {len(put.body)}\r\n\r\n"
-    with suppress(OSError):  # a timeout is one
+    with suppress(OSError):  # TimeoutError is an OSError.
         async with asyncio.timeout(2):
             reader, writer = await asyncio.open_connection(url.hostname, url.port)
             with closing(writer):
@@ -54,13 +54,13 @@ async def _try(system: System, name: str) -> float | None:
 
 
 async def all_accept(system: System, seconds: float = 300) -> float:
-    """When the last member did."""
+    """Returns the monotonic time at which every member has acknowledged a put."""
     async with asyncio.timeout(seconds):
         return max(await asyncio.gather(*[accepts(system, name) for name in system.names]))
 
 
 async def one_accepts(system: System, names: Iterable[str], seconds: float = 60) -> float:
-    """When the first of these members did."""
+    """Returns the monotonic time at which any of the named members first acknowledges a put."""
     async with asyncio.timeout(seconds):
         tasks = [asyncio.create_task(accepts(system, name)) for name in names]
         try:
@@ -73,25 +73,25 @@ async def one_accepts(system: System, names: Iterable[str], seconds: float = 60)
 
 
 def own_memory(pid: int) -> int:
-    """Bytes, without what is mapped of files: those pages the kernel takes back as it likes."""
+    """Returns the anonymous resident memory in bytes. Mapped files do not count, as the kernel can reclaim them."""
     lines = pathlib.Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon"))
 
 
 def on_disk(directory: pathlib.Path) -> int:
-    """Bytes that its files take; holes in them take none."""
+    """Returns the bytes that are allocated to the files in `directory`. Holes in sparse files do not count."""
     total = 0
     for folder, _, files in os.walk(directory):
         for name in files:
             try:
                 total += os.stat(os.path.join(folder, name)).st_blocks * 512
-            except FileNotFoundError:  # deleted meanwhile
+            except FileNotFoundError:  # The file was deleted during the walk.
                 continue
     return total
 
 
 async def settled(directory: pathlib.Path, seconds: float = 10, longest: float = 60) -> int:
-    """Bytes on the disk, once they have not changed for `seconds`."""
+    """Returns the disk usage in bytes once it has been constant for `seconds`, or after `longest` seconds."""
     end = time.monotonic() + longest
     since, last = time.monotonic(), on_disk(directory)
     while time.monotonic() < min(end, since + seconds):

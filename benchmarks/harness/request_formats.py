@@ -1,7 +1,7 @@
-"""How Oarlock and etcd are told the same: scripts for wrk, and single requests. Pure.
+"""Builds equivalent wrk scripts and single requests for Oarlock and etcd.
 
-A load goes over its keys in steps of a prime, so that neighbours in time are none in the store. Each load begins
-at another key, or short ones would all write the same few.
+A load steps through its keys with a prime stride, so that consecutive requests do not use adjacent keys. Each load
+starts at a different key, because short loads would otherwise all write the same few keys.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 VALUE = "x" * 256
 STEP = 7919
-FIRST = "os.time() * 104729"  # in Lua
-MAX_KEYS = 1_000_000  # of six digits
+FIRST = "os.time() * 104729"  # a Lua expression that chooses the first key
+MAX_KEYS = 1_000_000  # Key numbers have six digits.
 
 
 @dataclass(frozen=True)
@@ -53,12 +53,12 @@ end
         return Request("PUT", f"/v1/kv/{name}", VALUE)
 
     def put_all(self, names: Iterable[str]) -> Request:
-        """In one transaction."""
+        """Returns one transaction that writes all the keys."""
         return Request("POST", "/v1/txn", json.dumps({"then": [{"put": name, "value": VALUE} for name in names]}))
 
 
 class EtcdDialect:
-    """Of its JSON gateway, where keys and values are in base64: a key of nine characters is three groups of four."""
+    """Requests for etcd's JSON gateway, which uses base64. A nine-character key encodes as three separate groups."""
 
     def script(self, case: Case) -> str:
         groups = ",".join(f'[{n}]="{_encoded(f"{n:03}")}"' for n in range(1000))
@@ -77,7 +77,7 @@ end
         return Request("POST", "/v3/kv/put", json.dumps(_put(name)))
 
     def put_all(self, names: Iterable[str]) -> Request:
-        """In one transaction."""
+        """Returns one transaction that writes all the keys."""
         return Request("POST", "/v3/kv/txn", json.dumps({"success": [{"requestPut": _put(name)} for name in names]}))
 
 

@@ -1,8 +1,8 @@
-"""Loads that are compared take short turns, on clusters that are all up.
+"""Compares loads by running them alternately in short rounds, while all their clusters are running.
 
-A shared machine changes its speed by half within a minute, and hardly within a round. So only figures of one round are
-divided by each other (`report.paired`). The order alternates, and each load waits until the one before has finished
-what it put off.
+The speed of a shared host can change by half within a minute, but changes little within a round. Ratios are therefore
+computed within each round (`report.table.paired`). The order of the loads is reversed in every other round, and each
+load waits until the deferred work of the previous load is done.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from benchmarks.harness.scale import Scale
 K = TypeVar("K", bound=Hashable)
 
 LOOK_SECONDS = 0.2
-IDLE_SHARE = 0.85  # of the machine at rest: heartbeats take the remainder
+IDLE_SHARE = 0.85  # the idle share of CPU time at which the host counts as idle; heartbeats use the rest
 LONGEST_SECONDS = 15
 
 
 def on_leader(system: System, case: Case) -> Load:
-    """By wrk."""
+    """Returns a load that runs wrk against the current leader."""
 
     async def load(seconds: int) -> Figure:
         return await load_generators.http(system.url(await system.leader()), system.dialect.script(case), case, seconds)
@@ -36,7 +36,7 @@ def on_leader(system: System, case: Case) -> Load:
 
 
 async def in_turn(title: str, compared: Mapping[K, Load], scale: Scale) -> dict[K, list[Figure]]:
-    """Of each load, one figure for each round."""
+    """Runs the rounds, and returns one figure per round for each load."""
     found: dict[K, list[Figure]] = {name: [] for name in compared}
     for number in range(scale.turns):
         for name in list(compared)[:: -1 if number % 2 else 1]:
@@ -48,17 +48,17 @@ async def in_turn(title: str, compared: Mapping[K, Load], scale: Scale) -> dict[
 
 
 async def at_rest() -> None:
-    """Until processors and disk have nothing to do."""
-    await asyncio.to_thread(os.sync)  # or one system would wait while the kernel writes the pages of another
+    """Waits until the CPUs and the disk are idle."""
+    await asyncio.to_thread(os.sync)  # Otherwise one system would wait for the dirty pages of another system.
     for _ in range(round(LONGEST_SECONDS / LOOK_SECONDS)):
         before = _ticks()
         await asyncio.sleep(LOOK_SECONDS)
         user, nice, system, idle, *others = (now - then for now, then in zip(_ticks(), before, strict=True))
         if idle >= IDLE_SHARE * sum((user, nice, system, idle, *others)):
             return
-    print(f"the machine is still busy after {LONGEST_SECONDS} s: the next figure is too low", flush=True)
+    print(f"warning: the host is still busy after {LONGEST_SECONDS} s, so the next result may be too low", flush=True)
 
 
 def _ticks() -> list[int]:
-    """Of all processors: user, nice, system, idle, waiting for a disk, and two kinds of interrupts."""
+    """Returns the ticks of all CPUs together: user, nice, system, idle, iowait, irq and softirq."""
     return [int(field) for field in pathlib.Path("/proc/stat").read_text().split()[1:8]]

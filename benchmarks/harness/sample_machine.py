@@ -1,4 +1,4 @@
-"""A small machine, to be compared with the store."""
+"""Defines a minimal custom state machine, which the benchmarks compare with the key-value store."""
 
 from oarlock import Machine, Table, command
 

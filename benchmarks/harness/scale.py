@@ -1,4 +1,4 @@
-"""How much is measured. `QUICK` only shows that the code works: its figures mean nothing."""
+"""Defines the sizes and durations of the benchmarks. `QUICK` only tests the code, and its figures are meaningless."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Scale:
-    turns: int  # rounds of loads that are compared (rounds.py)
-    seconds: int  # of one load
-    rounds: int  # of restarts, and of killed leaders
-    keys: tuple[int, ...]  # the sizes of a store; the first one is that of all other loads
-    kills: int  # of leaders, in a round
+    turns: int  # the number of rounds in a comparison of loads (rounds.py)
+    seconds: int  # the duration of one load
+    rounds: int  # the number of rounds in the restart and failover benchmarks
+    keys: tuple[int, ...]  # the store sizes; the first is also the size for all other workloads
+    kills: int  # the number of leaders that are killed in each round
 
     @property
     def most_keys(self) -> int:

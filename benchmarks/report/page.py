@@ -1,4 +1,4 @@
-"""What was measured, as a part of docs/performance.md: the machine's facts, the table, the plots, what is missing."""
+"""Writes the generated parts of docs/concepts/performance.md: the test environment, the tables and the plots."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tools.ci import tiers
 
 
 def facts(programs: Programs) -> str:
-    """Of this machine, today."""
+    """Describes the date, this host and the software under test, in Markdown."""
     p50, p99 = sync_milliseconds()
     python = [*tiers.python_313(), "--version"]
     version = subprocess.run(python, capture_output=True, text=True, check=True).stdout.strip()
@@ -29,15 +29,18 @@ def facts(programs: Programs) -> str:
     beside = " and ".join(program.name for program in programs.etcds) or "no etcd"
     return "\n".join(
         [
-            f"Measured {time.strftime('%Y-%m-%d')}: {os.cpu_count()} cores ({cpu.partition(':')[2].strip()}), "
-            f"{memory:.0f} GiB, Linux {platform.release()}, {version} (as in the image), {beside}.",
-            f"The disk: writing 20 KiB and fdatasync takes {p50:.2f} ms (p50), {p99:.2f} ms (p99).",
+            f"These figures were measured on {time.strftime('%Y-%m-%d')} in the following environment:",
+            "",
+            f"* Host: {os.cpu_count()} cores ({cpu.partition(':')[2].strip()}), {memory:.0f} GiB of memory, "
+            f"Linux {platform.release()}.",
+            f"* Disk: a write of 20 KiB with `fdatasync` takes {p50:.2f} ms (p50) and {p99:.2f} ms (p99).",
+            f"* Software: {version} (as in the container image), {beside}.",
         ]
     )
 
 
 def sync_milliseconds() -> tuple[float, float]:
-    """p50 and p99 of writing 20 KiB and fdatasync, on the disk of the members."""
+    """Measures the p50 and p99 latency of a 20 KiB write with fdatasync on the disk that the members use."""
     DATA.mkdir(parents=True, exist_ok=True)
     taken = []
     with tempfile.NamedTemporaryFile(dir=DATA) as file:
@@ -52,17 +55,21 @@ def sync_milliseconds() -> tuple[float, float]:
 
 
 def text(about: str, scale: Scale, reports: Mapping[str, Report], missing: Iterable[str], folder: str) -> str:
-    """`folder`: of the plots, as the page names it. Pure."""
-    how = f"Loads take turns in {scale.turns} rounds of {scale.seconds} s. Figures are medians."
-    how += " A ratio with brackets is the median of the rounds' ratios, and the brackets hold their middle half."
-    remarks = [*(f"Not there: {what}." for what in missing), *(r for one in reports.values() for r in one.remarks)]
+    """Returns the generated section of the page. `folder` is the directory of the plots, relative to the page."""
+    how = (
+        f"Workloads that are compared alternate in {scale.turns} rounds of {scale.seconds} s each. Figures are medians."
+        "\nThe ratio is the result divided by the baseline. A ratio that is followed by a range is the median of the"
+        "\nratios of the individual rounds, and the range contains the middle half of those ratios."
+    )
+    remarks = [f"Some rows are omitted, because this program was not available: {what}." for what in missing]
+    remarks += [remark for one in reports.values() for remark in one.remarks]
     plots = [f"![{plot.title}]({folder}/{plot.file}.svg)" for one in reports.values() for plot in one.plots]
-    parts = [f"{about}\n{how}", table(reports.values()), "\n".join(f"* {remark}" for remark in remarks), *plots]
+    parts = [about, how, table(reports.values()), "\n".join(f"* {remark}" for remark in remarks), *plots]
     return "\n\n".join(part for part in parts if part)
 
 
 def write_plots(folder: pathlib.Path, reports: Mapping[str, Report]) -> None:
-    """These, and no others."""
+    """Replaces all SVG files in `folder` with the plots of `reports`."""
     folder.mkdir(parents=True, exist_ok=True)
     for old in folder.glob("*.svg"):
         old.unlink()
@@ -71,9 +78,9 @@ def write_plots(folder: pathlib.Path, reports: Mapping[str, Report]) -> None:
 
 
 def replace_table(file: pathlib.Path, name: str, text: str) -> None:
-    """Between the two marks of this name."""
+    """Replaces the text between the `name:begin` and `name:end` markers in `file`."""
     begin, end = f"<!-- {name}:begin -->", f"<!-- {name}:end -->"
     page = file.read_text()
-    assert begin in page, f"{file} has no place for the table"
+    assert begin in page, f"{file} does not contain the marker {begin}"
     head, _, rest = page.partition(begin)
-    file.write_text(f"{head}{begin}\n{text}\n{end}{rest.partition(end)[2]}")
+    file.write_text(f"{head}{begin}\n\n{text}\n\n{end}{rest.partition(end)[2]}")

@@ -1,4 +1,4 @@
-"""Bars as an SVG file: text that a person can read and git can compare. Pure."""
+"""Renders a bar chart as SVG, with one element on each line so that diffs are readable."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from html import escape
 from benchmarks.report.table import Plot
 
 COLOURS = ("#2f6fde", "#e0892b", "#8a8f98", "#3a9d6b")
-WIDTH, LABEL, VALUE = 800, 245, 60  # of the picture, of the groups' names, of the figures behind the bars
+WIDTH, LABEL, VALUE = 800, 245, 60  # the widths of the image, the group labels and the values after the bars
 BAR, GAP, TOP = 16, 14, 64
 STYLE = (
     "text{font:13px sans-serif;fill:#222}.title{font-size:15px;font-weight:bold}"

@@ -1,7 +1,7 @@
-"""What the parts of a benchmark hand back, and the table that is made of it. Pure.
+"""Defines the results that each part of the benchmark returns, and formats them as a Markdown table.
 
-A row compares what was found with its target; one without a target only tells. Nothing stands here that was not
-measured: what is missing is a remark.
+A row compares a result with a baseline, and may have a target for their ratio. Rows contain only measured values, so a
+workload that could not be measured is reported in a remark.
 """
 
 from __future__ import annotations
@@ -15,15 +15,16 @@ from dataclasses import dataclass, field
 class Row:
     name: str
     ours: str
-    theirs: str = ""
-    found: str = ""
+    theirs: str = ""  # the value of the baseline
+    found: str = ""  # the ratio of `ours` to `theirs`
     target: str = ""
     holds: bool = True
+    baseline: str = ""  # the name of the baseline, such as "etcd 3.6.13"
 
 
 @dataclass(frozen=True)
 class Plot:
-    """Bars in groups: of each group, one for each series that has a figure there."""
+    """A grouped bar chart. Each group has one bar for each series that has a value in that group."""
 
     file: str
     title: str
@@ -40,7 +41,7 @@ class Report:
 
 @dataclass(frozen=True)
 class Target:
-    """For a ratio: at least that much, or at most."""
+    """A lower or upper limit for a ratio."""
 
     ratio: float
     at_least: bool
@@ -60,8 +61,10 @@ def at_most(ratio: float) -> Target:
     return Target(ratio, at_least=False)
 
 
-def compare(name: str, ours: float, theirs: float | None, told: Callable[[float], str], target: Target | None) -> Row:
-    """`theirs` None: there was nothing to compare with."""
+def compare(
+    name: str, ours: float, theirs: float | None, told: Callable[[float], str], target: Target | None, *, baseline: str
+) -> Row:
+    """Compares two values, which `told` formats. `theirs` is None if the baseline was not measured."""
     if not theirs:
         return Row(name, told(ours), "", "", str(target or ""))
     ratio = ours / theirs
@@ -72,32 +75,45 @@ def compare(name: str, ours: float, theirs: float | None, told: Callable[[float]
         found=f"{ratio:.2f}x",
         target=str(target or ""),
         holds=target is None or target.holds(ratio),
+        baseline=baseline,
     )
 
 
 def paired(
-    name: str, ours: Sequence[float], theirs: Sequence[float], told: Callable[[float], str], target: Target | None
+    name: str,
+    ours: Sequence[float],
+    theirs: Sequence[float],
+    told: Callable[[float], str],
+    target: Target | None,
+    *,
+    baseline: str,
 ) -> Row:
-    """Of rounds in which both were measured: the median of their ratios, and where the middle half of these lies."""
+    """Compares two series round by round, and reports the median and the interquartile range of the ratios."""
     if not theirs:
-        return compare(name, statistics.median(ours), None, told, target)
+        return compare(name, statistics.median(ours), None, told, target, baseline=baseline)
     ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
     ratio = statistics.median(ratios)
     found = f"{ratio:.2f}x"
     if len(ratios) > 1:
         low, _, high = statistics.quantiles(ratios, method="inclusive")
         found += f" ({low:.2f} to {high:.2f})"
-    medians = (told(statistics.median(figures)) for figures in (ours, theirs))
-    return Row(name, *medians, found, str(target or ""), target is None or target.holds(ratio))
+    result, reference = told(statistics.median(ours)), told(statistics.median(theirs))
+    return Row(name, result, reference, found, str(target or ""), target is None or target.holds(ratio), baseline)
 
 
-def table(reports: Iterable[Report]) -> str:
-    lines = ["| | Oarlock | beside it | found | target |", "|---|---|---|---|---|"]
+def table(reports: Iterable[Report], *, targets: bool = False) -> str:
+    """Formats the rows of `reports`. The terminal output has a column for `targets`, but the page does not."""
+    header, rows = ["Workload", "Result", "Baseline", "Ratio"], []
     for row in (row for report in reports for row in report.rows):
-        found = row.found if row.holds else f"**missed:** {row.found}"
-        cells = (row.name, row.ours, row.theirs, found, row.target)
-        lines.append(f"| {' | '.join(cells)} |")
-    return "\n".join(lines)
+        cells = [row.name, row.ours, f"{row.theirs} ({row.baseline})" if row.theirs else "", row.found]
+        target = row.target if row.holds else f"{row.target} MISSED"
+        rows.append([*cells, target] if targets else cells)
+    return markdown([*header, "Target"] if targets else header, rows)
+
+
+def markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    first, *others = (f"| {' | '.join(cells)} |" for cells in (header, *rows))
+    return "\n".join([first, "|---" * len(header) + "|", *others])
 
 
 def a_second(figure: float) -> str:

@@ -6,7 +6,7 @@ import json
 from xml.etree import ElementTree
 
 import pytest
-from benchmarks import function_calls, growth, puts
+from benchmarks import coordination, function_calls, growth, puts
 from benchmarks.harness.load_generators import Figure, LoadFailed, of_wrk
 from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect, key
 from benchmarks.harness.scale import QUICK
@@ -31,14 +31,26 @@ def test_the_figures_of_wrk() -> None:
 
 def test_only_figures_of_one_round_are_divided() -> None:
     """The machine slows down between the two loads of the second round: the medians would say 4x."""
-    row = paired("puts", [200, 200, 100], [100, 50, 50], a_second, at_least(2.5))
+    row = paired("puts", [200, 200, 100], [100, 50, 50], a_second, at_least(2.5), baseline="etcd")
     assert (row.ours, row.theirs, row.found, row.holds) == ("200/s", "50/s", "2.00x (2.00 to 3.00)", False)
 
 
 def test_a_missed_target_is_told() -> None:
-    rows = [compare("puts", 150, 100, a_second, target) for target in (at_least(1.5), at_least(2), at_most(1), None)]
+    targets = (at_least(1.5), at_least(2), at_most(1), None)
+    rows = [compare("puts", 150, 100, a_second, target, baseline="etcd") for target in targets]
     assert [row.holds for row in rows] == [True, False, False, True]
-    assert "| puts | 150/s | 100/s | **missed:** 1.50x | ≥ 2.00x |" in table([Report(rows)])
+    assert "| puts | 150/s | 100/s (etcd) | 1.50x | ≥ 2.00x MISSED |" in table([Report(rows)], targets=True)
+
+
+def test_page_tables_omit_targets() -> None:
+    report = Report([compare("puts", 150, 100, a_second, at_least(2), baseline="etcd")])
+    assert page.text("facts", QUICK, {"puts": report}, [], "performance").splitlines()[-3:] == [
+        "| Workload | Result | Baseline | Ratio |",
+        "|---|---|---|---|",
+        "| puts | 150/s | 100/s (etcd) | 1.50x |",
+    ]
+    missed = coordination.Row("watchers", "memory", "300 MB", "200 MB", holds=False)
+    assert coordination.table([missed]).splitlines()[-1] == "| watchers | memory | 300 MB |"
 
 
 def test_too_many_function_calls_are_told() -> None:
@@ -46,15 +58,16 @@ def test_too_many_function_calls_are_told() -> None:
 
 
 def test_nothing_is_compared_with_what_is_not_there() -> None:
-    assert "| puts | 150/s |  |  | ≥ 2.00x |" in table([Report([compare("puts", 150, None, a_second, at_least(2))])])
+    row = compare("puts", 150, None, a_second, at_least(2), baseline="etcd")
+    assert "| puts | 150/s |  |  | ≥ 2.00x |" in table([Report([row])], targets=True)
 
 
 def test_puts_stand_beside_the_faster_etcd() -> None:
     figures = {"Oarlock": [Figure(300, 1, 1)], "etcd 3.4": [Figure(100, 1, 1)], "etcd 3.6": [Figure(200, 1, 1)]}
     made = puts.report(dict.fromkeys(puts.GATEWAY, figures))
-    assert made.rows[0].name.endswith("(etcd 3.6)")
+    assert [row.baseline for row in made.rows[:2]] == ["etcd 3.6", "etcd 3.6"]
     assert made.rows[0].found == "1.50x"
-    assert made.remarks == [f"{puts.GRPC.name}: not measured, as etcd's client is missing"]
+    assert made.remarks == [f'The workload "{puts.GRPC.name}" was not measured, because the Go client is missing.']
 
 
 def test_without_etcd_growth_tells_ours_alone() -> None:
@@ -64,7 +77,7 @@ def test_without_etcd_growth_tells_ours_alone() -> None:
 
 
 def test_the_page_names_what_is_missing() -> None:
-    assert "* Not there: Go." in page.text("facts", QUICK, {}, ["Go"], "performance")
+    assert "this program was not available: Go." in page.text("facts", QUICK, {}, ["Go"], "performance")
 
 
 def test_both_systems_are_told_the_same_keys() -> None:
