@@ -1,4 +1,4 @@
-"""The operator: turns a `RaftCluster` into members that elect, grow, shrink and heal without ever harming quorum.
+"""The Kubernetes operator, which creates, scales, updates and repairs RaftClusters without endangering their quorum.
 
 docs/architecture.md describes its packages and the path of a reconcile.
 """

@@ -1,6 +1,7 @@
-"""`oarlock-operator`: reads its settings (`OARLOCK_OPERATOR_*`) and starts; a sentence says what keeps it from that.
+"""The `oarlock-operator` command, which reads its settings (`OARLOCK_OPERATOR_*`) and starts the operator.
 
-Nothing is imported here that needs the extra `operator`, so that its absence can be explained.
+This module imports nothing from the `operator` extra at the top level, so that it can explain a missing extra instead
+of printing a traceback.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from . import logs
 from .settings import PREFIX, CannotStart, MustRestart, Settings
 
 EXTRA = ("cronsim", "kopf", "kubernetes", "yaml")
-"""What the extra installs, by the names that are imported."""
+"""The import names of the packages that the `operator` extra installs."""
 
 
 log = structlog.get_logger(__name__)
@@ -40,7 +41,7 @@ async def _run(settings: Settings) -> None:
 
 
 def main() -> None:
-    for number in (signal.SIGTERM, signal.SIGINT):  # without a handler, a container's first process is deaf to them
+    for number in (signal.SIGTERM, signal.SIGINT):  # PID 1 in a container ignores signals that have no handler
         signal.signal(number, lambda *_: sys.exit())
     stdio.write_in_background()
     parser = argparse.ArgumentParser(prog="oarlock-operator", description="Runs RaftClusters on Kubernetes.")
@@ -53,14 +54,14 @@ def main() -> None:
         parser.error("; ".join(wrong))
     logs.configure(settings.log_level, settings.log_format)
     try:
-        with contextlib.suppress(asyncio.CancelledError):  # it was told to end
+        with contextlib.suppress(asyncio.CancelledError):  # cancelled by SIGTERM or SIGINT
             asyncio.run(_run(settings))
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in EXTRA:
             raise
         sys.exit(
-            f"oarlock-operator: the package {error.name} is missing, which Oarlock's extra `operator` brings. "
-            "Install it from a checkout: pip install '.[operator]'"
+            f"oarlock-operator: the package {error.name} is not installed. It is part of Oarlock's `operator` extra, "
+            "which you can install from a checkout with: pip install '.[operator]'"
         )
     except CannotStart as error:
         sys.exit(f"oarlock-operator: {error}")

@@ -1,7 +1,9 @@
-"""The client of a member's admin interface (port 2380, bearer token; models in `oarlock.wire.admin_models`).
+"""The operator's client for the admin API on a member's peer port (2380).
 
-Rules of this module: a member is dialled by its pod's address, never by DNS (a resolver may remember for 30 s that a
-name does not exist); each call is made once; an error keeps the member's own sentence, code and outcome.
+Requests carry the admin token as a bearer token. Their models are in `oarlock.wire.admin_models`.
+
+The client connects to the Pod's IP address instead of its DNS name, because a resolver may cache a negative response
+for 30 seconds. It never retries a request. An error from a member keeps the member's message, code and HTTP status.
 """
 
 from __future__ import annotations
@@ -31,16 +33,16 @@ _Answer = TypeVar("_Answer", bound=BaseModel)
 
 READ_TIMEOUT = httpx.Timeout(3.0, connect=1.0)
 CHANGE_TIMEOUT = httpx.Timeout(20.0, connect=1.0)
-"""A membership change answers when its final configuration is committed; the member bounds the wait itself."""
+"""A membership change returns when its final configuration is committed. The member limits that wait itself."""
 COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
-"""Until the first byte of a snapshot, which is taken first, and between two parts of it."""
+"""Applies to the first byte of a snapshot, which the member must take first, and to each later chunk."""
 
 MAX_SECURE = 1000
-OWN_DAYS = 2  # a new one is issued each day
+OWN_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
 
 
 class MemberError(Exception):
-    """A member refused, or did not answer. `code` is the problem's, or `unreachable`."""
+    """A member rejected a request or did not respond. `code` is the member's error code, or `unreachable`."""
 
     def __init__(self, why: str, code: str = "unreachable", status: int = 0):
         super().__init__(why)
@@ -50,7 +52,7 @@ class MemberError(Exception):
 
 
 class MemberClient:
-    """Calls to members. One HTTP client for all that speak plain HTTP, and one for each cluster with certificates."""
+    """Sends admin requests. Plaintext clusters share one HTTP client, and each cluster with TLS has its own."""
 
     def __init__(self, http: httpx.AsyncClient):
         self._http = http
@@ -82,14 +84,14 @@ class MemberClient:
         return await self._call("POST", "transfer", endpoint, admin_models.TransferResponse, request)
 
     async def snapshot(self, endpoint: Endpoint) -> admin_models.SnapshotResponse:
-        """Answers when it is durable; one that was under way already is waited for."""
+        """Takes a snapshot, or waits for the snapshot in progress, and returns when it is durable."""
         return await self._call("POST", "snapshot", endpoint, admin_models.SnapshotResponse)
 
     async def reset(self, endpoint: Endpoint, request: admin_models.ResetRequest) -> admin_models.ResetResponse:
         return await self._call("POST", "reset", endpoint, admin_models.ResetResponse, request)
 
     async def step(self, endpoint: Endpoint, call: AdminCall) -> BaseModel | None:
-        """One call of a recovery."""
+        """Sends one request of a quorum recovery."""
         method = "GET" if call.body is None else "POST"
         path = call.path.removeprefix("/admin/")
         if call.answer is not None:
@@ -107,7 +109,7 @@ class MemberClient:
         return await self._call("POST", "tokens", endpoint, auth_models.TokenResponse, request)
 
     async def revoke(self, endpoint: Endpoint, name: str) -> None:
-        """One that is gone is no error."""
+        """Revokes a token. A token that does not exist is not an error."""
         try:
             await self._send("DELETE", f"tokens/{quote(name, safe='')}", endpoint, None)
         except MemberError as error:
@@ -119,9 +121,10 @@ class MemberClient:
 
     @asynccontextmanager
     async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:
-        """The answer whose body is a snapshot of now, open while the body runs. Raises MemberError.
+        """Yields a response that streams a fresh snapshot. Raises MemberError if the request fails.
 
-        A member that is too old to give it here gives it to its clients, unless they need a token.
+        An older member does not serve snapshots on its peer port. The request then falls back to the client port, which
+        only works while authentication is disabled.
         """
         client, headers = await self._client(endpoint), {"Authorization": f"Bearer {endpoint.token}"}
         ways: tuple[tuple[int, str, dict[str, str]], ...] = (
@@ -151,7 +154,8 @@ class MemberClient:
         try:
             return answer.model_validate_json(response.content)
         except ValidationError as error:
-            raise MemberError(f"its answer to {call} is not one: {error.errors()[0]['msg']}", "bad_answer") from error
+            why = f"the member's response to /admin/{call} is not valid: {error.errors()[0]['msg']}"
+            raise MemberError(why, "bad_answer") from error
 
     async def _send(self, method: str, call: str, endpoint: Endpoint, request: BaseModel | None) -> httpx.Response:
         headers = {"Authorization": f"Bearer {endpoint.token}"}
@@ -175,8 +179,10 @@ class MemberClient:
         raise _refusal(response)
 
     async def _client(self, endpoint: Endpoint) -> httpx.AsyncClient:
-        """That trusts whom this cluster trusts, and shows who we are. The one that was not asked for longest is
-        closed."""
+        """Returns an HTTP client that trusts the cluster's CAs and, if possible, presents a client certificate.
+
+        When more than `MAX_SECURE` clients are cached, the least recently used client is closed.
+        """
         if not endpoint.host:
             return self._http
         now = datetime.now(UTC)
@@ -210,13 +216,13 @@ def _refusal(response: httpx.Response) -> MemberError:
     try:
         problem = Problem.model_validate_json(response.content)
     except ValidationError:
-        return MemberError(f"answered {response.status_code}", "no_problem", response.status_code)
+        return MemberError(f"the member responded with HTTP {response.status_code}", "no_problem", response.status_code)
     return MemberError(problem.detail, problem.code, response.status_code)
 
 
 def _trusting(authorities: str) -> ssl.SSLContext:
-    """Raises MemberError."""
+    """Returns a TLS context that trusts these CAs. Raises MemberError if they are missing or invalid."""
     try:
         return client_context(pem.certificates(authorities.encode(), "ca.crt"))
     except (ssl.SSLError, TlsError):
-        raise MemberError("the authority that signs the members' certificates is not known", "no_authority") from None
+        raise MemberError("the operator has no valid CA certificate to verify the members", "no_authority") from None

@@ -1,8 +1,9 @@
-"""Generates the CustomResourceDefinitions from the models:
-`python -m oarlock_operator.crd [--check] raftclusters.yaml raftusers.yaml ...` writes them.
+"""Generates the CustomResourceDefinitions from the models in `api`.
 
-Rules: pure, but for `main`; the output holds no `$ref` and no `title`, as structural schemas demand, and stays under
-200 KiB (the annotation of client-side `kubectl apply` ends at 256).
+    python -m oarlock_operator.crd [--check] raftclusters.yaml raftusers.yaml ...
+
+The output must be a structural schema, so it contains no `$ref` and no `title`. Each definition stays under 200 KiB,
+because client-side `kubectl apply` stores it in an annotation that is limited to 256 KiB. Only `main` does I/O.
 """
 
 from __future__ import annotations
@@ -24,13 +25,17 @@ Schema = dict[str, Any]
 
 _LETTERS = {
     "rule": "self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')",
-    "message": "metadata.name must start with a letter and hold only lower-case letters, digits and dashes",
+    "message": "metadata.name must consist of lowercase letters, digits and dashes, and must start with a letter",
 }
 
 
 def _name_rules(longest: int) -> list[Schema]:
-    """Pods of a RaftCluster with a longer name than 40 are refused: the StatefulSet controller adds a hash to the name
-    in a label. The token of a RaftUser has its name and its namespace in its own."""
+    """Returns the validation rules for `metadata.name`.
+
+    The length is limited because other names are derived from it. The StatefulSet controller appends a hash to a
+    RaftCluster's name in a Pod label, so Kubernetes rejects the Pods if the name is too long. The token name of a
+    RaftUser contains the RaftUser's name and namespace.
+    """
     size = {
         "rule": f"size(self.metadata.name) <= {longest}",
         "message": f"metadata.name must have at most {longest} characters",
@@ -39,7 +44,10 @@ def _name_rules(longest: int) -> list[Schema]:
 
 
 def structural(schema: Schema) -> Schema:
-    """A pydantic JSON schema as a structural one: references inlined, titles dropped, `X | None` as optional X."""
+    """Converts a pydantic JSON schema to a Kubernetes structural schema.
+
+    References are inlined, titles are dropped, and `X | None` becomes an optional X.
+    """
     definitions = cast(dict[str, Schema], schema.get("$defs", {}))
 
     def walk(node: Any) -> Any:
@@ -74,28 +82,28 @@ def structural(schema: Schema) -> Schema:
 
 
 def definition() -> dict[str, Any]:
-    """The CustomResourceDefinition of RaftCluster."""
+    """Returns the CustomResourceDefinition of RaftCluster."""
     spec = structural(Spec.model_json_schema(by_alias=True))
     spec["description"] = "The desired state of the cluster."
     spec["x-kubernetes-validations"] = [
         {
             "rule": "!has(self.finalBackup) || self.finalBackup != 'Required' || has(self.finalBackupDestination)",
-            "message": "finalBackup: Required needs a finalBackupDestination",
+            "message": "finalBackupDestination must be set when finalBackup is Required",
         }
     ]
-    spec["default"] = {}  # an object without spec gets every default, and /scale a number to read
+    spec["default"] = {}  # gives an object without a spec all defaults, including the replica count that /scale reads
     for name in ("storage",):
         spec["properties"][name]["default"] = {}
     spec["properties"]["storage"]["properties"]["retention"]["default"] = {}
     status = _status(Status, "The observed state of the cluster.")
     columns = [
-        ("Ready", "integer", ".status.readyReplicas", "Members whose pod is Ready"),
-        ("Status", "string", '.status.conditions[?(@.type=="Available")].reason', "Why clients are served, or not"),
-        ("Leader", "string", ".status.leader", "Pod of the leader"),
-        ("Term", "integer", ".status.term", "Term of the leader"),
-        ("Version", "string", ".status.version", "Lowest version that a voter runs"),
-        ("Progress", "string", _condition("Progressing", "reason"), "What the operator does, or why it cannot"),
-        ("Health", "string", _condition("Degraded", "reason"), "Why the cluster is degraded, or not"),
+        ("Ready", "integer", ".status.readyReplicas", "Number of members whose Pod is Ready"),
+        ("Status", "string", '.status.conditions[?(@.type=="Available")].reason', "Reason of the Available condition"),
+        ("Leader", "string", ".status.leader", "Name of the leader's Pod"),
+        ("Term", "integer", ".status.term", "Raft term of the leader"),
+        ("Version", "string", ".status.version", "Lowest Oarlock version among the voters"),
+        ("Progress", "string", _condition("Progressing", "reason"), "Reason of the Progressing condition"),
+        ("Health", "string", _condition("Degraded", "reason"), "Reason of the Degraded condition"),
     ]
     scale = {
         "specReplicasPath": ".spec.replicas",
@@ -104,7 +112,7 @@ def definition() -> dict[str, Any]:
     }
     return _definition(
         (names.KIND, names.PLURAL, ["raft"]),
-        "A Raft cluster: a linearizable, durable key-value store.",
+        "RaftCluster describes an Oarlock cluster, which is a linearizable, durable key-value store based on Raft.",
         _name_rules(40),
         spec,
         status,
@@ -114,75 +122,79 @@ def definition() -> dict[str, Any]:
 
 
 def user_definition() -> dict[str, Any]:
-    """The CustomResourceDefinition of RaftUser."""
+    """Returns the CustomResourceDefinition of RaftUser."""
     spec = structural(UserSpec.model_json_schema(by_alias=True))
-    spec["description"] = "The cluster, and what may be done there."
+    spec["description"] = "The cluster that the user accesses, and the user's permissions in that cluster."
     columns = [
-        ("Cluster", "string", ".spec.cluster.name", "The RaftCluster"),
-        ("Ready", "string", '.status.conditions[?(@.type=="Ready")].status', "Whether its Secret holds a token"),
-        ("Reason", "string", _condition("Ready", "reason"), "Why it is ready, or not"),
+        ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
+        ("Ready", "string", '.status.conditions[?(@.type=="Ready")].status', "Whether the Secret has a valid token"),
+        ("Reason", "string", _condition("Ready", "reason"), "Reason of the Ready condition"),
     ]
     return _definition(
         (names.USER_KIND, names.USER_PLURAL, []),
-        "A user of a RaftCluster: gets a Secret with a token for its own keys.",
+        "RaftUser describes a client of a RaftCluster and its permissions. The operator issues a token for the client "
+        "and stores it in a Secret that has the same name as the RaftUser.",
         _name_rules(50),
         spec,
-        _status(UserStatus, "Whether it has its token."),
+        _status(UserStatus, "The observed state of the user's token."),
         columns,
         {},
     )
 
 
 def backup_definition() -> dict[str, Any]:
-    """The CustomResourceDefinition of RaftBackup."""
+    """Returns the CustomResourceDefinition of RaftBackup."""
     spec = structural(BackupSpec.model_json_schema(by_alias=True))
-    spec["description"] = "What is backed up, and where to."
+    spec["description"] = "The cluster to back up and the destination of the backup. Only spec.job can be changed."
     same = [
         f"has(self.{name}) == has(oldSelf.{name}) && (!has(self.{name}) || self.{name} == oldSelf.{name})"
         for name in spec["properties"]
         if name != "job"
     ]
     spec["x-kubernetes-validations"] = [
-        {"rule": " && ".join(same), "message": "a RaftBackup is a record: only spec.job can change; create another one"}
+        {
+            "rule": " && ".join(same),
+            "message": "only spec.job can be changed; to use different settings, create a new RaftBackup",
+        }
     ]
     columns = [
-        ("Cluster", "string", ".spec.cluster.name", "The RaftCluster"),
-        ("Succeeded", "string", _condition("Succeeded", "status"), "Whether it is stored, and was read back"),
-        ("Reason", "string", _condition("Succeeded", "reason"), "Why it stands as it does"),
-        ("Bytes", "integer", ".status.transferredBytes", "Bytes sent so far"),
-        ("Taken", "date", ".status.startTime", "When the backup started"),
-        ("Problem", "string", _condition("Stalled", "message"), "Why its Job cannot run"),
+        ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
+        ("Succeeded", "string", _condition("Succeeded", "status"), "Whether the backup is stored and verified"),
+        ("Reason", "string", _condition("Succeeded", "reason"), "Reason of the Succeeded condition"),
+        ("Bytes", "integer", ".status.transferredBytes", "Number of bytes transferred so far"),
+        ("Taken", "date", ".status.startTime", "Time when the backup started"),
+        ("Problem", "string", _condition("Stalled", "message"), "Why the backup's Job cannot run"),
     ]
     return _definition(
         (names.BACKUP_KIND, names.BACKUP_PLURAL, ["rbk"]),
-        "A backup of a RaftCluster, taken once.",
+        "RaftBackup describes a single backup of a RaftCluster. The operator takes the backup once.",
         _name_rules(52),
         spec,
-        _status(BackupStatus, "How far it is, and where it is."),
+        _status(BackupStatus, "The progress and the location of the backup."),
         columns,
         {},
     )
 
 
 def schedule_definition() -> dict[str, Any]:
-    """The CustomResourceDefinition of RaftBackupSchedule."""
+    """Returns the CustomResourceDefinition of RaftBackupSchedule."""
     spec = structural(ScheduleSpec.model_json_schema(by_alias=True))
-    spec["description"] = "What is backed up, when, and for how long backups are kept."
+    spec["description"] = "The cluster to back up, the schedule, the destination and the retention policy."
     spec["properties"]["retention"]["default"] = {}
     columns = [
-        ("Cluster", "string", ".spec.cluster.name", "The RaftCluster"),
-        ("Schedule", "string", ".spec.schedule", "When"),
-        ("Ready", "string", _condition("Ready", "status"), "Whether backups are made"),
-        ("Reason", "string", _condition("Ready", "reason"), "Why backups are made, or not"),
-        ("Last success", "date", ".status.lastSuccessTime", "When the last backup that succeeded was begun"),
-        ("Next", "string", ".status.nextScheduleTime", "When the next one is due"),
+        ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
+        ("Schedule", "string", ".spec.schedule", "Schedule in cron format"),
+        ("Ready", "string", _condition("Ready", "status"), "Whether backups are taken on schedule"),
+        ("Reason", "string", _condition("Ready", "reason"), "Reason of the Ready condition"),
+        ("Last success", "date", ".status.lastSuccessTime", "Time when the last successful backup started"),
+        ("Next", "string", ".status.nextScheduleTime", "Time when the next backup is due"),
     ]
     return _definition(
         (names.SCHEDULE_KIND, names.SCHEDULE_PLURAL, ["rbks"]),
-        "Makes a RaftBackup at the times of a schedule.",
+        "RaftBackupSchedule creates RaftBackups on a cron schedule and deletes the backups that have expired.",
         _name_rules(40),
         spec,
-        _status(ScheduleStatus, "What was made, and what is next."),
+        _status(ScheduleStatus, "The observed state of the schedule."),
         columns,
         {},
     )
@@ -196,7 +208,7 @@ def _status(model: type[Model], description: str) -> Schema:
     status = structural(model.model_json_schema(by_alias=True, mode="validation"))
     status["description"] = description
     for field in status["properties"].values():
-        field.pop("default", None)  # the operator writes status whole; a default here would only hide an omission
+        field.pop("default", None)  # the operator writes every field, so a default would only hide an omission
     return status
 
 
@@ -209,7 +221,7 @@ def _definition(
     columns: list[tuple[str, str, str, str]],
     subresources: Schema,
 ) -> dict[str, Any]:
-    """`called`: kind, plural and short names."""
+    """Builds a CustomResourceDefinition. `called` contains the kind, the plural name and the short names."""
     kind, plural, short = called
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
@@ -268,13 +280,13 @@ DEFINITIONS = {
 
 
 def render(plural: str = names.PLURAL) -> str:
-    """A definition as YAML, with a line saying where it came from."""
+    """Returns a definition as YAML, with a header comment that marks it as generated."""
     body = yaml.safe_dump(DEFINITIONS[plural](), sort_keys=False, width=120)
     return "# Generated from operator/oarlock_operator/api by `python -m oarlock_operator.crd`. Do not edit.\n" + body
 
 
 def main(arguments: list[str]) -> int:
-    """Write the given files, or with --check say which differ. Their names say which definition they hold."""
+    """Writes the given files, or with --check lists those that are out of date. The file name selects the resource."""
     texts = {path: render(path.stem) for path in map(Path, arguments) if str(path) != "--check"}
     if "--check" not in arguments:
         for file, text in texts.items():
@@ -282,7 +294,7 @@ def main(arguments: list[str]) -> int:
         return 0
     stale = [file for file, text in texts.items() if not file.exists() or file.read_text() != text]
     for file in stale:
-        print(f"{file}: is not what `python -m oarlock_operator.crd` generates", file=sys.stderr)
+        print(f"{file} is out of date; regenerate it with `python -m oarlock_operator.crd {file}`", file=sys.stderr)
     return bool(stale)
 
 

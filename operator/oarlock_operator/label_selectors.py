@@ -1,4 +1,4 @@
-"""Which labels a selector selects, as Kubernetes reads it. Pure."""
+"""Evaluates label selectors in the same way as Kubernetes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,11 @@ from typing import Any
 
 
 def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bool:
-    """Of policy/v1: an empty selector selects everything, an absent one nothing. An operator not known selects."""
+    """Returns True if the selector matches the labels.
+
+    As in policy/v1, an empty selector matches everything and a missing selector matches nothing. An expression with an
+    unknown operator counts as a match.
+    """
     if selector is None:
         return False
     expressions = selector.get("matchExpressions") or []

@@ -1,4 +1,4 @@
-"""One format for every line: ours, kopf's, the client's. JSON by default."""
+"""Configures one log format, JSON by default, for the operator, kopf and the client libraries."""
 
 from __future__ import annotations
 
@@ -38,5 +38,5 @@ def configure(level: str, format_: str) -> None:
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level)
-    logging.getLogger("httpx").setLevel(logging.WARNING)  # a line for each question to each member
+    logging.getLogger("httpx").setLevel(logging.WARNING)  # at INFO, httpx logs every request to a member
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)

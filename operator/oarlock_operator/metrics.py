@@ -1,4 +1,7 @@
-"""The operator's metrics, served on :8080/metrics. Labels are few and bounded by the number of clusters."""
+"""Defines the Prometheus metrics that the operator serves at /metrics on port 8080.
+
+The number of series is bounded by the number of clusters and backup schedules.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ ACTIONS = tuple(kind.__name__ for kind in get_args(Decision) if kind is not Wait
 
 class MetricsOutput(Collector):
     def collect(self) -> Iterator[Metric]:
-        text = "Lines of the operator's log that were lost: nobody read them, or a disk was full."
+        text = "Operator log lines that were dropped because the output was not being read or the disk was full."
         yield CounterMetricFamily("oarlock_operator_log_lines_dropped", text, value=stdio.dropped_lines())
 
 
@@ -28,19 +31,19 @@ class Metrics:
         where = ("namespace", "cluster")
         self.reconciles = Counter(
             "oarlock_operator_reconciles_total",
-            "Reconcile passes of a cluster, by result.",
+            "Reconciles of the cluster, by result.",
             (*where, "result"),
             registry=self.registry,
         )
         self.failures = Counter(
             "oarlock_operator_reconcile_failures_total",
-            "Reconcile passes that ended in an error.",
+            "Reconciles of the cluster that failed with an error.",
             where,
             registry=self.registry,
         )
         self.duration = Histogram(
             "oarlock_operator_reconcile_duration_seconds",
-            "Time of a reconcile pass.",
+            "Duration of a reconcile of the cluster.",
             where,
             buckets=(0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30),
             registry=self.registry,
@@ -52,7 +55,10 @@ class Metrics:
             registry=self.registry,
         )
         self.actions = Counter(
-            "oarlock_operator_actions_total", "Actions done, by kind.", (*where, "action"), registry=self.registry
+            "oarlock_operator_actions_total",
+            "Actions that the operator performed on the cluster, by type.",
+            (*where, "action"),
+            registry=self.registry,
         )
         self.clusters = Gauge(
             "oarlock_operator_clusters", "RaftClusters that this operator manages.", registry=self.registry
@@ -65,28 +71,33 @@ class Metrics:
         )
         self.available = Gauge(
             "oarlock_operator_cluster_available",
-            "1 if clients are served, else 0; absent where nobody expects it.",
+            "1 if the cluster's Available condition is True, 0 if it is False. Absent while the condition is Unknown "
+            "or the cluster is bootstrapping, hibernated, paused or being deleted.",
             where,
             registry=self.registry,
         )
         of_schedule = (*where, "schedule")
         self.backup_success = Gauge(
             "oarlock_operator_backup_last_success_timestamp_seconds",
-            "When the last successful backup of a RaftBackupSchedule was begun.",
+            "Unix time at which the last successful backup of a RaftBackupSchedule started.",
             of_schedule,
             registry=self.registry,
         )
         self.backup_due = Gauge(
             "oarlock_operator_backup_due_timestamp_seconds",
-            "When the first backup after the last successful one was, or is, due; absent while the schedule is silent.",
+            "Unix time of the first scheduled backup after the last successful backup. Absent while the "
+            "RaftBackupSchedule is suspended or otherwise inactive.",
             of_schedule,
             registry=self.registry,
         )
-        self._schedules: dict[tuple[int, str], frozenset[tuple[str, str, str]]] = {}  # whose series exist
+        self._schedules: dict[tuple[int, str], frozenset[tuple[str, str, str]]] = {}  # labels of the existing series
         self.registry.register(MetricsOutput())
 
     def backups(self, namespace: str, found: Mapping[tuple[str, str], tuple[float | None, float | None]]) -> None:
-        """By cluster and schedule: last success, and when the one after that was due. All of a namespace."""
+        """Replaces all backup series of a namespace.
+
+        `found` maps (cluster, schedule) to the start time of the last successful backup and the due time of the next.
+        """
         for place, gauge in enumerate((self.backup_success, self.backup_due)):
             told = {(namespace, *labels): value for labels, both in found.items() if (value := both[place]) is not None}
             for labels, value in told.items():
@@ -97,7 +108,7 @@ class Metrics:
             self._schedules[place, namespace] = frozenset(told)
 
     def introduce(self, namespace: str, cluster: str) -> None:
-        """Make the series of a cluster exist at zero, so that a first increase can be seen."""
+        """Initializes a cluster's series to zero, so that Prometheus can see their first increase."""
         self.failures.labels(namespace, cluster)
         self.duration.labels(namespace, cluster)
         for result in ("ok", "error", "standby"):
@@ -108,14 +119,17 @@ class Metrics:
             self.actions.labels(namespace, cluster, action)
 
     def note_served(self, namespace: str, cluster: str, served: bool | None) -> None:
-        """None: nobody can tell, or nobody expects it. Then there is no series, and no alert."""
+        """Records whether a cluster is available.
+
+        None means that availability is unknown or not expected. It removes the series, so that no alert fires.
+        """
         if served is None:
             self.available.remove_by_labels({"namespace": namespace, "cluster": cluster})
         else:
             self.available.labels(namespace, cluster).set(served)
 
     def forget(self, namespace: str, cluster: str) -> None:
-        """Remove every series of a cluster that is deleted. `introduce` begins anew at zero."""
+        """Removes the series of a deleted cluster. A later call of `introduce` starts them at zero again."""
         counted = (self.reconciles, self.failures, self.duration, self.membership, self.actions)
         for metric in (*counted, self.seen, self.available):
             metric.remove_by_labels({"namespace": namespace, "cluster": cluster})

@@ -1,6 +1,6 @@
-"""Names that outlive every version: the API group, labels, child objects, and what a member is called.
+"""Defines the names of the API group, labels, annotations, field managers, child objects and members.
 
-Rules of this module: pure string functions; a name given here once is never changed.
+These names are stored in Kubernetes objects that outlive an operator version, so a released name must never change.
 """
 
 from __future__ import annotations
@@ -23,80 +23,83 @@ SCHEDULE_KIND = "RaftBackupSchedule"
 
 CLUSTER_LABEL = f"{GROUP}/cluster"
 CLUSTER_UID_LABEL = f"{GROUP}/cluster-uid"
-"""On volume claims, as born: which RaftCluster object they were made for. It tells a leftover disk from a new one."""
+"""On a PVC: the UID of the RaftCluster that it was created for. This distinguishes leftover volumes from new ones."""
 DESIRED_ANNOTATION = f"{GROUP}/desired"
-"""Hash of the manifest that was applied, so that a field we stop sending is noticed."""
+"""On a child object: the hash of the applied manifest, which reveals a field that the operator has stopped setting."""
 TEMPLATE_ANNOTATION = f"{GROUP}/template"
-"""On the StatefulSet: hash of the pod template that was rendered for it."""
+"""On the StatefulSet: the hash of the Pod template that the operator rendered."""
 PAUSED_ANNOTATION = f"{GROUP}/paused"
-"""On a RaftCluster, "true": nothing but its status is written."""
+"""On a RaftCluster: if "true", the operator only updates the status and changes nothing else."""
 SNAPSHOT_ANNOTATION = f"{GROUP}/snapshot-now"
-"""On a RaftCluster: each participating member takes a snapshot once for each new value."""
+"""On a RaftCluster: each new value makes every participating member take one snapshot."""
 
 ROTATE_ANNOTATION = f"{GROUP}/rotate-token"
-"""On a RaftCluster: the admin token is replaced once for each new value. On its Secret: the last such value."""
+"""On a RaftCluster: each new value rotates the admin token once. On the admin Secret: the last value handled."""
 TLS_ANNOTATION = f"{GROUP}/tls"
-"""On pods: what they speak (`stage.TlsStage`). None: plain HTTP."""
+"""On a Pod: its TLS stage (`state.tls_stage.TlsStage`). A Pod without this annotation uses plaintext HTTP."""
 ROTATE_CA_ANNOTATION = f"{GROUP}/rotate-ca"
-"""On a RaftCluster: the authority is replaced once for each new value. On its Secret: the last such value."""
+"""On a RaftCluster: each new value rotates the CA once. On the CA Secret: the last value handled."""
 TRUSTED_ANNOTATION = f"{GROUP}/ca-trusted"
-"""On a RaftCluster: id of the new authority that all applications trust by now, as a person says."""
+"""On a RaftCluster: the ID of a new CA. The user sets it to confirm that all applications trust that CA."""
 SIGNED_BY_ANNOTATION = f"{GROUP}/signed-by"
-"""On the Secret with the members' certificate: id of the authority that has signed it."""
+"""On the Secret with the members' certificate: the ID of the CA that signed the certificate."""
 TEMPORARY_ANNOTATION = f"{GROUP}/temporary"
-"""On a volume claim: made for the further member that a cluster has while its volumes get another class."""
+"""On a PVC: marks the volume of the extra member that a cluster has during a change of storage class."""
 HIBERNATED_ANNOTATION = f"{GROUP}/hibernated"
-"""On the StatefulSet of a cluster that hibernates, or resumes: how many replicas it had before."""
+"""On the StatefulSet of a hibernated or resuming cluster: the number of replicas before hibernation."""
 REPLACE_ANNOTATION = f"{GROUP}/replace"
-"""On a RaftCluster: node ids of members whose disks a person says are lost, with commas between them."""
+"""On a RaftCluster: the comma-separated node IDs of members whose disks the user declares lost."""
 RECOVER_ANNOTATION = f"{GROUP}/recover"
-"""On a RaftCluster, its own uid: a person asks to recover the quorum that it has lost."""
+"""On a RaftCluster: the user sets it to the RaftCluster's UID to request a quorum recovery."""
 ORIGIN_ANNOTATION = f"{GROUP}/origin"
-"""On Secrets with the admin token, the CA and the certificate: the scope that they were made for."""
+"""On the Secrets with the admin token, the CA and the certificate: the scope that they were created for."""
 REFRESHED_ANNOTATION = f"{GROUP}/refreshed"
-"""On a disruption budget: changed so that Kubernetes counts its pods anew."""
+"""On a PodDisruptionBudget: the operator changes it to make Kubernetes count the healthy Pods again."""
 MEMBER_ANNOTATION = f"{GROUP}/member"
-"""On a volume claim: node id of the member whose disk it holds."""
+"""On a PVC: the node ID of the member whose data is on the volume."""
 DEFAULTS_ANNOTATION = f"{GROUP}/defaults"
-"""On a volume claim: the defaults that were chosen when its cluster was created (`resources/recorded_defaults.py`)."""
+"""On a PVC: the defaults that were chosen when its cluster was created (`resources/recorded_defaults.py`)."""
 UNPRUNED = {
     "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
     "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
 }
-"""Annotations of every object with `labels`. Argo CD can take `app.kubernetes.io/instance` for its own tracking label.
-It then deletes such an object whenever it has no owner: a retained claim, or a restored or orphaned child."""
+"""Annotations for every object that has the standard `labels`.
+
+Argo CD can mistake `app.kubernetes.io/instance` for its own tracking label. Without these annotations it would then
+delete every such object that has no owner, for example a retained PVC or a restored or orphaned child object.
+"""
 
 BACKUP_LABEL = f"{GROUP}/backup"
-"""On Jobs and their pods: the RaftBackup that they work for."""
+"""On a Job and its Pods: the name of the RaftBackup that the Job belongs to."""
 BACKUP_OF_LABEL = f"{GROUP}/backup-of"
-"""On pods of such Jobs: the RaftCluster, whose members let them in."""
+"""On the Pod of a backup Job: the name of the RaftCluster, whose NetworkPolicy admits Pods with this label."""
 SCHEDULE_LABEL = f"{GROUP}/schedule"
-"""On a RaftBackup: the RaftBackupSchedule that made it."""
+"""On a RaftBackup: the name of the RaftBackupSchedule that created it."""
 SCHEDULED_ANNOTATION = f"{GROUP}/scheduled-at"
-"""On such a RaftBackup: for which time of the schedule."""
+"""On a RaftBackup that a schedule created: the time that it was scheduled for."""
 EXPIRED_ANNOTATION = f"{GROUP}/expired"
-"""On a RaftBackup, "true": what is stored is deleted with it, whatever its deletion policy."""
+"""On a RaftBackup: if "true", the stored backup is deleted with the RaftBackup, regardless of the deletion policy."""
 RECORD_ANNOTATION = f"{GROUP}/stored"
 """On a RaftBackup: where its backup is stored, and who owns it (`backups.observed_state.BackupRecord`, as JSON)."""
 JOB_ANNOTATION = f"{GROUP}/job-settings"
 """On a RaftBackup: the Job settings that it inherits, which a deletion needs after the cluster is gone. On a Job: the
 hash of the settings that it was created with."""
 CREATED_FOR_ANNOTATION = f"{GROUP}/created-for"
-"""On a RaftBackup: uid of the RaftBackupSchedule that created it."""
+"""On a RaftBackup: the UID of the RaftBackupSchedule that created it."""
 TAKE_OVER_ANNOTATION = f"{GROUP}/take-over"
 """On a RaftBackup, "true": the user confirms that no RaftBackup in another Kubernetes cluster owns its backup."""
 STORED_FINALIZER = f"{GROUP}/stored-backup"
-"""On a RaftBackup: it stays until what is stored has been deleted."""
+"""Blocks the deletion of a RaftBackup until the stored backup has been deleted."""
 FINAL_FINALIZER = f"{GROUP}/final-backup"
-"""On a RaftCluster with `spec.finalBackup`: it stays until its last backup exists."""
+"""Blocks the deletion of a RaftCluster that sets `spec.finalBackup` until its final backup exists."""
 CASCADES = ("foregroundDeletion", "orphan")
-"""Kubernetes' own, while it sees to what a deleted object owns: it deletes that first, or lets it be."""
+"""The finalizers that Kubernetes sets on a deleted object while it deletes or orphans the object's dependents."""
 FINAL_LABEL = f"{GROUP}/final-backup-of"
-"""On a RaftBackup: uid of the RaftCluster that goes once it is verified."""
+"""On a final RaftBackup: the UID of the RaftCluster whose deletion waits until this backup is verified."""
 
 CLIENT_PORT, PEER_PORT, OPS_PORT = 2379, 2380, 2381
 PROGRESS_PORT = 2382
-"""On which the Job of a backup says how far it is."""
+"""The port on which a backup Job reports its progress."""
 
 MANAGER = "oarlock-operator"
 STATUS_MANAGER = "oarlock-operator-status"
@@ -112,7 +115,10 @@ FINAL_MANAGER = "oarlock-operator-final-backup"
 
 
 def asks_to_recover(annotations: Mapping[str, str], uid: str) -> bool:
-    """Of the RaftCluster with this uid. An annotation that was copied with a manifest means another one."""
+    """Returns True if the annotations request a quorum recovery of the RaftCluster with this UID.
+
+    An annotation that was copied with a manifest contains the UID of a different object, so it has no effect.
+    """
     return annotations.get(RECOVER_ANNOTATION) == uid
 
 
@@ -145,14 +151,14 @@ def ca_config_map(cluster: str) -> str:
 
 
 def client_admin(cluster: str) -> str:
-    """Secret with what an administrator needs on the client port."""
+    """Returns the name of the Secret with the administrator's credentials for the client port."""
     return f"{cluster}-client-admin"
 
 
 ADMIN_TOKEN = MANAGER
-"""Name of the token in it, on the members."""
+"""The name under which the members store the token from the `client_admin` Secret."""
 USER_TOKENS = "raftuser."
-"""What the names of the tokens of RaftUsers begin with. Neither a namespace nor a RaftUser has a dot in its name."""
+"""The prefix of RaftUsers' token names. Dots are safe separators, because namespace and RaftUser names have none."""
 
 
 def user_token(namespace: str, name: str) -> str:
@@ -160,12 +166,12 @@ def user_token(namespace: str, name: str) -> str:
 
 
 def backup_job(backup: str, action: str) -> str:
-    """`action`: take, find or delete."""
+    """Returns the name of a RaftBackup's Job. `action` is `take`, `find` or `delete`."""
     return f"{backup}-{action}"
 
 
 def final_backup(cluster: str, part: str) -> str:
-    """`part`: six characters. A RaftBackup has at most 52 in its name."""
+    """Returns the name of a final backup. `part` has six characters, so the name fits the limit of 52 characters."""
     return f"{cluster}-last-{part}"
 
 
@@ -186,7 +192,7 @@ def claim(cluster: str, ordinal: int) -> str:
 
 
 def ordinal_of_pod(cluster: str, name: str) -> int | None:
-    """The ordinal of a pod (or of a member, which records its pod's name); None for a name that is not ours."""
+    """Returns the ordinal in a Pod name or member name, or None if the name does not belong to this cluster."""
     match = re.fullmatch(re.escape(cluster) + r"-(0|[1-9][0-9]{0,5})", name)
     return int(match[1]) if match else None
 
@@ -196,7 +202,10 @@ def ordinal_of_claim(cluster: str, name: str) -> int | None:
 
 
 def member_name(node_id: str) -> str:
-    """The name in `<name>-<incarnation>` (rule 15): all before the last dash."""
+    """Returns the member name in a node ID of the form `<name>-<incarnation>`.
+
+    See safety rule 15 (IDs are never reused).
+    """
     return node_id.rpartition("-")[0]
 
 
@@ -217,12 +226,15 @@ def client_url(cluster: str, namespace: str, pod_name: str, scheme: str = "http"
 
 
 def endpoint(cluster: str, namespace: str, scheme: str = "http") -> str:
-    """Where clients find the cluster."""
+    """Returns the URL of the cluster's client Service."""
     return f"{scheme}://{cluster}.{namespace}.svc:{CLIENT_PORT}"
 
 
 def owner(cluster: str, uid: str, *, controller: bool = True) -> dict[str, Any]:
-    """An owner reference. `blockOwnerDeletion` stays false: it would need the right to update finalizers."""
+    """Returns an owner reference to a RaftCluster.
+
+    `blockOwnerDeletion` is false, because setting it would require permission to update the owner's finalizers.
+    """
     return {
         "apiVersion": API_VERSION,
         "kind": KIND,
@@ -234,7 +246,7 @@ def owner(cluster: str, uid: str, *, controller: bool = True) -> dict[str, Any]:
 
 
 def labels(cluster: str) -> dict[str, str]:
-    """The labels of every child. Pods carry them from the template, so that a recreated pod has them at once."""
+    """Returns the labels of child objects. They are in the Pod template, so a recreated Pod has them immediately."""
     return {
         "app.kubernetes.io/name": "oarlock",
         "app.kubernetes.io/instance": cluster,
@@ -244,5 +256,5 @@ def labels(cluster: str) -> dict[str, str]:
 
 
 def selector(cluster: str) -> dict[str, str]:
-    """What Services, the disruption budget and the StatefulSet select: template labels only, immutable."""
+    """Returns the immutable Pod template labels that the Services, PodDisruptionBudget and StatefulSet select."""
     return {"app.kubernetes.io/name": "oarlock", CLUSTER_LABEL: cluster}

@@ -1,4 +1,4 @@
-"""Kubernetes quantities, compared by value: `0.5` and `500m` are one."""
+"""Parses and formats Kubernetes quantities, so that different spellings such as `0.5` and `500m` compare equal."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kubernetes.utils.quantity import parse_quantity
 
 
 def quantity(text: str | int) -> Decimal:
-    """Raises ValueError for what is not a quantity."""
+    """Returns the numeric value of a quantity. Raises ValueError if `text` is not a valid quantity."""
     return Decimal(parse_quantity(text))  # type: ignore[no-untyped-call]  # has no annotations
 
 

@@ -1,4 +1,4 @@
-"""What the operator is told by its environment (`OARLOCK_OPERATOR_*`), once, at start."""
+"""Defines the operator's settings, which it reads once at startup from `OARLOCK_OPERATOR_*` environment variables."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PREFIX = "OARLOCK_OPERATOR_"
 
 
 class CannotStart(Exception):
-    """The operator's surroundings keep it from starting. Its text is a sentence for a person."""
+    """The operator cannot start because of its environment or configuration. The message is shown to the user."""
 
 
 class MustRestart(Exception):
@@ -22,17 +22,17 @@ class MustRestart(Exception):
 class Settings(BaseSettings):
     model_config = SettingsConfigDict(env_prefix=PREFIX, frozen=True)
 
-    node_image: str = Field(default="oarlock/node:0.2.0", description="Default image of the members.")
-    image: str = Field(default="oarlock/operator:0.2.0", description="The operator's own image: Jobs run it, too.")
-    namespace: str = Field(default="", description="The operator's own namespace; empty outside a pod.")
-    watch_namespace: str = Field(default="", description="Manage RaftClusters in this namespace only.")
-    host: str = Field(default="", description="Address of the port for metrics and liveness; all if empty.")
-    port: int = Field(default=8080, ge=0, le=65_535, description="Port for metrics and liveness.")
-    rolling_clusters: int = Field(default=3, ge=1, description="How many clusters may be in a rolling update at once.")
+    node_image: str = Field(default="oarlock/node:0.2.0", description="Member image for RaftClusters that set none.")
+    image: str = Field(default="oarlock/operator:0.2.0", description="The operator's image, which backup Jobs run.")
+    namespace: str = Field(default="", description="Namespace that the operator runs in. Empty outside a Pod.")
+    watch_namespace: str = Field(default="", description="If set, the operator only manages this namespace.")
+    host: str = Field(default="", description="Listen address for metrics and probes. Empty means all addresses.")
+    port: int = Field(default=8080, ge=0, le=65_535, description="Listen port for metrics and probes.")
+    rolling_clusters: int = Field(default=3, ge=1, description="Maximum number of concurrent rolling updates.")
     log_format: str = Field(default="json", pattern="^(json|console)$")
     log_level: str = Field(default="INFO", pattern="^(DEBUG|INFO|WARNING|ERROR)$")
     identity: str = Field(
-        # A restarted container has its predecessor's host name and must not take its Lease for its own.
+        # A restarted container keeps its host name. The suffix stops it from using the previous process's Leases.
         default_factory=lambda: f"{socket.gethostname()}-{secrets.token_hex(4)}",
-        description="Name of this process in the Leases; it must be unique.",
+        description="Holder identity of this process in the clusters' Leases. It must be unique.",
     )

@@ -1,1 +1,1 @@
-"""The custom resources as models; the CustomResourceDefinition is generated from them (`oarlock_operator.crd`)."""
+"""Defines the custom resources as pydantic models, from which `oarlock_operator.crd` generates the CRDs."""

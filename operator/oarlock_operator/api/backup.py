@@ -1,5 +1,7 @@
-"""`RaftBackup` and `RaftBackupSchedule`: one backup, as a record, and those that are made by the clock. Names are
-forever, as in `spec.py`."""
+"""Defines `RaftBackup`, which describes a single backup, and `RaftBackupSchedule`, which creates backups periodically.
+
+The field names are a public API and must never change.
+"""
 
 from __future__ import annotations
 
@@ -19,34 +21,46 @@ TIME: Any = {"format": "date-time"}
 
 
 class ClusterName(Model):
-    name: Annotated[str, Field(min_length=1, max_length=40, description="Name of the RaftCluster, in this namespace.")]
+    name: Annotated[
+        str,
+        Field(min_length=1, max_length=40, description="Name of the RaftCluster, which must be in the same namespace."),
+    ]
 
 
 class BackupOptions(Model):
-    """How backups are taken: of one, and of each that a schedule makes."""
+    """The settings that a RaftBackup and a RaftBackupSchedule have in common."""
 
-    cluster: ClusterName = Field(description="The RaftCluster that is backed up.")
-    destination: Destination = Field(description="Where backups are kept.", json_schema_extra=ONE_PLACE)
+    cluster: ClusterName = Field(description="The RaftCluster to back up.")
+    destination: Destination = Field(description="Where the backup is stored.", json_schema_extra=ONE_PLACE)
     active_deadline_seconds: Annotated[
-        int, Field(ge=60, le=604_800, description="The backup fails if it takes longer.", json_schema_extra=INT32)
+        int,
+        Field(
+            ge=60,
+            le=604_800,
+            description="Maximum duration of a backup, in seconds. A backup that takes longer fails.",
+            json_schema_extra=INT32,
+        ),
     ] = 3600
     backoff_limit: Annotated[
-        int, Field(ge=0, le=10, description="How often it is tried again after a failure.", json_schema_extra=INT32)
+        int,
+        Field(
+            ge=0, le=10, description="Number of retries before a backup is marked as failed.", json_schema_extra=INT32
+        ),
     ] = 3
     service_account_name: Annotated[
         str | None,
         Field(
             min_length=1,
             max_length=253,
-            description="ServiceAccount of the Job's pod, for the identity that your cloud gives it, and for its "
-            "image pull secrets. The Job needs no rights in Kubernetes.",
+            description="Name of the ServiceAccount that the backup Jobs run as. Use it to give the Jobs a cloud "
+            "identity or image pull secrets. The Jobs need no Kubernetes permissions.",
         ),
     ] = None
     job: Annotated[
         JobSettings | None,
         Field(
-            description="Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. A "
-            "change also applies to Jobs that are waiting to start."
+            description="Pod settings for the backup Jobs. Each field that is set replaces the same field in the "
+            "RaftCluster's spec.job. A change also applies to Jobs that are waiting to start."
         ),
     ] = None
 
@@ -54,12 +68,12 @@ class BackupOptions(Model):
 class BackupSpec(BackupOptions):
     deletion_policy: Policy = Field(
         default="Retain",
-        description="What happens to the stored backup when the RaftBackup is deleted.",
+        description="Whether the stored backup is kept (Retain) or deleted (Delete) when the RaftBackup is deleted.",
     )
 
 
 class BackupCondition(Condition):
-    type: str = Field(description="Succeeded, Removed, Stalled or Owned.")
+    type: str = Field(description="Type of the condition: Succeeded, Removed, Stalled or Owned.")
 
 
 class BackupStatus(Model):
@@ -68,38 +82,67 @@ class BackupStatus(Model):
         tuple[BackupCondition, ...],
         Field(
             max_length=16,
-            description="Succeeded: the backup is stored and has been read back. Removed: the stored backup is deleted "
-            "with the RaftBackup; False says what prevents it. Stalled: present while a Job cannot run. Owned: False "
-            "if the stored backup belongs to a RaftBackup elsewhere, and is never deleted from here.",
+            description="Conditions of the backup. Succeeded is True when the backup is stored and has been verified "
+            "by reading it back. Removed reports on the deletion of the stored backup while the RaftBackup is being "
+            "deleted; if it is False, its message explains what prevents the deletion. Stalled is present while a Job "
+            "cannot run. Owned is False if the stored backup belongs to a RaftBackup in another namespace or "
+            "Kubernetes cluster, in which case this RaftBackup never deletes it.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()
-    start_time: Annotated[str | None, Field(description="When the backup started.", json_schema_extra=TIME)] = None
-    completion_time: Annotated[str | None, Field(description="When it ended.", json_schema_extra=TIME)] = None
-    transferred_bytes: Annotated[int, Field(description="Bytes sent so far.", json_schema_extra=INT64)] = 0
-    location: Annotated[str, Field(description="Where it is: what a restore is told.")] = ""
-    size_bytes: Annotated[int, Field(description="Size of the snapshot.", json_schema_extra=INT64)] = 0
-    sha256: Annotated[str, Field(description="SHA-256 of the snapshot.")] = ""
-    index: Annotated[int, Field(description="Index of its last log entry.", json_schema_extra=INT64)] = 0
-    term: Annotated[int, Field(description="Term of that entry.", json_schema_extra=INT64)] = 0
-    revision: Annotated[
-        int, Field(description="The last revision in it; 0 if the member was too old to tell.", json_schema_extra=INT64)
+    start_time: Annotated[str | None, Field(description="Time when the backup started.", json_schema_extra=TIME)] = None
+    completion_time: Annotated[
+        str | None, Field(description="Time when the backup finished.", json_schema_extra=TIME)
+    ] = None
+    transferred_bytes: Annotated[
+        int, Field(description="Number of bytes transferred to the destination so far.", json_schema_extra=INT64)
     ] = 0
-    cluster_id: Annotated[str, Field(description="Id of the cluster that it was taken of.")] = ""
-    version: Annotated[str, Field(description="Version of the member that gave it.")] = ""
-    source: Annotated[str, Field(description="Node id of that member.")] = ""
+    location: Annotated[
+        str, Field(description="Location of the stored backup, as a pvc:// or s3:// URL. Use it to restore the backup.")
+    ] = ""
+    size_bytes: Annotated[
+        int, Field(description="Size of the backup's snapshot file, in bytes.", json_schema_extra=INT64)
+    ] = 0
+    sha256: Annotated[str, Field(description="SHA-256 checksum of the snapshot file.")] = ""
+    index: Annotated[
+        int, Field(description="Log index of the last entry that the backup includes.", json_schema_extra=INT64)
+    ] = 0
+    term: Annotated[
+        int, Field(description="Raft term of the last log entry that the backup includes.", json_schema_extra=INT64)
+    ] = 0
+    revision: Annotated[
+        int,
+        Field(
+            description="Latest revision in the backup. It is 0 if the member's version is too old to report it.",
+            json_schema_extra=INT64,
+        ),
+    ] = 0
+    cluster_id: Annotated[str, Field(description="ID of the cluster that was backed up.")] = ""
+    version: Annotated[str, Field(description="Oarlock version of the member that provided the snapshot.")] = ""
+    source: Annotated[str, Field(description="Node ID of the member that provided the snapshot.")] = ""
 
 
 class BackupRetention(Model):
-    """Deletes stored backups. The newest verified one of each cluster is always kept."""
+    """The retention policy of a schedule. The newest verified backup of each cluster is always kept."""
 
     keep_last: Annotated[
         int | None,
-        Field(ge=1, le=10_000, description="Keep this many; all when absent.", json_schema_extra=INT32),
+        Field(
+            ge=1,
+            le=10_000,
+            description="Number of successful backups to keep. Older backups are deleted. If unset, the number is not "
+            "limited.",
+            json_schema_extra=INT32,
+        ),
     ] = None
     max_age_seconds: Annotated[
         int | None,
-        Field(ge=60, description="Delete those that are older; none when absent.", json_schema_extra=INT64),
+        Field(
+            ge=60,
+            description="Maximum age of a backup, in seconds. Older backups are deleted. If unset, the age is not "
+            "limited.",
+            json_schema_extra=INT64,
+        ),
     ] = None
 
 
@@ -109,31 +152,45 @@ class ScheduleSpec(BackupOptions):
         Field(
             min_length=6,
             max_length=256,
-            description="When, as in a CronJob: minute, hour, day of the month, month, day of the week; or @hourly, "
-            "@daily, @weekly, @monthly or @yearly.",
+            description="Schedule in the cron format of a CronJob: minute, hour, day of the month, month and day of "
+            "the week. The macros @hourly, @daily, @weekly, @monthly and @yearly are also supported.",
         ),
     ]
-    time_zone: Annotated[str, Field(min_length=1, max_length=64, description="Time zone of the schedule.")] = "Etc/UTC"
-    suspend: bool = Field(default=False, description="Make no backups, and delete none.")
+    time_zone: Annotated[
+        str,
+        Field(
+            min_length=1,
+            max_length=64,
+            description="Name of the time zone that the schedule uses, such as Europe/Berlin.",
+        ),
+    ] = "Etc/UTC"
+    suspend: bool = Field(
+        default=False, description="If true, the schedule neither creates new backups nor deletes expired backups."
+    )
     concurrency_policy: Literal["Allow", "Forbid", "Replace"] = Field(
         default="Forbid",
-        description="When one is due while the last is under way: Forbid waits for that, Replace ends it, Allow takes "
-        "both.",
+        description="What to do when a backup is due while the previous backup is still running. Forbid waits for the "
+        "previous backup to finish, Replace cancels it, and Allow runs both concurrently.",
     )
     starting_deadline_seconds: Annotated[
         int | None,
         Field(
             ge=10,
-            description="A backup that could not be begun for this long is left out. When absent, the last one that "
-            "was missed is always made up for.",
+            description="Deadline, in seconds, for starting a backup that has missed its scheduled time. After the "
+            "deadline, that backup is skipped. If unset, the most recently missed backup is always started, however "
+            "late it is.",
             json_schema_extra=INT64,
         ),
     ] = None
-    retention: BackupRetention = Field(default=BackupRetention(), description="Which backups are deleted.")
+    retention: BackupRetention = Field(
+        default=BackupRetention(),
+        description="Retention policy for this schedule's backups. An expired RaftBackup is deleted together with its "
+        "stored backup. The newest successful backup is always kept.",
+    )
 
 
 class ScheduleCondition(Condition):
-    type: str = Field(description="Ready.")
+    type: str = Field(description="Type of the condition. The only type is Ready.")
 
 
 class ScheduleStatus(Model):
@@ -142,19 +199,30 @@ class ScheduleStatus(Model):
         tuple[ScheduleCondition, ...],
         Field(
             max_length=16,
-            description="Ready: backups are made at the times of the schedule, and the last one did not fail.",
+            description="Conditions of the schedule. Ready is True if backups are taken on schedule and the last "
+            "backup did not fail.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()
     effective_schedule: Annotated[
-        str, Field(description="spec.schedule as the operator evaluates it, in the syntax of Debian's cron.")
+        str,
+        Field(
+            description="The schedule that the operator evaluates, which is spec.schedule translated to the syntax of "
+            "Debian's cron."
+        ),
     ] = ""
     last_schedule_time: Annotated[
-        str | None, Field(description="The last time of the schedule that was kept.", json_schema_extra=TIME)
+        str | None,
+        Field(description="Most recent scheduled time for which a backup was created.", json_schema_extra=TIME),
     ] = None
     last_success_time: Annotated[
-        str | None, Field(description="When the last backup that succeeded was begun.", json_schema_extra=TIME)
+        str | None, Field(description="Time when the last successful backup started.", json_schema_extra=TIME)
     ] = None
     next_schedule_time: Annotated[
-        str | None, Field(description="When the next one is due; empty while none is.", json_schema_extra=TIME)
+        str | None,
+        Field(
+            description="Time when the next backup is due. It is unset while the schedule is suspended or otherwise "
+            "inactive.",
+            json_schema_extra=TIME,
+        ),
     ] = None

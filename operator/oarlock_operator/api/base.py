@@ -1,6 +1,6 @@
-"""What every model of the API shares: camelCase outside, snake_case inside, frozen, lenient when read.
+"""Defines the base class of the API models, which are immutable and use camelCase in JSON and snake_case in Python.
 
-An object may have been stored by a newer operator with fields we do not know: they are ignored, never refused.
+Unknown fields are ignored instead of rejected, because a newer operator may have stored the object.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Quantity = Annotated[str | int, WithJsonSchema(_QUANTITY_SCHEMA)]
 
 
 def _alias(name: str) -> str:
-    """Kubernetes writes initialisms in capitals at the end of a name: nodeID, clusterID."""
+    """Returns a field's JSON name. Kubernetes capitalizes a trailing initialism, as in nodeID and clusterID."""
     camel = to_camel(name)
     return camel[:-2] + "ID" if camel.endswith("Id") else camel
 

@@ -1,4 +1,4 @@
-"""`spec.job`: settings for the pods of the Jobs that take, find, delete and restore backups."""
+"""Defines `spec.job`, the Pod settings of the Jobs that take, find, delete and restore backups."""
 
 from __future__ import annotations
 
@@ -11,42 +11,63 @@ from .pod import Open, SecretName, Texts, Variable
 
 
 class JobResources(Model):
-    requests: Annotated[dict[str, Quantity] | None, Field(max_length=16, description="What is reserved.")] = None
-    limits: Annotated[dict[str, Quantity] | None, Field(max_length=16, description="Upper limits.")] = None
+    requests: Annotated[
+        dict[str, Quantity] | None, Field(max_length=16, description="Minimum amount of compute resources required.")
+    ] = None
+    limits: Annotated[
+        dict[str, Quantity] | None, Field(max_length=16, description="Maximum amount of compute resources allowed.")
+    ] = None
 
 
 class JobSettings(Model):
     resources: Annotated[
         JobResources | None,
         Field(
-            description="Compute resources of the container. They replace the defaults as a whole (requests of 200m "
-            "CPU and 128Mi, limits of 500m and 384Mi); {} leaves them to a LimitRange."
+            description="Compute resources of the Job's container. If set, they replace all of the defaults, which "
+            "are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to {} "
+            "to let a LimitRange supply the values."
         ),
     ] = None
     labels: Annotated[
-        Texts | None, Field(max_length=64, description="More labels of the pod. The operator's own take precedence.")
+        Texts | None,
+        Field(
+            max_length=64, description="Additional labels for the Job's Pod. The operator's own labels take precedence."
+        ),
     ] = None
-    annotations: Annotated[Texts | None, Field(max_length=64, description="Annotations of the pod.")] = None
+    annotations: Annotated[Texts | None, Field(max_length=64, description="Annotations for the Job's Pod.")] = None
     node_selector: Annotated[
-        Texts | None, Field(max_length=64, description="Labels of the Nodes that the pod may run on.")
+        Texts | None, Field(max_length=64, description="Labels that a Node must have to run the Job's Pod.")
     ] = None
     tolerations: Annotated[
-        tuple[Open, ...] | None, Field(max_length=64, description="Taints that the pod tolerates.")
+        tuple[Open, ...] | None, Field(max_length=64, description="Tolerations of the Job's Pod.")
     ] = None
-    affinity: Annotated[Open | None, Field(description="Affinity of the pod.")] = None
-    priority_class_name: Annotated[str | None, Field(max_length=253, description="PriorityClass of the pod.")] = None
+    affinity: Annotated[Open | None, Field(description="Affinity rules of the Job's Pod.")] = None
+    priority_class_name: Annotated[
+        str | None, Field(max_length=253, description="Name of the PriorityClass for the Job's Pod.")
+    ] = None
     image_pull_secrets: Annotated[
-        tuple[SecretName, ...] | None, Field(max_length=16, description="Secrets to pull the operator's image with.")
+        tuple[SecretName, ...] | None,
+        Field(max_length=16, description="Secrets for pulling the operator's image, which the Job runs."),
     ] = None
     security_context: Annotated[
         Open | None,
-        Field(description="Security context of the pod. It replaces the operator's as a whole; {} leaves none."),
+        Field(
+            description="Security context of the Job's Pod. If set, it completely replaces the default. Set it to {} "
+            "for no security context."
+        ),
     ] = None
     container_security_context: Annotated[
         Open | None,
-        Field(description="Security context of the container. It replaces the operator's as a whole; {} leaves none."),
+        Field(
+            description="Security context of the Job's container. If set, it completely replaces the default. Set it "
+            "to {} for no security context."
+        ),
     ] = None
     env: Annotated[
         tuple[Variable, ...] | None,
-        Field(max_length=32, description="More environment variables, such as HTTPS_PROXY for the S3 service."),
+        Field(
+            max_length=32,
+            description="Additional environment variables for the Job's container, such as HTTPS_PROXY for access to "
+            "S3.",
+        ),
     ] = None

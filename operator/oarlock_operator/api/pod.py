@@ -1,7 +1,7 @@
-"""`spec.pod` and `spec.service`: what of the members' pods and of their Services is the user's.
+"""Defines `spec.pod` and `spec.service`, with which users customize the members' Pods and Services.
 
-Names and shapes are those of a pod's own spec. What the operator needs of a pod cannot be taken away: its labels,
-arguments, volumes and `OARLOCK_*` variables stay, and the API server refuses an object that asks for other ones.
+The fields have the same names and types as in a Pod spec. Users cannot override the labels, arguments, volumes and
+`OARLOCK_*` variables that the operator needs. The API server rejects an object that tries to do so.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from .. import names
 from .base import Model
 
 OPEN = "x-kubernetes-preserve-unknown-fields"
-# What Kubernetes itself checks when the pod is made: a copy of its schema here would always be an older one.
+# Kubernetes validates these objects when it creates the Pod. A copy of their schema in the CRD would become outdated.
 Open = Annotated[dict[str, Any], WithJsonSchema({"type": "object", OPEN: True})]
 Texts = dict[str, str]
 
@@ -26,7 +26,7 @@ _TAKEN = {
 
 
 def _unless(wrong: str, message: str) -> dict[str, Any]:
-    """A rule of the API server, in CEL."""
+    """Returns a CEL validation rule that rejects a value for which the expression `wrong` is true."""
     return {"x-kubernetes-validations": [{"rule": f"!({wrong})", "message": message}]}
 
 
@@ -35,12 +35,12 @@ def _of_keys(wrong: str, message: str) -> dict[str, Any]:
 
 
 def _map(key: str) -> dict[str, Any]:
-    """A list in which a key stands once, as the same list of a pod."""
+    """Marks a list as a map with unique values of `key`, like the corresponding list in a Pod spec."""
     return {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": [key]}
 
 
 def _open(schema: dict[str, Any]) -> None:
-    """Other fields are Kubernetes' to know."""
+    """Makes the API server keep unknown fields, which Kubernetes validates when it creates the Pod."""
     schema.pop("additionalProperties", None)
     schema[OPEN] = True
 
@@ -53,14 +53,17 @@ class Variable(Model):
     name: str = Field(
         min_length=1,
         max_length=253,
-        description="Name of the variable.",
+        description="Name of the environment variable.",
         json_schema_extra=_unless(
             f"self.startsWith('OARLOCK_') && self != 'OARLOCK_MACHINE' || self in {_TAKEN['variable']}",
-            "the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE",
+            "the names POD_NAME, POD_UID and POD_IP, and names that start with OARLOCK_ (except OARLOCK_MACHINE), "
+            "are reserved for the operator",
         ),
     )
-    value: Annotated[str | None, Field(max_length=32768, description="Its value.")] = None
-    value_from: Annotated[Open | None, Field(description="Where its value comes from, as in a pod.")] = None
+    value: Annotated[str | None, Field(max_length=32768, description="Value of the environment variable.")] = None
+    value_from: Annotated[
+        Open | None, Field(description="Source of the environment variable's value, as in a Pod spec.")
+    ] = None
 
 
 class ExtraVolume(Model):
@@ -69,34 +72,37 @@ class ExtraVolume(Model):
         max_length=63,
         description="Name of the volume.",
         json_schema_extra=_unless(
-            f"self in {_TAKEN['volume']}", f"the operator has volumes of these names: {', '.join(_TAKEN['volume'])}"
+            f"self in {_TAKEN['volume']}",
+            f"these volume names are reserved for the operator: {', '.join(_TAKEN['volume'])}",
         ),
     )
 
 
 class VolumeMount(Model):
     model_config = ConfigDict(extra="allow", json_schema_extra=_open)
-    name: str = Field(max_length=63, description="Name of the volume.")
+    name: str = Field(max_length=63, description="Name of the volume to mount.")
     mount_path: str = Field(
         max_length=512,
-        description="Where it is mounted.",
+        description="Path in the container at which the volume is mounted.",
         json_schema_extra=_unless(
-            "self.matches('^/+(data|etc/oarlock)(/|$)')", "the operator mounts /data and what is below /etc/oarlock"
+            "self.matches('^/+(data|etc/oarlock)(/|$)')",
+            "the paths /data and /etc/oarlock, and all paths below them, are reserved for the operator",
         ),
     )
 
 
 class PodSettings(Model):
-    """A change is rolled out like one of the image."""
+    """The settings of the members' Pods. A change starts a rolling update."""
 
     labels: Annotated[
         Texts | None,
         Field(
             max_length=64,
-            description="More labels of the pods.",
+            description="Additional labels for the members' Pods.",
             json_schema_extra=_of_keys(
                 f"key.startsWith('{names.GROUP}/') || key in {_TAKEN['label']}",
-                f"the operator sets app.kubernetes.io/name, instance and managed-by, and labels of {names.GROUP}/",
+                "the labels app.kubernetes.io/name, app.kubernetes.io/instance and app.kubernetes.io/managed-by, and "
+                f"labels with the prefix {names.GROUP}/, are reserved for the operator",
             ),
         ),
     ] = None
@@ -104,79 +110,111 @@ class PodSettings(Model):
         Texts | None,
         Field(
             max_length=64,
-            description="More annotations of the pods. Those of prometheus.io/ replace the operator's.",
+            description="Additional annotations for the members' Pods. They can override the prometheus.io/ "
+            "annotations that the operator sets.",
             json_schema_extra=_of_keys(
-                f"key.startsWith('{names.GROUP}/')", f"the operator sets annotations of {names.GROUP}/"
+                f"key.startsWith('{names.GROUP}/')",
+                f"annotations with the prefix {names.GROUP}/ are reserved for the operator",
             ),
         ),
     ] = None
     node_selector: Annotated[
-        Texts | None, Field(max_length=64, description="Labels of the Nodes that members may run on.")
+        Texts | None, Field(max_length=64, description="Labels that a Node must have to run a member.")
     ] = None
     tolerations: Annotated[
-        tuple[Open, ...] | None, Field(max_length=64, description="Taints that the pods tolerate.")
+        tuple[Open, ...] | None, Field(max_length=64, description="Tolerations of the members' Pods.")
     ] = None
-    affinity: Annotated[Open | None, Field(description="Affinity of the pods.")] = None
+    affinity: Annotated[Open | None, Field(description="Affinity rules of the members' Pods.")] = None
     topology_spread_constraints: Annotated[
         tuple[Open, ...] | None,
         Field(
             max_length=16,
-            description="How members spread, for instance over zones. It replaces the operator's own constraint: one "
-            "member per Node where there are enough. Where the labelSelector is absent, it selects the members.",
+            description="Constraints that spread the members across topology domains, such as zones. If set, they "
+            "replace the default constraint, which prefers one member per Node. A constraint without a labelSelector "
+            "selects the members of this cluster.",
         ),
     ] = None
-    priority_class_name: Annotated[str | None, Field(max_length=253, description="PriorityClass of the pods.")] = None
+    priority_class_name: Annotated[
+        str | None, Field(max_length=253, description="Name of the PriorityClass for the members' Pods.")
+    ] = None
     service_account_name: Annotated[
-        str | None, Field(max_length=253, description="ServiceAccount of the pods. Its token is not mounted.")
+        str | None,
+        Field(
+            max_length=253,
+            description="Name of the ServiceAccount that the members' Pods run as. The ServiceAccount's token is not "
+            "mounted.",
+        ),
     ] = None
     image_pull_secrets: Annotated[
         tuple[SecretName, ...] | None,
-        Field(max_length=16, description="Secrets to pull the image with.", json_schema_extra=_map("name")),
+        Field(max_length=16, description="Secrets for pulling the members' image.", json_schema_extra=_map("name")),
     ] = None
     security_context: Annotated[
         Open | None,
-        Field(description="Security context of the pod. It replaces the operator's as a whole; {} leaves none."),
+        Field(
+            description="Security context of the members' Pods. If set, it completely replaces the default. Set it to "
+            "{} for no security context."
+        ),
     ] = None
     container_security_context: Annotated[
         Open | None,
-        Field(description="Security context of the container. It replaces the operator's as a whole; {} leaves none."),
+        Field(
+            description="Security context of each member's container. If set, it completely replaces the default. Set "
+            "it to {} for no security context."
+        ),
     ] = None
     env: Annotated[
         tuple[Variable, ...] | None,
-        Field(max_length=128, description="More environment variables.", json_schema_extra=_map("name")),
+        Field(
+            max_length=128,
+            description="Additional environment variables for each member's container.",
+            json_schema_extra=_map("name"),
+        ),
     ] = None
     volumes: Annotated[
         tuple[ExtraVolume, ...] | None,
-        Field(max_length=32, description="More volumes, as in a pod.", json_schema_extra=_map("name")),
+        Field(
+            max_length=32,
+            description="Additional volumes for the members' Pods, as in a Pod spec.",
+            json_schema_extra=_map("name"),
+        ),
     ] = None
     volume_mounts: Annotated[
         tuple[VolumeMount, ...] | None,
         Field(
             max_length=32,
-            description="Where the members' container mounts them, as in a pod.",
+            description="Additional volume mounts for each member's container, as in a Pod spec.",
             json_schema_extra=_map("mountPath"),
         ),
     ] = None
 
 
 class ServiceShape(Model):
-    type: Literal["ClusterIP", "NodePort", "LoadBalancer"] = Field(default="ClusterIP", description="Type of Service.")
+    type: Literal["ClusterIP", "NodePort", "LoadBalancer"] = Field(
+        default="ClusterIP", description="Type of the Service."
+    )
     annotations: Annotated[
-        Texts | None, Field(max_length=64, description="Annotations, such as those for a cloud's load balancer.")
+        Texts | None,
+        Field(
+            max_length=64, description="Annotations for the Service, for example to configure a cloud load balancer."
+        ),
     ] = None
     ip_family_policy: Annotated[
         Literal["SingleStack", "PreferDualStack"] | None,
-        Field(description="PreferDualStack gives the Service an IPv4 and an IPv6 address where Kubernetes has both."),
+        Field(
+            description="IP family policy of the Service. PreferDualStack assigns both an IPv4 and an IPv6 address if "
+            "the Kubernetes cluster supports dual-stack networking."
+        ),
     ] = None
 
 
 class ServiceSettings(ServiceShape):
-    """Changes restart nobody."""
+    """The settings of the client Services. A change does not restart any member."""
 
     per_pod: Annotated[
         ServiceShape | None,
         Field(
-            description="One more Service for each member, with the name of its pod, so that clients outside "
-            "Kubernetes can address each. There are none when it is absent."
+            description="If set, the operator creates an additional Service for each member, named after the member's "
+            "Pod. These Services let clients outside Kubernetes connect to individual members."
         ),
     ] = None

@@ -1,7 +1,7 @@
-"""`RaftCluster.spec`: the whole desired state. Names are forever: a field added here is never renamed.
+"""Defines `RaftCluster.spec`, the desired state of a cluster. The field names are a public API and must never change.
 
-Shrinking a volume or changing its class is a condition in status, not a refusal: a refusal could make a stored
-object impossible to correct or delete.
+No validation rule rejects a smaller volume size or a different storage class, because such a rule could make a stored
+object impossible to correct or delete. The operator reports these changes in a condition instead.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .pod import PodSettings, ServiceSettings
 
 Policy = Literal["Retain", "Delete"]
 
-# Without isQuantity an object with `banana` can be stored and then neither corrected nor deleted.
+# Without isQuantity, an object with a size such as `banana` could be stored, and then neither corrected nor deleted.
 _SIZE_RULES = [
     {
         "rule": "isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))",
@@ -28,16 +28,18 @@ _SIZE_RULES = [
 
 
 class Retention(Model):
-    """What becomes of the volumes. Retain keeps them; Delete deletes them, after the membership is committed."""
+    """The retention policy of the volumes. A member's volume is only deleted after its removal is committed."""
 
     when_deleted: Policy = Field(
-        default="Retain", description="What happens to the volumes when the RaftCluster is deleted."
+        default="Retain",
+        description="Whether the members' volumes are kept (Retain) or deleted (Delete) when the RaftCluster is "
+        "deleted.",
     )
     when_scaled: Policy = Field(
         default="Retain",
-        description="What happens to a member's volume when scaling in removes the member. "
-        "When the member is added again, what a retained one holds is set aside in a quarantine directory, and deleted "
-        "when the disk runs short.",
+        description="Whether a member's volume is kept (Retain) or deleted (Delete) when scaling in removes the "
+        "member. If a later scale-out reuses a retained volume, the old data is moved to a quarantine directory, "
+        "which the member can delete when disk space runs low.",
     )
 
 
@@ -46,8 +48,8 @@ class Storage(Model):
         str,
         Field(
             max_length=32,
-            description="Size of each member's volume. It can grow; a smaller size than the volumes have is reported "
-            "in the condition Degraded and otherwise ignored.",
+            description="Size of each member's volume. Increasing the size expands the existing volumes. Volumes "
+            "cannot shrink, so a smaller size is reported in the Degraded condition and otherwise ignored.",
             json_schema_extra={"x-kubernetes-validations": _SIZE_RULES},
         ),
     ] = "10Gi"
@@ -55,31 +57,36 @@ class Storage(Model):
         str | None,
         Field(
             max_length=253,
-            description="StorageClass of the volumes; the default class of Kubernetes when it is absent. "
-            "On a running cluster, another class replaces the volumes one by one.",
+            description="Name of the StorageClass for the volumes. If unset, the default StorageClass is used. If you "
+            "change it on a running cluster, the operator replaces the volumes one at a time.",
         ),
     ] = None
     retention: Retention = Field(
-        default=Retention(), description="Whether volumes are kept after their member or their cluster is deleted."
+        default=Retention(),
+        description="Whether volumes are kept after their member is removed or the RaftCluster is deleted.",
     )
 
 
 class Resources(Model):
-    """Compute resources of a member's container, as in a pod. No CPU limit: throttling looks like a dead leader."""
+    """The compute resources of a member's container. Avoid a CPU limit, because a throttled leader looks dead."""
 
-    requests: Annotated[dict[str, Quantity] | None, Field(max_length=16, description="What is reserved.")] = None
-    limits: Annotated[dict[str, Quantity] | None, Field(max_length=16, description="Upper limits.")] = None
+    requests: Annotated[
+        dict[str, Quantity] | None, Field(max_length=16, description="Minimum amount of compute resources required.")
+    ] = None
+    limits: Annotated[
+        dict[str, Quantity] | None, Field(max_length=16, description="Maximum amount of compute resources allowed.")
+    ] = None
 
 
 class Snapshots(Model):
-    """Snapshots beside those that each member takes by itself. One member at a time, followers before the leader."""
+    """Snapshots in addition to the automatic ones. They are taken by one member at a time, and by the leader last."""
 
     entries: Annotated[
         int | None,
         Field(
             ge=100,
-            description="A member takes a snapshot once it has applied this many entries since its last one, though "
-            "not more often than every 30 s.",
+            description="Number of applied log entries after which a member takes another snapshot. This setting "
+            "triggers at most one snapshot every 30 seconds on each member.",
             json_schema_extra={"format": "int64"},
         ),
     ] = None
@@ -87,92 +94,108 @@ class Snapshots(Model):
         int | None,
         Field(
             ge=30,
-            description="Take a snapshot when the last one is this old, if there are new log entries.",
+            description="Age of a member's last snapshot, in seconds, at which the member takes another snapshot if "
+            "there are new log entries.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
 
 
 class Tls(Model):
-    """Encrypted connections, on a running cluster too: the change is made in steps, without an outage."""
+    """The TLS settings. On a running cluster, the operator applies a change in stages and without an outage."""
 
     mode: Literal["Off", "Permissive", "Required"] = Field(
         default="Required",
-        description="Required: clients must speak TLS. Permissive: port 2379 answers plain HTTP too, while clients "
-        "change over. Members speak TLS with each other in both.",
+        description="TLS mode of the client port (2379). Required accepts only TLS. Permissive also accepts plaintext "
+        "HTTP, so that clients can migrate. In both modes, the members use TLS with each other. Off disables TLS.",
     )
     secret_name: Annotated[
         str | None,
         Field(
             max_length=253,
-            description="Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. When it is absent, the "
-            "operator keeps an authority of its own, and renews the certificate.",
+            description="Name of a Secret with the keys tls.crt, tls.key and ca.crt, such as a Secret that "
+            "cert-manager creates. If unset, the operator creates its own CA, and issues and renews the certificate.",
         ),
     ] = None
     alternative_names: Annotated[
         tuple[Annotated[str, Field(pattern=r"^[A-Za-z0-9*:.-]{1,253}$")], ...],
         Field(
             max_length=32,
-            description="Further names and IP addresses for the operator's certificate, such as a load balancer's.",
+            description="Additional DNS names and IP addresses for the certificate that the operator issues, such as "
+            "the address of a load balancer.",
         ),
     ] = ()
-    ops_port: bool = Field(default=False, description="Encrypt port 2381 as well: metrics and probes.")
+    ops_port: bool = Field(
+        default=False, description="Whether the metrics port (2381), which also serves the probes, uses TLS."
+    )
 
 
 class Auth(Model):
-    """Who may do what on the client port (docs/access.md). Without this section the operator leaves it alone."""
+    """The authentication settings of the client port (docs/guides/authentication.md)."""
 
     enabled: bool = Field(
         default=True,
-        description="Whether clients need a token. While it is false, RaftUsers get theirs all the same, so that "
-        "applications can have them before they need them.",
+        description="Whether clients must present a token. The operator issues tokens for RaftUsers even while this "
+        "is false, so you can distribute the tokens before you enable authentication.",
     )
     user_namespaces: Annotated[
         tuple[Annotated[str, Field(min_length=1, max_length=63)], ...],
         Field(
             max_length=256,
-            description="Namespaces whose RaftUsers are accepted, besides the cluster's own. Whoever may make a "
-            "RaftUser there chooses the keys that it may read and write.",
+            description="Namespaces whose RaftUsers may access this cluster, in addition to the cluster's own "
+            "namespace. Anyone who can create a RaftUser in one of these namespaces can grant it access to any key.",
         ),
     ] = ()
 
 
 class Restore(Destination):
-    """A stored backup. No RaftBackup object is needed."""
+    """A stored backup to restore. It does not need a RaftBackup object."""
 
     key_prefix: Annotated[
-        str, Field(max_length=1536, description="Restore only keys that begin with this; all when it is empty.")
+        str,
+        Field(
+            max_length=1536,
+            description="If set, only keys with this prefix are restored. By default, all keys are restored.",
+        ),
     ] = ""
     keep_tokens: bool = Field(
-        default=False, description="Tokens of clients that are in the backup stay valid. RaftUsers get theirs anew."
+        default=False,
+        description="Whether the client tokens in the backup remain valid after the restore. The operator issues "
+        "tokens for RaftUsers in either case.",
     )
     service_account_name: Annotated[
         str | None,
         Field(
-            min_length=1, max_length=253, description="As in a RaftBackup: for the identity that your cloud gives it."
+            min_length=1,
+            max_length=253,
+            description="Name of the ServiceAccount that the restore Job runs as. Use it to give the Job a cloud "
+            "identity.",
         ),
     ] = None
 
 
 class FinalDestination(Destination):
-    """Where the last backup goes."""
+    """The destination of the final backup."""
 
     service_account_name: Annotated[
         str | None,
         Field(
-            min_length=1, max_length=253, description="As in a RaftBackup: for the identity that your cloud gives it."
+            min_length=1,
+            max_length=253,
+            description="Name of the ServiceAccount that the Job for the final backup runs as. Use it to give the Job "
+            "a cloud identity.",
         ),
     ] = None
 
 
 class Bootstrap(Model):
-    """How the cluster begins. It is read until the cluster exists."""
+    """The initial data of a cluster. These settings are ignored after the cluster has been bootstrapped."""
 
     restore: Annotated[
         Restore | None,
         Field(
-            description="Begin with this backup: path or prefix are its own directory, as status.location of the "
-            "RaftBackup has it. Empty volumes are needed.",
+            description="The stored backup to restore into the new cluster. The path or prefix must be the backup's "
+            "own directory, as shown in the RaftBackup's status.location. The members' volumes must be empty.",
             json_schema_extra=ONE_PLACE,
         ),
     ] = None
@@ -184,25 +207,32 @@ class Spec(Model):
         Field(
             ge=1,
             le=9,
-            description="Number of voters. Odd numbers tolerate the most failures: 3 tolerate one, 5 tolerate two.",
+            description="Number of voting members. Use an odd number: 3 members tolerate one failure, and 5 members "
+            "tolerate two.",
             json_schema_extra={"format": "int32"},
         ),
     ] = 3
     hibernated: bool = Field(
         default=False,
-        description="Stop all members, and keep their volumes and everything else. Set it to false, and the same "
-        "members resume.",
+        description="If true, the operator stops all members but keeps their volumes, Secrets and Services. Set it to "
+        "false to resume the cluster with the same members.",
     )
     image: Annotated[
         str | None,
-        Field(min_length=1, max_length=512, description="Image of the members; the operator's default when absent."),
+        Field(
+            min_length=1,
+            max_length=512,
+            description="Container image of the members. Defaults to the image that the operator is configured with. "
+            "A change starts a rolling update.",
+        ),
     ] = None
-    storage: Storage = Field(default=Storage(), description="The volume of each member.")
+    storage: Storage = Field(default=Storage(), description="Settings for each member's persistent volume.")
     resources: Annotated[
         Resources | None,
         Field(
-            description="Compute resources of each member's container. When absent, a new cluster requests 100m CPU "
-            "and 128Mi unless a LimitRange supplies requests; {} requests nothing."
+            description="Compute resources of each member's container. If unset, a new cluster requests 100m CPU and "
+            "128Mi memory, unless a LimitRange supplies default requests. Set this field to {} to request no "
+            "resources."
         ),
     ] = None
     min_ready_seconds: Annotated[
@@ -210,42 +240,69 @@ class Spec(Model):
         Field(
             ge=0,
             le=3600,
-            description="In a rolling update, each updated member must stay Ready this long, without a restart, before "
-            "the next one is updated. If the first one crashes before that, the update is rolled back.",
+            description="Number of seconds for which an updated member must stay Ready, without a restart, before a "
+            "rolling update continues with the next member. If the first updated member crashes during this time, the "
+            "update is rolled back.",
             json_schema_extra={"format": "int32"},
         ),
     ] = 30
-    pod: Annotated[PodSettings | None, Field(description="Settings of the members' pods.")] = None
-    service: Annotated[ServiceSettings | None, Field(description="The Service for clients.")] = None
-    tls: Annotated[Tls | None, Field(description="Encrypted connections; plain HTTP when absent.")] = None
+    pod: Annotated[
+        PodSettings | None, Field(description="Settings for the members' Pods. A change starts a rolling update.")
+    ] = None
+    service: Annotated[
+        ServiceSettings | None,
+        Field(description="Settings for the Service that clients connect to. A change does not restart any member."),
+    ] = None
+    tls: Annotated[
+        Tls | None,
+        Field(
+            description="TLS settings. If unset, the cluster uses plaintext HTTP. You can enable or disable TLS on a "
+            "running cluster without an outage."
+        ),
+    ] = None
     snapshots: Annotated[
         Snapshots | None,
-        Field(description="Additional snapshots. Each member also takes one by itself when its log has grown."),
+        Field(
+            description="Triggers for additional snapshots. Regardless of this field, each member takes snapshots "
+            "automatically as its log grows."
+        ),
     ] = None
     auth: Annotated[
         Auth | None,
-        Field(description="Access rights of clients. When absent, the operator changes nothing about them."),
+        Field(
+            description="Client authentication settings. If unset, the operator neither enables nor disables "
+            "authentication, and issues no tokens."
+        ),
     ] = None
     bootstrap: Annotated[
-        Bootstrap | None, Field(description="How the cluster begins; empty when absent. Not read once it exists.")
+        Bootstrap | None,
+        Field(
+            description="Initial data of the cluster. If unset, the cluster starts empty. This field is ignored after "
+            "the cluster has been bootstrapped."
+        ),
     ] = None
     job: Annotated[
         JobSettings | None,
         Field(
-            description="Settings of the Jobs that back up and restore this cluster, including the final backup. Each "
-            "field replaces what the Jobs would take from spec.pod."
+            description="Pod settings for the Jobs that back up and restore this cluster, including the final backup. "
+            "Each field that is set replaces the value that the Jobs would otherwise inherit from spec.pod."
         ),
     ] = None
     final_backup: Literal["None", "Required"] = Field(
         default="None",
-        description="Required: when the RaftCluster is deleted, it stays until a last backup has been stored and read "
-        "back. None lets it go at once, also while it waits.",
+        description="Whether to back up the cluster before it is deleted. With Required, the deletion of the "
+        "RaftCluster waits until a final backup has been stored and verified. With None, the deletion proceeds "
+        "immediately. Changing the value to None also unblocks a deletion that is already waiting.",
     )
     final_backup_destination: Annotated[
-        FinalDestination | None, Field(description="Where the last backup goes.", json_schema_extra=ONE_PLACE)
+        FinalDestination | None,
+        Field(
+            description="Where the final backup is stored. This field must be set if finalBackup is Required.",
+            json_schema_extra=ONE_PLACE,
+        ),
     ] = None
 
     @property
     def last_backup_to(self) -> FinalDestination | None:
-        """None where none is asked for."""
+        """The destination of the final backup, or None if no final backup is required."""
         return self.final_backup_destination if self.final_backup == "Required" else None

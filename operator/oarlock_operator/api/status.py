@@ -1,8 +1,10 @@
-"""`RaftCluster.status`: what was last seen. Nothing here moves with every write; such numbers are metrics.
+"""Defines `RaftCluster.status`, the most recently observed state of a cluster.
 
-`bootstrap`, `operation`, `rollout` and `recovery` are decisions that are kept here rather than seen: latches, each
-written under a field manager of its own with the resourceVersion it was decided on, and read back before the act it
-permits.
+Values that change with every client write are exported as metrics and do not belong here.
+
+`bootstrap`, `operation`, `rollout` and `recovery` record the operator's decisions instead of observations. Each is
+written by its own field manager, with the resourceVersion that the decision was based on as a precondition. The
+operator reads the record back before it acts on the decision.
 """
 
 from __future__ import annotations
@@ -27,89 +29,121 @@ class LastSnapshot(Model):
     index: Annotated[
         int,
         Field(
-            description="Index of its last log entry; 0 if there is no snapshot yet.",
+            description="Log index of the last entry in the snapshot. It is 0 if the member has no snapshot yet.",
             json_schema_extra={"format": "int64"},
         ),
     ] = 0
     time: Annotated[
         str,
         Field(
-            description="When the operator saw the snapshot, or the failure.",
+            description="Time when the operator observed the snapshot or the failed attempt.",
             json_schema_extra={"format": "date-time"},
         ),
     ]
-    failure: Annotated[str, Field(description="Why the last attempt failed; empty if it succeeded.")] = ""
+    failure: Annotated[
+        str, Field(description="Error message of the last snapshot attempt. It is empty if the attempt succeeded.")
+    ] = ""
     request: Annotated[
         str,
-        Field(description="Last value of oarlock.dev/snapshot-now for which the member was asked to take a snapshot."),
+        Field(
+            description="Last value of the oarlock.dev/snapshot-now annotation for which the operator requested a "
+            "snapshot from this member."
+        ),
     ] = ""
 
 
 class MemberStatus(Model):
-    node_id: str = Field(description="Id of the member: its name, and a part that changes with each new disk.")
-    pod: str = Field(description="Name of its pod, as the member recorded it.")
-    suffrage: str = Field(description="Voter, Learner, or Outgoing (being removed).")
-    role: str = Field(description="leader, follower, candidate or pre-candidate; empty if the member does not answer.")
-    state: str = Field(description="State that the member reports; or Unreachable, Lost or Hibernated.")
-    catch_up: CatchUp = Field(
-        default=CatchUp.UNKNOWN, description="How far it has copied the log, according to the leader."
+    node_id: str = Field(
+        description="Node ID of the member. It consists of the member's name and a suffix that changes with each new "
+        "data directory."
     )
-    version: str = Field(default="", description="Version that it runs.")
-    last_snapshot: Annotated[LastSnapshot | None, Field(description="Its last snapshot.")] = None
-    updated: bool = Field(default=False, description="Whether its pod has the current template.")
+    pod: str = Field(description="Name of the member's Pod.")
+    suffrage: str = Field(
+        description="Voting status of the member: Voter, Learner, or Outgoing for a voter that is being removed."
+    )
+    role: str = Field(
+        description="Raft role of the member: leader, follower, candidate or pre-candidate. It is empty if the member "
+        "does not respond."
+    )
+    state: str = Field(
+        description="State that the member reports, such as Participating. The operator can also set it to "
+        "Unreachable, Lost or Hibernated."
+    )
+    catch_up: CatchUp = Field(
+        default=CatchUp.UNKNOWN, description="Replication progress of the member, as reported by the leader."
+    )
+    version: str = Field(default="", description="Oarlock version that the member runs.")
+    last_snapshot: Annotated[LastSnapshot | None, Field(description="The member's most recent snapshot.")] = None
+    updated: bool = Field(default=False, description="Whether the member's Pod uses the current Pod template.")
     restarts: Annotated[
         int,
         Field(
-            description="How often the container of its current pod was restarted.",
+            description="Number of times that the container in the member's current Pod has restarted.",
             json_schema_extra={"format": "int32"},
         ),
     ] = 0
-    last_restart: str = Field(default="", description="How and when it last ended; empty if it never did.")
+    last_restart: str = Field(
+        default="",
+        description="Cause and time of the container's last termination. It is empty if the container has not "
+        "restarted.",
+    )
 
 
 class BootstrapStatus(Model):
-    seed: str = Field(description="Pod that bootstraps the cluster.")
-    node_id: str = Field(description="Id of the seed's disk when it was chosen.")
+    seed: str = Field(description="Name of the seed Pod, whose member bootstraps the cluster.")
+    node_id: str = Field(description="Node ID of the seed member at the time when it was chosen.")
     request_id: str = Field(
-        default="", description="Id of the bootstrap request, so that a repeat does not bootstrap twice."
+        default="",
+        description="ID of the bootstrap request. It ensures that a retried request does not bootstrap a second "
+        "cluster.",
     )
-    requested_cluster_id: str = Field(default="", description="Requested cluster id.")
+    requested_cluster_id: str = Field(default="", description="Cluster ID that the operator requested.")
     min_voters: int = Field(
-        default=1, description="Writes are refused until the configuration has had this many voters."
+        default=1, description="Number of voters that the new cluster must reach before it starts to accept writes."
     )
-    cluster_id: str = Field(default="", description="Actual cluster id; empty until the seed leads.")
-    adopted: bool = Field(default=False, description="True when the cluster existed before this object.")
+    cluster_id: str = Field(
+        default="",
+        description="Cluster ID of the bootstrapped cluster. It is empty until the seed member has become the leader.",
+    )
+    adopted: bool = Field(
+        default=False,
+        description="True if this RaftCluster adopted an existing cluster from its volumes instead of bootstrapping a "
+        "new cluster.",
+    )
     recovered_from: str = Field(
-        default="", description="Id of the cluster that lost its quorum, if this one goes on with its data."
+        default="",
+        description="After a quorum recovery, the ID of the previous cluster from which the data was recovered.",
     )
 
 
 class RestoreStatus(Model):
-    reason: str = Field(description="How far it is, as one word.")
-    message: str = Field(default="", description="The same as a sentence.")
-    location: str = Field(default="", description="Where the backup was read.")
-    keys: Annotated[int, Field(description="Keys that were restored.", json_schema_extra={"format": "int64"})] = 0
+    reason: str = Field(description="Machine-readable state of the restore, in CamelCase.")
+    message: str = Field(default="", description="Human-readable description of the state of the restore.")
+    location: str = Field(default="", description="Location of the restored backup.")
+    keys: Annotated[int, Field(description="Number of restored keys.", json_schema_extra={"format": "int64"})] = 0
     revision: Annotated[
         int,
         Field(
-            description="Revision of the new cluster, above all of the old one.", json_schema_extra={"format": "int64"}
+            description="Revision of the new cluster after the restore. It is higher than every revision of the "
+            "original cluster.",
+            json_schema_extra={"format": "int64"},
         ),
     ] = 0
     content_hash: str = Field(
-        default="", description="Hash of the restored keys; it was compared with that of the backup."
+        default="", description="Hash of the restored keys. The restore verifies it against the content of the backup."
     )
 
 
 class FinalBackupStatus(Model):
-    reason: str = Field(description="How far it is, as one word.")
-    message: str = Field(default="", description="The same as a sentence.")
-    name: str = Field(default="", description="The RaftBackup.")
+    reason: str = Field(description="Machine-readable state of the final backup, in CamelCase.")
+    message: str = Field(default="", description="Human-readable description of the state of the final backup.")
+    name: str = Field(default="", description="Name of the RaftBackup for the final backup.")
 
 
 class LastBackupStatus(Model):
     name: str = Field(description="Name of the RaftBackup.")
-    time: Annotated[str, Field(description="When the backup started.", json_schema_extra={"format": "date-time"})]
-    location: str = Field(description="Where it is stored.")
+    time: Annotated[str, Field(description="Time when the backup started.", json_schema_extra={"format": "date-time"})]
+    location: str = Field(description="Location of the stored backup.")
 
 
 OperationType = Literal[
@@ -128,84 +162,107 @@ OperationType = Literal[
 class OperationStatus(Model):
     type: OperationType = Field(description="Type of the operation.")
     target: str = Field(
-        description="Its goal: a number of voters, a node id, a volume claim, a storage class, or the hash of a pod "
-        "template."
+        description="Target of the operation. Depending on the type, it is a number of voters, a node ID, the name of "
+        "a PersistentVolumeClaim or StorageClass, or the hash of a Pod template."
     )
-    step: str = Field(description="Its first action.")
-    started_time: Annotated[str, Field(description="When it began.", json_schema_extra={"format": "date-time"})]
+    step: str = Field(
+        description="Description of the operation's first step. It is not updated as the operation proceeds."
+    )
+    started_time: Annotated[
+        str, Field(description="Time when the operation started.", json_schema_extra={"format": "date-time"})
+    ]
 
 
 class RolloutStatus(Model):
-    """What to go back to, and what not to try again. Hashes are those of the rendered pod template."""
+    """The Pod template to roll back to, and the template not to retry. The hashes cover the rendered templates."""
 
-    revision: str = Field(default="", description="Revision of the StatefulSet with the last good template.")
-    good_image: str = Field(default="", description="Image in the last good template.")
-    good_resources: Annotated[Resources | None, Field(description="Compute resources in the last good template.")] = (
-        None
-    )
-    good_hash: str = Field(default="", description="Hash of the last good template.")
+    revision: str = Field(default="", description="StatefulSet revision that contains the last working Pod template.")
+    good_image: str = Field(default="", description="Container image in the last working Pod template.")
+    good_resources: Annotated[
+        Resources | None, Field(description="Compute resources in the last working Pod template.")
+    ] = None
+    good_hash: str = Field(default="", description="Hash of the last working Pod template.")
     failed_hash: str = Field(
-        default="", description="Hash of a template with which the first updated member did not start."
+        default="", description="Hash of the Pod template that was rolled back because the first updated member failed."
     )
-    failed_reason: str = Field(default="", description="Why that member did not start.")
+    failed_reason: str = Field(default="", description="Why the first updated member failed.")
 
 
 class RecoveryStatus(Model):
-    """A request to recover a lost quorum. It stands here for as long as the annotation does."""
+    """A request for a quorum recovery. It stays in the status until the annotation is removed."""
 
-    request_id: str = Field(description="What the ids of its requests to members begin with.")
-    cluster_id: str = Field(description="Id of the cluster that lost its quorum.")
+    request_id: str = Field(description="Prefix of the request IDs that the operator uses for this recovery.")
+    cluster_id: str = Field(description="ID of the cluster that lost its quorum.")
     lost: tuple[str, ...] = Field(
-        default=(), description="Members whose disks are lost. Writes that only they had are lost."
+        default=(),
+        description="Node IDs of the members whose disks are lost. Writes that only these members stored cannot be "
+        "recovered.",
     )
-    started_time: Annotated[str, Field(description="When it began.", json_schema_extra={"format": "date-time"})]
+    started_time: Annotated[
+        str, Field(description="Time when the recovery started.", json_schema_extra={"format": "date-time"})
+    ]
     outcome: str = Field(
         default="",
-        description="Recovered, or NotNeeded if there was a quorum. Empty while it is under way.",
+        description="Result of the recovery: Recovered, or NotNeeded if the cluster still had a quorum. It is empty "
+        "while the recovery is in progress.",
     )
 
 
 class TlsStatus(Model):
     mode: str = Field(
-        default="Off", description="What every pod does by now: Off, Permissive, Required; Changing in between."
+        default="Off",
+        description="TLS mode that all Pods currently use: Off, Permissive or Required. It is Changing during a "
+        "transition between modes.",
     )
     expires_time: Annotated[
         str,
-        Field(description="Until when the members' certificate is valid.", json_schema_extra={"format": "date-time"}),
+        Field(description="Time when the members' certificate expires.", json_schema_extra={"format": "date-time"}),
     ]
-    authority: str = Field(default="", description="Id of the certificate authority that has signed it.")
+    authority: str = Field(default="", description="ID of the CA that signed the members' certificate.")
     next_authority: str = Field(
         default="",
-        description="Id of a new certificate authority that is published, and signs once applications have had a day "
-        "to trust it. Sooner if the annotation oarlock.dev/ca-trusted has this value.",
+        description="During a CA rotation, the ID of the new CA. The operator publishes the new CA and starts to sign "
+        "with it one day later, so that applications have time to trust it. To skip the wait, set the "
+        "oarlock.dev/ca-trusted annotation to this ID.",
     )
 
 
 class Condition(Model):
-    type: str = Field(description="Available, Progressing or Degraded.")
-    status: Literal["True", "False", "Unknown"] = Field(description="Whether it holds.")
+    type: str = Field(description="Type of the condition: Available, Progressing or Degraded.")
+    status: Literal["True", "False", "Unknown"] = Field(description="Status of the condition.")
     reason: Annotated[
         str,
         Field(
-            description="Reason as one word, for programs.",
+            description="Machine-readable reason for the condition's status, in CamelCase.",
             min_length=1,
             max_length=1024,
             pattern=r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$",
         ),
     ]
-    message: Annotated[str, Field(description="Reason as a sentence.", max_length=32768)]
+    message: Annotated[
+        str, Field(description="Human-readable explanation of the condition's status.", max_length=32768)
+    ]
     observed_generation: Annotated[
-        int, Field(ge=0, description="Generation of the spec that it describes.", json_schema_extra={"format": "int64"})
+        int,
+        Field(
+            ge=0,
+            description="The metadata.generation that the condition is based on.",
+            json_schema_extra={"format": "int64"},
+        ),
     ]
     last_transition_time: Annotated[
-        str, Field(description="When the status last changed.", json_schema_extra={"format": "date-time"})
+        str,
+        Field(
+            description="Time when the condition last changed from one status to another.",
+            json_schema_extra={"format": "date-time"},
+        ),
     ]
 
 
 ObservedGeneration = Annotated[
     int,
     Field(
-        ge=0, description="Generation of the spec that this status describes.", json_schema_extra={"format": "int64"}
+        ge=0, description="The metadata.generation that this status is based on.", json_schema_extra={"format": "int64"}
     ),
 ]
 MAP_BY_TYPE = {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}
@@ -214,45 +271,77 @@ _MAP_BY_NODE = {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": [
 
 class Status(Model):
     observed_generation: ObservedGeneration = 0
-    selector: str = Field(default="", description="Label selector of the members' pods, for the scale subresource.")
-    replicas: Annotated[int, Field(description="Voters in the committed configuration.")] = 0
-    ready_replicas: Annotated[int, Field(description="Members whose pod is Ready.")] = 0
-    version: str = Field(default="", description="The lowest version that a voter runs.")
-    cluster_id: str = Field(default="", description="Effective cluster id.")
-    leader: str = Field(default="", description="Pod of the leader.")
-    term: Annotated[int, Field(description="Term of the leader.", json_schema_extra={"format": "int64"})] = 0
-    bootstrap: Annotated[BootstrapStatus | None, Field(description="How the cluster was bootstrapped.")] = None
+    selector: str = Field(
+        default="", description="Label selector for the members' Pods. The scale subresource uses it."
+    )
+    replicas: Annotated[int, Field(description="Number of voters in the committed Raft configuration.")] = 0
+    ready_replicas: Annotated[int, Field(description="Number of members whose Pod is Ready.")] = 0
+    version: str = Field(default="", description="Lowest Oarlock version among the voters.")
+    cluster_id: str = Field(default="", description="Current cluster ID.")
+    leader: str = Field(
+        default="", description="Name of the leader's Pod. It is empty if the operator has found no leader."
+    )
+    term: Annotated[int, Field(description="Raft term of the leader.", json_schema_extra={"format": "int64"})] = 0
+    bootstrap: Annotated[BootstrapStatus | None, Field(description="Record of how the cluster was bootstrapped.")] = (
+        None
+    )
     operation: Annotated[
         OperationStatus | None,
-        Field(description="The operation in progress, if it takes several steps or deletes something."),
+        Field(
+            description="The operation in progress. Only operations that have several steps or that delete something "
+            "are recorded."
+        ),
     ] = None
-    restore: Annotated[RestoreStatus | None, Field(description="What became of spec.bootstrap.restore.")] = None
+    restore: Annotated[
+        RestoreStatus | None,
+        Field(description="Progress and result of the restore that spec.bootstrap.restore requests."),
+    ] = None
     rollout: Annotated[
-        RolloutStatus | None, Field(description="The last good pod template, and the last one that failed.")
+        RolloutStatus | None,
+        Field(
+            description="Rollback information for rolling updates: the last working Pod template and the last "
+            "template that failed."
+        ),
     ] = None
     recovery: Annotated[
-        RecoveryStatus | None, Field(description="The recovery that the annotation oarlock.dev/recover asks for.")
+        RecoveryStatus | None,
+        Field(
+            description="Progress and result of the quorum recovery that the oarlock.dev/recover annotation requests."
+        ),
     ] = None
     final_backup: Annotated[
-        FinalBackupStatus | None, Field(description="The last backup of a RaftCluster that is being deleted.")
+        FinalBackupStatus | None,
+        Field(description="Progress of the final backup while the RaftCluster is being deleted."),
     ] = None
     last_backup: Annotated[
         LastBackupStatus | None, Field(description="The newest successful backup of this cluster's data.")
     ] = None
     snapshot_now: str = Field(
         default="",
-        description="Last value of the annotation oarlock.dev/snapshot-now for which every participating member has"
-        " taken a snapshot.",
+        description="Last value of the oarlock.dev/snapshot-now annotation for which every participating member has "
+        "taken a snapshot.",
     )
     rotate_token: str = Field(
         default="",
-        description="Last value of the annotation oarlock.dev/rotate-token for which the token was replaced.",
+        description="Last value of the oarlock.dev/rotate-token annotation for which the admin token was rotated.",
     )
-    tls: Annotated[TlsStatus | None, Field(description="The members' certificate, where they have one.")] = None
+    tls: Annotated[
+        TlsStatus | None,
+        Field(
+            description="State of TLS and of the members' certificate. It is unset if the cluster has no certificate."
+        ),
+    ] = None
     members: Annotated[
-        tuple[MemberStatus, ...], Field(max_length=32, description="Who participates.", json_schema_extra=_MAP_BY_NODE)
+        tuple[MemberStatus, ...],
+        Field(max_length=32, description="Members of the cluster, including learners.", json_schema_extra=_MAP_BY_NODE),
     ] = ()
     conditions: Annotated[
         tuple[Condition, ...],
-        Field(max_length=16, description="Available, Progressing, Degraded.", json_schema_extra=MAP_BY_TYPE),
+        Field(
+            max_length=16,
+            description="Conditions of the cluster. Available is True when the cluster serves clients. Progressing is "
+            "True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer "
+            "failures than it should or otherwise falls short of its spec.",
+            json_schema_extra=MAP_BY_TYPE,
+        ),
     ] = ()

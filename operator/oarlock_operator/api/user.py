@@ -1,4 +1,7 @@
-"""`RaftUser`: a program that uses a RaftCluster, and the keys that are its. Names are forever, as in `spec.py`."""
+"""Defines `RaftUser`, which describes a client of a RaftCluster and its permissions.
+
+The field names are a public API and must never change.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from pydantic import Field
 from .base import Model
 from .status import MAP_BY_TYPE, Condition, ObservedGeneration
 
-MAX_PREFIXES, LONGEST_PREFIX = 32, 1536  # as members take them (`oarlock.wire.auth_models`)
+MAX_PREFIXES, LONGEST_PREFIX = 32, 1536  # the limits that members enforce (`oarlock.wire.auth_models`)
 
 Prefixes = tuple[Annotated[str, Field(max_length=LONGEST_PREFIX)], ...]
 
@@ -18,35 +21,51 @@ class ClusterReference(Model):
     name: Annotated[str, Field(min_length=1, max_length=40, description="Name of the RaftCluster.")]
     namespace: Annotated[
         str | None,
-        Field(min_length=1, max_length=63, description="Its namespace; that of the RaftUser when absent."),
+        Field(
+            min_length=1,
+            max_length=63,
+            description="Namespace of the RaftCluster. Defaults to the RaftUser's namespace. A RaftCluster in a "
+            "different namespace must list the RaftUser's namespace in spec.auth.userNamespaces.",
+        ),
     ] = None
 
 
 class UserSpec(Model):
-    cluster: ClusterReference = Field(description="The RaftCluster that the user gets a token for.")
+    cluster: ClusterReference = Field(description="The RaftCluster for which the operator issues the user's token.")
     read: Annotated[
         Prefixes,
         Field(
             max_length=MAX_PREFIXES,
-            description="Keys that begin so may be read, listed and watched; `''` is all keys.",
+            description="Key prefixes that the user may read, list and watch. An empty prefix matches all keys.",
         ),
     ] = ()
     write: Annotated[
         Prefixes,
-        Field(max_length=MAX_PREFIXES, description="Keys that begin so may be written, deleted, and locked."),
+        Field(
+            max_length=MAX_PREFIXES,
+            description="Key prefixes that the user may write, delete and lock. An empty prefix matches all keys.",
+        ),
     ] = ()
     lock: Annotated[
         Prefixes,
-        Field(max_length=MAX_PREFIXES, description="Locks and elections whose names begin so may be taken."),
+        Field(
+            max_length=MAX_PREFIXES,
+            description="Name prefixes of the locks that the user may acquire and of the elections that the user may "
+            "lead.",
+        ),
     ] = ()
     call: Annotated[
         tuple[Annotated[str, Field(min_length=1, max_length=128)], ...],
-        Field(max_length=256, description="Commands and queries of a state machine of your own; `*` is all."),
+        Field(
+            max_length=256,
+            description="Names of the commands and queries of a custom state machine that the user may call. `*` "
+            "allows all of them.",
+        ),
     ] = ()
 
 
 class UserCondition(Condition):
-    type: str = Field(description="Ready.")
+    type: str = Field(description="Type of the condition. The only type is Ready.")
 
 
 class UserStatus(Model):
@@ -55,7 +74,8 @@ class UserStatus(Model):
         tuple[UserCondition, ...],
         Field(
             max_length=16,
-            description="Ready: its Secret holds a token with these rights.",
+            description="Conditions of the user. Ready is True when the user's Secret contains a token that has the "
+            "permissions in the spec.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()

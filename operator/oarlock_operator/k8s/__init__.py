@@ -1,1 +1,1 @@
-"""The client of the Kubernetes API server, its credentials, and the Lease of each cluster."""
+"""Provides the Kubernetes API client, loads its credentials, and manages the Lease of each cluster."""

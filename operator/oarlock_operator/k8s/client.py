@@ -1,9 +1,14 @@
-"""A thin port to the Kubernetes API: dicts in, dicts out, over the asyncio client of the official package.
+"""A thin Kubernetes API client that takes and returns manifests as dicts.
 
-Rules of this module: every request has a time-out (the client's own default is 300 s, longer than any lease);
-children are written by server-side apply and never by read-modify-write; nothing is cached; no discovery is asked
-for (the paths of the few kinds we use never change). The client's typed models are not used: they drop fields that
-are newer than themselves.
+It wraps the asyncio client of the official `kubernetes` package. It does not use that package's typed models, because
+they drop the fields that were added in newer Kubernetes versions.
+
+Invariants:
+
+* Every request has a timeout, because the library's default of 300 seconds is longer than any Lease.
+* Child objects are written with server-side apply, not with read-modify-write.
+* Nothing is cached.
+* Paths do not come from API discovery, because the paths of the few kinds that the operator uses never change.
 """
 
 from __future__ import annotations
@@ -27,7 +32,7 @@ from . import kubeconfig
 Manifest = dict[str, Any]
 
 REQUEST_TIMEOUT_SECONDS = 10.0
-ALL = "All"  # the only kind of dry run there is
+ALL = "All"  # the only value that Kubernetes accepts for `dryRun`
 
 _PATHS = {
     ("v1", "Pod"): ("/api/v1", "pods"),
@@ -52,16 +57,19 @@ _PATHS = {
 
 
 class KubeError(Exception):
-    """The API server refused, or could not be asked. `status` is 0 when there was no answer."""
+    """The API server rejected a request or could not be reached. `status` is 0 if there was no response."""
 
     def __init__(self, status: int, why: str):
-        super().__init__(f"{status or 'no answer'}: {why}")
+        super().__init__(f"{status or 'no response'}: {why}")
         self.status = status
         self.why = why
 
 
 class Kube(Protocol):
-    """What the operator needs of Kubernetes. `get` gives None for what is not there; all else raises KubeError."""
+    """The Kubernetes operations that the operator uses.
+
+    `get` returns None for an object that does not exist. Other failures raise KubeError.
+    """
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None: ...
     async def list(
@@ -87,7 +95,7 @@ class Kube(Protocol):
 
 
 class KubeClient:
-    """The port over a real API server."""
+    """Implements `Kube` for a real API server."""
 
     def __init__(self, configuration: aio_client.Configuration):
         self._client = _client(configuration)
@@ -97,7 +105,7 @@ class KubeClient:
 
     @classmethod
     async def connect(cls) -> KubeClient:
-        """Raises CannotStart where no configuration of use is found."""
+        """Creates a client. Raises CannotStart if there is no usable Kubernetes configuration."""
         return cls(await kubeconfig.load())
 
     async def close(self) -> None:
@@ -114,9 +122,9 @@ class KubeClient:
             raise
 
     async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
-        """Every object of a kind in a namespace, read from etcd (not from a watch cache: a stale list is a lie).
+        """Lists the objects of a kind in a namespace, with a consistent read instead of a possibly stale cached read.
 
-        `selector` is one of labels, `fields` one of fields (`involvedObject.name=x`).
+        `selector` is a label selector, and `fields` is a field selector such as `involvedObject.name=x`.
         """
         answer = await self._request(
             "get", _path(api, kind, namespace), label_selector=selector or None, field_selector=fields or None
@@ -132,9 +140,10 @@ class KubeClient:
         force: bool = True,
         dry_run: bool = False,
     ) -> Manifest:
-        """Server-side apply. With resourceVersion or uid in the manifest another object is refused (409 or 422).
+        """Writes a manifest with server-side apply.
 
-        `dry_run`: everything is checked as if it were meant, and nothing is written.
+        A resourceVersion or UID in the manifest is a precondition, and the request fails with 409 or 422 if the live
+        object does not match. With `dry_run`, the API server runs all of its checks but stores nothing.
         """
         path = _path_of(manifest) + (f"/{subresource}" if subresource else "")
         return await self._request(
@@ -156,16 +165,18 @@ class KubeClient:
         return await self._request("put", _path_of(manifest), body=manifest, field_manager=names.MANAGER)
 
     async def merge(self, manifest: Manifest) -> Manifest:
-        """Merge patch: what the manifest names is so, whoever else manages it. With resourceVersion, another version of
-        the object is refused (409)."""
+        """Sends a merge patch, which sets the manifest's fields regardless of their field managers.
+
+        If the manifest has a resourceVersion, the request fails with 409 when the live object has a different version.
+        """
         kind = "application/merge-patch+json"
         return await self._request("patch", _path_of(manifest), body=manifest, content_type=kind)
 
     async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False) -> None:
-        """Delete exactly this object, by uid; `unchanged`: only as it was read; `orphan`: what it owns stays; `wait`:
-        it stays until what it owns is gone.
+        """Deletes the object with the manifest's UID. An object that is already gone is not an error.
 
-        One that is gone is no error.
+        With `unchanged`, the resourceVersion must match too. With `orphan`, the object's dependents are kept. With
+        `wait`, the object remains until its dependents are deleted (foreground deletion).
         """
         meta = manifest["metadata"]
         preconditions = {"uid": meta["uid"]} | ({"resourceVersion": meta["resourceVersion"]} if unchanged else {})
@@ -179,7 +190,10 @@ class KubeClient:
                 raise
 
     async def evict(self, manifest: Manifest) -> None:
-        """Evict exactly this pod, by uid. KubeError 429 while a disruption budget forbids it; one gone is no error."""
+        """Evicts the Pod with the manifest's UID. A Pod that is already gone is not an error.
+
+        Raises KubeError with status 429 while a PodDisruptionBudget forbids the eviction.
+        """
         meta = manifest["metadata"]
         path = _path("v1", "Pod", meta["namespace"], meta["name"])
         body = {
@@ -195,7 +209,7 @@ class KubeClient:
                 raise
 
     async def served(self, plural: str = names.PLURAL) -> bool:
-        """Is this custom resource of ours served? Who starts to watch before it is stays blind for ever."""
+        """Returns True if the API server serves this Oarlock resource. A watch started earlier never gets events."""
         try:
             answer = await self._request("get", f"/apis/{names.API_VERSION}")
         except KubeError as error:
@@ -205,12 +219,15 @@ class KubeClient:
         return any(resource["name"] == plural for resource in answer["resources"])
 
     async def unreadable(self, namespace: str) -> str:
-        """Why RaftClusters cannot be read, in a namespace or in all; nothing if they can. Asks for one at most."""
+        """Returns why RaftClusters cannot be listed, or an empty string if they can.
+
+        An empty `namespace` means all namespaces. The request is limited to one object.
+        """
         try:
             await self._request("get", _path(names.API_VERSION, names.KIND, namespace), limit=1)
         except KubeError as error:
             absent = f"{names.PLURAL}.{names.GROUP} is not served"
-            return absent if error.status == 404 else f"the API server lets no RaftCluster be read: {error}"
+            return absent if error.status == 404 else f"cannot list RaftClusters: {error}"
         return ""
 
     async def _request(self, method: str, path: str, **parameters: Any) -> Manifest:
@@ -223,10 +240,13 @@ class KubeClient:
         return await _ask(self._client, method, path, **parameters)
 
     async def _renew(self, refused: DynamicClient) -> bool:
-        """Are there other credentials than those that were refused? Raises KubeError where none can be had."""
+        """Reloads the credentials after the API server rejected those of `refused`.
+
+        Returns True if the request can be retried with reloaded credentials. Raises KubeError if loading them fails.
+        """
         async with self._renewing:
             if self._client is not refused:
-                return True  # by another request, meanwhile
+                return True  # a concurrent request has already reloaded them
             if time.monotonic() - self._renewed < kubeconfig.RENEW_SECONDS:
                 return False
             try:
@@ -236,7 +256,7 @@ class KubeClient:
             finally:
                 self._renewed = time.monotonic()
             if self._before is not None:
-                await self._before.client.close()  # no request lasts until the renewal after the next
+                await self._before.client.close()  # its requests time out in less than one renewal interval
             self._before, self._client = self._client, client
             return True
 
@@ -254,21 +274,24 @@ async def _ask(client: DynamicClient, method: str, path: str, **parameters: Any)
     except ApiException as error:
         raise KubeError(int(error.status or 0), _message(error)) from error
     except (ClientError, TimeoutError, OSError, ValueError, ConfigException) as error:
-        # A ValueError is a body that is no JSON; a ConfigException, a service account without its token.
+        # ValueError means that the body is not JSON. ConfigException means that the ServiceAccount token is missing.
         raise KubeError(0, f"{type(error).__name__}: {error}") from error
 
 
 def _accepted(answer: Any) -> Manifest:
-    """The object in an answer with a status of success. Raises KubeError where the body says that it is a failure."""
+    """Returns the object in a successful response. Raises KubeError if the body is invalid or reports a failure."""
     if not isinstance(answer, dict):
-        raise KubeError(0, f"the answer is no object: {str(answer)[:100]}")
+        raise KubeError(0, f"the response body is not a JSON object: {str(answer)[:100]}")
     if answer.get("kind") == "Status" and answer.get("status") == "Failure":
         raise KubeError(int(answer.get("code") or 500), str(answer.get("message") or "no reason given"))
     return cast(Manifest, answer)
 
 
 def _path(api: str, kind: str, namespace: str, name: str = "") -> str:
-    """An empty namespace is that of what belongs to none. Raises KubeError for a name that no object can have."""
+    """Returns the URL path of an object or a collection. Raises KubeError for an invalid name.
+
+    The namespace is empty for a cluster-scoped kind, and for a list across all namespaces.
+    """
     prefix, plural = _PATHS[(api, kind)]
     inside = f"/namespaces/{_segment(namespace)}" if namespace else ""
     return f"{prefix}{inside}/{plural}" + (f"/{_segment(name)}" if name else "")
@@ -291,7 +314,7 @@ def _path_of(manifest: Manifest) -> str:
 
 
 def _message(error: ApiException) -> str:
-    """The sentence in the API server's Status body, or what there is instead."""
+    """Returns the message in the API server's Status body, or falls back to the HTTP reason or the raw body."""
     try:
         return str(json.loads(error.body or "")["message"])
     except (TypeError, ValueError, KeyError):

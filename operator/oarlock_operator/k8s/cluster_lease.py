@@ -1,9 +1,13 @@
-"""The ClusterLease `oarlock-<cluster>`: one operator at a time acts on a cluster.
+"""Manages the Lease `oarlock-<cluster>`, which lets only one operator process act on a cluster at a time.
 
-It saves work and confusion; safety does not hang on it (membership is a compare-and-set in the Raft log, everything
-else has a uid and a resourceVersion). Rules: another's lease is judged by how long *we* have seen it unchanged on our
-own monotonic clock, never by the times written in it; ours counts only until `DURATION` after the *start* of the
-request that renewed it.
+The Lease avoids duplicate work, but safety does not depend on it. A membership change is a compare-and-set in the Raft
+log, and other changes have a UID and a resourceVersion as preconditions.
+
+Invariants:
+
+* Another holder's Lease expires when this process has seen it unchanged for its duration, measured on the local
+  monotonic clock. The timestamps in the Lease are ignored.
+* This process holds the Lease only until `DURATION_SECONDS` after the start of the request that last renewed it.
 """
 
 from __future__ import annotations
@@ -21,14 +25,14 @@ RENEW_SECONDS = 5.0
 
 @dataclass(slots=True)
 class _Foreign:
-    """A record of another holder, and since when we have seen it stand still."""
+    """The resourceVersion of a Lease that another process holds, and the time when that version was first seen."""
 
     resource_version: str
     since: float
 
 
 class ClusterLease:
-    """One cluster's lease. `monotonic` is injected; `ensure` is called before each act and renews at need."""
+    """The Lease of one cluster. Call `ensure` before each action."""
 
     def __init__(
         self, kube: Kube, namespace: str, cluster: str, uid: str, identity: str, monotonic: Callable[[], float]
@@ -36,7 +40,7 @@ class ClusterLease:
         self._kube = kube
         self._namespace = namespace
         self._name = names.lease(cluster)
-        self._owner = names.owner(cluster, uid)  # so that it goes when the cluster goes
+        self._owner = names.owner(cluster, uid)  # the Lease is garbage-collected with the RaftCluster
         self._identity = identity
         self._monotonic = monotonic
         self._held_since: float | None = None
@@ -47,9 +51,11 @@ class ClusterLease:
         return self._held_since is not None and self._monotonic() - self._held_since < DURATION_SECONDS
 
     async def ensure(self) -> bool:
-        """Acquire or renew if it is time; True while we hold it. A conflict or an error means: not now.
+        """Acquires or renews the Lease when that is due, and returns True if this process holds it.
 
-        Raises KubeError if the request is forbidden, because nobody would manage the cluster or say why.
+        After a conflict or another error, the Lease still counts as held until the last renewal expires. Raises
+        KubeError if the request is forbidden and the Lease is not held, because the cluster would otherwise stay
+        unmanaged without any report of the cause.
         """
         began = self._monotonic()
         if self._held_since is not None and began - self._held_since < RENEW_SECONDS:
@@ -71,7 +77,7 @@ class ClusterLease:
         return True
 
     async def release(self) -> None:
-        """Let a successor start at once. Best effort."""
+        """Releases the Lease so that another process can take over immediately. Errors are ignored."""
         if not self.held:
             return
         self._held_since = None

@@ -1,7 +1,8 @@
-"""Credentials from the command that a kubeconfig names under `exec`: how clouds give out tokens.
+"""Runs the credential plugin in a kubeconfig's `exec` section, which is how cloud providers issue tokens.
 
-The Kubernetes library has the same, and three faults that a process with a long life cannot bear: it goes on as nobody
-when the command fails, says why in the log alone, and leaves a command running that it waits for no longer.
+The Kubernetes library has its own implementation, which does not suit a long-running process. It continues without
+credentials when the plugin fails, reports the failure only in the log, and leaves the plugin running after it has
+stopped waiting for it.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ from kubernetes.aio.config.exec_provider import ExecProvider
 
 
 async def credentials(described: Any) -> dict[str, str]:
-    """What a kubeconfig's user has in place of `exec`. Raises ValueError, and OSError if it cannot start."""
+    """Runs the plugin and returns the fields that replace `exec` in the kubeconfig's user entry.
+
+    Raises ValueError if the plugin fails or returns no credentials, and OSError if it cannot be started.
+    """
     command = ExecProvider(described)  # type: ignore[no-untyped-call]  # reads the arguments and the environment
     asked = {"apiVersion": command.api_version, "kind": "ExecCredential", "spec": {"interactive": False}}
     environment = {**command.env, "KUBERNETES_EXEC_INFO": json.dumps(asked)}
@@ -31,7 +35,7 @@ async def credentials(described: Any) -> dict[str, str]:
             await process.wait()
     name, said = command.args[0], errors.decode(errors="replace").strip()
     if process.returncode:
-        raise ValueError(f"the command {name} ended with status {process.returncode}: {said}")
+        raise ValueError(f"the credential plugin {name} exited with status {process.returncode}: {said}")
     try:
         given = json.loads(output)["status"]
         found = {"token": given["token"]} if given.get("token") else {}
@@ -41,5 +45,5 @@ async def credentials(described: Any) -> dict[str, str]:
     except (ValueError, TypeError, KeyError, AttributeError):
         found = {}
     if not found:
-        raise ValueError(f"the command {name} gave no credentials: {said}")
+        raise ValueError(f"the credential plugin {name} returned no credentials: {said}")
     return found

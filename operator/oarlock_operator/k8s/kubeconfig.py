@@ -1,7 +1,7 @@
-"""How the API server is reached, and as whom. One place reads it: for our own client and for kopf's watches.
+"""Loads the API server's address and credentials, both for the operator's own client and for kopf's watches.
 
-Credentials end: the tokens of clouds within an hour. Whoever is answered 401 calls `load` again, which reads every file
-anew and runs the plugin that a kubeconfig names under `exec`; not more often than each `RENEW_SECONDS`.
+Credentials expire, and cloud tokens do so within an hour. A client that receives a 401 response calls `load` again, at
+most once every `RENEW_SECONDS`. Each call reads all files again and runs the kubeconfig's `exec` plugin.
 """
 
 from __future__ import annotations
@@ -22,21 +22,24 @@ from ..settings import CannotStart
 from . import exec_credentials
 from .proxy import proxy_for
 
-LOAD_SECONDS = 60.0  # a plugin may ask its cloud
-RENEW_SECONDS = 15.0  # longer than any request
+LOAD_SECONDS = 60.0  # a credential plugin may have to contact its cloud provider
+RENEW_SECONDS = 15.0  # longer than the timeout of a request
 
 
 class KubeconfigError(CannotStart):
-    """Nothing says how to reach the API server, or as whom. One that runs tries again."""
+    """The API server's address or credentials could not be loaded. An operator that is already running retries."""
 
 
 async def load() -> aio_client.Configuration:
-    """By the pod's service account, or else KUBECONFIG. Raises KubeconfigError."""
+    """Loads the in-cluster configuration in a Pod, and a kubeconfig outside a Pod or if KUBECONFIG is set.
+
+    Raises KubeconfigError if the configuration is missing or unusable.
+    """
     configuration = aio_client.Configuration()
-    # Python 3.13 refuses certificates without an authority key identifier; many clusters' API servers have such,
-    # and every other client takes them. Chain, name and dates are checked all the same.
+    # Python 3.13 rejects certificates without an authority key identifier. Many API servers have such certificates,
+    # and other clients accept them. The chain, the host name and the validity period are still verified.
     configuration.disable_strict_ssl_verification = True
-    configuration.client_session_kwargs = {"trust_env": False}  # aiohttp reads NO_PROXY in its own way
+    configuration.client_session_kwargs = {"trust_env": False}  # aiohttp interprets NO_PROXY differently from kubectl
     file = os.environ.get("KUBECONFIG")
     in_pod = "KUBERNETES_SERVICE_HOST" in os.environ and file is None
     try:
@@ -49,10 +52,10 @@ async def load() -> aio_client.Configuration:
         if key_file := configuration.key_file or configuration.cert_file:
             # The library would prompt for the password of an encrypted key, and block the event loop meanwhile.
             pem.private_key(pem.read(Path(key_file)), "the client key")
-    except Exception as error:  # of many kinds: the library walks through the file as it finds it
-        where = "the pod's service account" if in_pod else file or "~/.kube/config"
-        why = str(error) or f"it took more than {LOAD_SECONDS:.0f} s"
-        raise KubeconfigError(f"{where} does not say how to reach Kubernetes: {why}") from error
+    except Exception as error:  # the library does not validate the file, so it raises many kinds of exception
+        where = "the Pod's ServiceAccount" if in_pod else file or "~/.kube/config"
+        why = str(error) or f"timed out after {LOAD_SECONDS:.0f} s"
+        raise KubeconfigError(f"cannot load the Kubernetes configuration from {where}: {why}") from error
     return configuration
 
 
@@ -67,18 +70,18 @@ async def _load_kubeconfig(file: str | None, configuration: aio_client.Configura
 
 
 def _proxy(configuration: aio_client.Configuration) -> str | None:
-    """`proxy-url` of the kubeconfig, or else what the environment says. Raises ValueError."""
+    """Returns the kubeconfig's `proxy-url`, or else the environment's proxy. Raises ValueError if it is unsupported."""
     proxy: str | None = configuration.proxy or proxy_for(configuration.host, os.environ)
     if proxy and (scheme := urlsplit(proxy).scheme) not in ("http", "https"):
-        raise ValueError(f"its proxy is one for {scheme}://, and only http:// and https:// are supported")
+        raise ValueError(f"the proxy URL uses {scheme}://, but only http:// and https:// proxies are supported")
     return proxy
 
 
 def session(configuration: aio_client.Configuration, *middlewares: ClientMiddlewareType) -> ClientSession:
-    """For requests that the library's client does not make: the same way, trust and credentials."""
+    """Returns an aiohttp session with the same proxy, TLS settings and credentials as the library's client."""
 
     async def named(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
-        request.server_hostname = configuration.tls_server_name  # no session has it for all its requests
+        request.server_hostname = configuration.tls_server_name  # aiohttp has no session-wide setting for this
         return await handler(request)
 
     token = configuration.api_key.get("BearerToken")

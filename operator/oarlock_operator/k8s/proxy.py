@@ -1,6 +1,6 @@
-"""Which proxy leads to a URL, by HTTPS_PROXY, HTTP_PROXY and NO_PROXY, read as Go programs do, and with them `kubectl`.
+"""Chooses the proxy for a URL from HTTPS_PROXY, HTTP_PROXY and NO_PROXY, as `kubectl` and other Go programs do.
 
-Pure. Python's libraries read NO_PROXY each in its own way, and none knows ranges of IPv6.
+Python libraries cannot be used for this, because each interprets NO_PROXY differently and none supports IPv6 ranges.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 def proxy_for(url: str, environ: Mapping[str, str]) -> str | None:
-    """The proxy's URL; None where the way is direct, as it always is to loopback. Raises ValueError for a wrong URL."""
+    """Returns the proxy's URL, or None for a direct connection. Loopback addresses are never proxied.
+
+    Raises ValueError if `url` is not valid.
+    """
     to = urlsplit(url)
     proxy = _variable(environ, f"{to.scheme}_proxy")
     host, port = to.hostname or "", to.port or PORTS.get(to.scheme, 0)
@@ -36,7 +39,10 @@ def _direct(host: str, port: int, no_proxy: str) -> bool:
 
 
 def _covers(entry: str, host: str, address: Address | None, port: int) -> bool:
-    """Does this entry of NO_PROXY mean this host? `example.com` means its subdomains too, `.example.com` them alone."""
+    """Returns True if a NO_PROXY entry matches the host and port.
+
+    `example.com` matches that domain and its subdomains. `.example.com` matches only the subdomains.
+    """
     if entry == "*":
         return True
     if "/" in entry:
@@ -52,7 +58,7 @@ def _covers(entry: str, host: str, address: Address | None, port: int) -> bool:
 
 
 def _split(entry: str) -> tuple[str, str]:
-    """`host:port` or `[address]:port`. An IPv6 address alone has colons too, and no port."""
+    """Splits `host:port` or `[address]:port` into host and port. A bare IPv6 address has colons but no port."""
     name, _, port = entry.rpartition(":")
     if name.startswith("[") and name.endswith("]"):
         return name[1:-1], port
@@ -62,7 +68,7 @@ def _split(entry: str) -> tuple[str, str]:
 def _in_range(address: Address, entry: str) -> bool:
     try:
         return address in ipaddress.ip_network(entry, strict=False)
-    except ValueError:  # no range: it means nothing
+    except ValueError:  # an entry that is not a valid CIDR range matches nothing
         return False
 
 

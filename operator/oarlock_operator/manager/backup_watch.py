@@ -1,6 +1,7 @@
-"""Whose loop a change of a RaftBackup or a RaftBackupSchedule wakes: that of its namespace.
+"""Wakes the backup loop of a namespace when a RaftBackup or a RaftBackupSchedule in that namespace changes.
 
-Our own status writes are no news. What is remembered is bounded by the objects that there are.
+Status updates do not wake the loop, because the operator writes them itself. This module keeps one record for each
+existing object.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ from .loops import Loops
 
 class BackupEvents:
     def __init__(self, loops: Loops):
-        """`loops`: one for each namespace that has had a backup."""
+        """`loops` has one loop for each namespace that has needed backups or restores."""
         self._loops = loops
         self._known: dict[str, Any] = {}  # by uid
         self._counter = itertools.count()
 
     def hear(self, raw: Mapping[str, Any], *, gone: bool) -> None:
-        """One event of a watch."""
+        """Handles one watch event. `gone` is True if the object was deleted."""
         meta = raw["metadata"]
         now = meta.get("generation"), meta.get("deletionTimestamp")
         before = self._known.pop(meta["uid"], None) if gone else self._known.get(meta["uid"])
@@ -31,7 +32,7 @@ class BackupEvents:
             self._wake(meta["namespace"])
 
     def cluster(self, raw: Mapping[str, Any], *, gone: bool = False) -> None:
-        """A RaftCluster was seen: one that begins or ends with a backup needs this loop, too."""
+        """Handles a watch event of a RaftCluster, whose restore and final backup also run in the backup loop."""
         if gone:
             self._known.pop(raw["metadata"]["uid"], None)
             return

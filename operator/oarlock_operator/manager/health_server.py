@@ -1,5 +1,7 @@
-"""The operator's own port: /metrics, and /healthz and /readyz for its probes. Served from a thread, so that it answers
-even when the event loop hangs; that is when it must say so."""
+"""Serves the operator's /metrics endpoint and its /healthz and /readyz probes.
+
+The server runs in its own thread, so that it can still report the problem when the event loop is blocked.
+"""
 
 from __future__ import annotations
 
@@ -32,15 +34,15 @@ class _Server6(_Server):
 
 class _Silent(WSGIRequestHandler):
     def log_message(self, format: str, *args: Any) -> None:
-        """A line for every probe would hide everything else."""
+        """Logs nothing, because a line for every probe would flood the log."""
 
 
 Probe = Callable[[], str]
-"""Gives a sentence that says what is wrong, else nothing. It is called from another thread."""
+"""Returns a description of the problem, or an empty string if there is none. It is called from a server thread."""
 
 
 def application(registry: CollectorRegistry, sick: Probe, unready: Probe) -> WSGIApplication:
-    """`sick`: the operator should be restarted. `unready`: it cannot do its work now."""
+    """Returns the WSGI application. `sick` is the liveness check, and `unready` is the readiness check."""
     metrics: WSGIApplication = make_wsgi_app(registry)
     probes = {"/healthz": sick, "/readyz": unready}
 
@@ -49,8 +51,8 @@ def application(registry: CollectorRegistry, sick: Probe, unready: Probe) -> WSG
         if path == "/metrics":
             return metrics(environ, start_response)
         if path == "/healthz" and environ.get("QUERY_STRING") == "ready":
-            path = "/readyz"  # the chart asks so, for older images' sake
-        why = probes[path]() if path in probes else "this port has /metrics, /healthz and /readyz"
+            path = "/readyz"  # the chart uses /healthz?ready because older images have no /readyz
+        why = probes[path]() if path in probes else "not found; this port serves /metrics, /healthz and /readyz"
         line = "200 OK" if not why else "503 Service Unavailable" if path in probes else "404 Not Found"
         start_response(line, [("Content-Type", "text/plain; charset=utf-8")])
         return [f"{why or 'ok'}\n".encode()]
@@ -61,9 +63,9 @@ def application(registry: CollectorRegistry, sick: Probe, unready: Probe) -> WSG
 def serve(
     host: str, port: int, registry: CollectorRegistry, sick: Probe, unready: Probe
 ) -> tuple[int, Callable[[], None]]:
-    """Start serving; returns the port and what ends it. Port 0 takes any. Raises OSError when the port is taken.
+    """Starts the server, and returns its port and a function that stops it. Raises OSError if the port is in use.
 
-    An empty host means every IPv4 and IPv6 address.
+    Port 0 selects a free port. An empty host means every IPv4 and IPv6 address.
     """
     host = host or ("::" if socket.has_dualstack_ipv6() else "0.0.0.0")
     kind = _Server6 if ":" in host else _Server

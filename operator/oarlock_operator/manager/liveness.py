@@ -1,4 +1,4 @@
-"""Decides when the operator must restart because it no longer hears of changes.
+"""Decides when the operator must restart because it has stopped receiving watch events.
 
 kopf does not report the state of its watches. It retries a rejected watch forever, and after a watch has failed its
 shutdown can hang. So the watch requests are observed here, and the process exits when a background task ends.
@@ -16,7 +16,7 @@ from aiohttp import ClientHandlerType, ClientRequest, ClientResponse
 from ..settings import MustRestart
 
 REJECTED_SECONDS = 30.0  # an API server may reject requests briefly while it starts
-SILENT_SECONDS = 420.0  # a watch is opened again after 330 s at the latest
+SILENT_SECONDS = 420.0  # a healthy watch is reopened after at most 330 seconds
 REJECTIONS = (401, 403, 404)
 
 
@@ -66,8 +66,8 @@ class WatchHealth:
     def dead(self) -> str:
         """Returns why the operator should restart, or an empty string.
 
-        A watch that has never worked in this process does not count, because another restart would not repair it. Nor
-        does an unreachable API server, because the watches resume when it is back.
+        A rejected watch that has never worked in this process does not count, because another restart would not repair
+        it. An unreachable API server does not count either, because the watches resume when it is back.
         """
         for plural, watch in self._watches.items():
             if self._monotonic() - watch.requested_at > SILENT_SECONDS:
@@ -75,7 +75,7 @@ class WatchHealth:
         return self.rejected([plural for plural, watch in self._watches.items() if watch.worked])
 
     def rejected(self, plurals: Collection[str]) -> str:
-        """Returns a sentence about the first of these watches that the API server keeps rejecting, if there is one."""
+        """Describes the first of these watches that the API server keeps rejecting, or returns an empty string."""
         for plural in plurals:
             watch = self._watches.get(plural)
             since = watch.rejected_since if watch is not None else None

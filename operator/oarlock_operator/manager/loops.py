@@ -1,11 +1,15 @@
-"""The loops: one supervised task per RaftCluster uid, woken by events, alive for as long as its object.
+"""Runs one reconcile loop for each RaftCluster UID. Watch events wake the loop, which lives as long as its object.
 
-Rules: news is never lost (the flag is cleared before anything is read); a pass is bounded in time; an error never
-ends a loop; a loop that has not finished a pass for `STALE_SECONDS` makes the operator's liveness fail.
+A change to the RaftCluster or to one of its Pods starts a reconcile immediately. A change to any other child object
+waits for the next reconcile, because it may result from the operator's own write, and reacting to each such write could
+keep the loop busy forever. For the same reason, only the generation, annotations and deletionTimestamp of a RaftCluster
+count as changes, and its status does not.
 
-A change of the cluster object or of a pod ends any wait. One of another child does not: it may be the answer to what we
-wrote ourselves, and a pass that follows each would never rest. Our own status writes are no news: of the cluster object
-only generation, annotations and deletionTimestamp count.
+Invariants:
+
+* No change is missed, because the change flag is cleared before a reconcile reads anything.
+* Every reconcile has a timeout, and an error never ends a loop.
+* The liveness probe fails if a loop has not finished a reconcile for `STALE_SECONDS`.
 """
 
 from __future__ import annotations
@@ -27,38 +31,38 @@ FIRST_RETRY_SECONDS, LAST_RETRY_SECONDS = 1.0, 30.0
 
 
 class Reconciles(Protocol):
-    """What a loop runs (`reconcile.Reconciler`)."""
+    """The reconciler that a loop runs, such as `controller.reconcile.Reconciler`."""
 
     async def one_pass(self, *, woken: bool) -> float | None: ...
     async def close(self) -> None: ...
 
 
 class Loop:
-    """The loop of one cluster object."""
+    """The reconcile loop of one RaftCluster."""
 
     def __init__(self, uid: str, passes: Reconciles, monotonic: Callable[[], float], rng: random.Random):
         self.uid = uid
         self._passes = passes
         self._monotonic = monotonic
         self._rng = rng
-        self._news = True  # something has changed since the last pass began
-        self._rouse = asyncio.Event()  # ends the wait
+        self._news = True  # something has changed since the last reconcile started
+        self._rouse = asyncio.Event()  # interrupts the wait between reconciles
         self.beat = monotonic()
         self.died = False  # its task ended although its object still exists
         self.task: asyncio.Task[None] | None = None
 
     def wake(self, *, at_once: bool = True) -> None:
-        """The next pass reads everything anew; `at_once`: now."""
+        """Makes the next reconcile read all objects again. With `at_once`, that reconcile starts immediately."""
         self._news = True
         if at_once:
             self._rouse.set()
 
     async def run(self) -> None:
-        """Until the object is gone, or the task is cancelled."""
+        """Reconciles repeatedly until the object is deleted or the task is cancelled."""
         retry = FIRST_RETRY_SECONDS
         try:
             while True:
-                woken, self._news = self._news, False  # before anything is read: what happens from now on is news
+                woken, self._news = self._news, False  # cleared before any read, so that a later change sets it again
                 self._rouse.clear()
                 try:
                     async with asyncio.timeout(PASS_SECONDS):
@@ -80,7 +84,7 @@ class Loop:
             await self._passes.close()
 
     async def _pause(self, seconds: float) -> None:
-        """Until the time is over, or something ends the wait."""
+        """Waits for `seconds`, or until `wake` interrupts the wait."""
         try:
             async with asyncio.timeout(seconds):
                 await self._rouse.wait()
@@ -89,7 +93,7 @@ class Loop:
 
 
 class Loops:
-    """All loops, by namespace and name. Called from the watch handlers, on the event loop."""
+    """The reconcile loops, keyed by namespace and name. The watch handlers call this class on the event loop."""
 
     def __init__(
         self,
@@ -109,12 +113,15 @@ class Loops:
         self._marks: dict[tuple[str, str], Any] = {}
 
     def cluster_seen(self, namespace: str, name: str, uid: str, mark: Any) -> bool:
-        """The object exists. `mark` is what of it may wake us. Returns True if a loop was started or woken."""
+        """Handles a watch event of an existing object, and returns True if a loop was started or woken.
+
+        `mark` contains the fields whose change should wake the loop.
+        """
         key, news = (namespace, name), True
         loop = self._loops.get(key)
         if loop is None or loop.uid != uid or loop.task is None or loop.task.done():
             if loop is not None and loop.task is not None:
-                loop.task.cancel()  # an earlier object of this name
+                loop.task.cancel()  # the loop may belong to an earlier object with the same name
             self._start(key, uid)
         elif self._marks.get(key) != mark:
             loop.wake()
@@ -139,13 +146,13 @@ class Loops:
             loop.wake(at_once=pod)
 
     def stale(self) -> list[str]:
-        """Clusters whose loop has not finished a pass for too long, or has died: "namespace/name"."""
+        """Returns "namespace/name" for each loop that has died or has not finished a reconcile for too long."""
         now = self._monotonic()
         loops = list(self._loops.items())
         return ["/".join(key) for key, loop in loops if loop.died or now - loop.beat > STALE_SECONDS]
 
     async def stop(self) -> None:
-        """Cancel all and wait; each gives its Lease back."""
+        """Cancels all loops and waits until they have finished and released their Leases."""
         tasks = [loop.task for loop in self._loops.values() if loop.task is not None]
         self._loops.clear()
         for task in tasks:
@@ -160,10 +167,10 @@ class Loops:
         self._on_count(len(self._loops))
 
     def _ended(self, key: tuple[str, str], loop: Loop, task: asyncio.Task[None]) -> None:
-        """A loop that found its object gone is forgotten; one that died stays, and counts as stale."""
+        """Removes a loop that ended because its object is gone. A loop that died is kept and reported as stale."""
         loop.died = task.cancelled() or task.exception() is not None
         if not task.cancelled() and task.exception() is None and self._loops.get(key) is loop:
             del self._loops[key]
             self._on_count(len(self._loops))
-        if key not in self._loops:  # else there is another object of this name already
+        if key not in self._loops:  # otherwise the loop died, or a new object already has this name
             self._on_gone(*key)

@@ -1,4 +1,4 @@
-"""Composes everything that runs RaftClusters, and runs it until SIGTERM."""
+"""Wires up the operator's clients, reconcile loops, watches and probes, and runs them until SIGTERM."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ ENDING_SECONDS = 10.0  # kopf needs up to 5 s after its cleanup handlers
 
 
 class EventLoopHeartbeat:
-    """Is the event loop turning? Beaten once a second from within, read from the thread that answers the probe."""
+    """Detects a blocked event loop. A task updates a timestamp every second, and the probe's thread checks its age."""
 
     def __init__(self) -> None:
         self.beat = time.monotonic()
@@ -56,9 +56,9 @@ class EventLoopHeartbeat:
 
 
 async def until_served(kube: Kube, namespace: str) -> list[Manifest]:
-    """Wait for the custom resource: an operator that starts to watch before it exists stays blind for ever.
+    """Waits until the API server serves RaftClusters, and returns those in `namespace`, or all if it is empty.
 
-    The RaftClusters of the namespace, or of all when it is empty.
+    A watch that is started before its custom resource is served never receives events.
     """
     said = ""
     while True:
@@ -75,35 +75,38 @@ async def until_served(kube: Kube, namespace: str) -> list[Manifest]:
 
 
 async def users_served(kube: Kube) -> bool:
-    """Are RaftUsers there to be watched? RaftClusters are managed without them, too."""
-    why = await _unserved(kube, names.USER_PLURAL, "changes of RaftUsers are not noticed at once")
+    """Returns True if RaftUsers can be watched. The operator manages RaftClusters in either case."""
+    why = await _unserved(kube, names.USER_PLURAL, "does not watch RaftUsers for changes")
     if why:
         log.warning("raftusers_not_watched", why=why)
     return not why
 
 
 async def backups_served(kube: Kube) -> bool:
-    """Are RaftBackups and their schedules there? RaftClusters are managed without them, too."""
+    """Returns True if RaftBackups and their schedules can be watched. RaftClusters are managed in either case."""
     for plural in (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL):
-        if why := await _unserved(kube, plural, "no backups are made"):
+        if why := await _unserved(kube, plural, "takes no backups"):
             log.warning("raftbackups_not_watched", why=why)
             return False
     return True
 
 
 async def _unserved(kube: Kube, plural: str, otherwise: str) -> str:
-    """Why the kind is not there; "" if it is. Whoever installs several definitions at once has the one served a moment
-    after the other."""
+    """Returns a warning if the resource is not served, or an empty string if it is.
+
+    The check is repeated for a few seconds, because CustomResourceDefinitions that are installed together are not all
+    served at the same moment. `otherwise` completes the warning with the consequence for the operator.
+    """
     for _ in range(SERVED_SECONDS):
         try:
             if await kube.served(plural):
                 return ""
         except KubeError:
-            return ""  # nobody knows
+            return ""  # the check failed, so assume that the resource is served
         await asyncio.sleep(1)
     return (
-        f"{plural}.{names.GROUP} is not served: install its CustomResourceDefinition. Until then "
-        f"RaftClusters are managed as ever, and {otherwise}."
+        f"{plural}.{names.GROUP} is not served; install its CustomResourceDefinition. Until then, "
+        f"the operator manages RaftClusters as usual but {otherwise}."
     )
 
 
@@ -112,9 +115,9 @@ async def restart_when_served(kube: Kube, missing: Iterable[tuple[str, ...]]) ->
     while True:
         await asyncio.sleep(SERVED_SECONDS)
         for plurals in missing:
-            with contextlib.suppress(KubeError):  # the readiness probe reports an API server that is away
+            with contextlib.suppress(KubeError):  # the readiness probe reports an unreachable API server
                 if all([await kube.served(plural) for plural in plurals]):
-                    raise MustRestart(f"{plurals[0]}.{names.GROUP} is served now, and must be watched")
+                    raise MustRestart(f"{plurals[0]}.{names.GROUP} is served now, and watching it requires a restart")
 
 
 async def restart_when_hung(ended: asyncio.Event) -> None:
@@ -125,9 +128,10 @@ async def restart_when_hung(ended: asyncio.Event) -> None:
 
 
 def take_up(clusters: Iterable[Manifest], turns: RolloutLimiter, loops: Loops) -> None:
-    """Clusters that an earlier operator left in a rolling update hold their turns before any other asks for one.
+    """Reserves rollout slots for the clusters that a previous operator process left in a rolling update.
 
-    Their loops begin here, so that a turn is given back also where the object is gone by now.
+    This happens before any other cluster can request a slot. The loops of these clusters are started here, so that a
+    slot is also released if its RaftCluster has been deleted in the meantime.
     """
     for cluster in clusters:
         meta, operation = cluster["metadata"], cluster.get("status", {}).get("operation") or {}
@@ -137,7 +141,7 @@ def take_up(clusters: Iterable[Manifest], turns: RolloutLimiter, loops: Loops) -
 
 
 def end_on_signals() -> None:
-    """SIGTERM and SIGINT cancel this task. kopf puts its own handlers in their place when it begins to watch."""
+    """Makes SIGTERM and SIGINT cancel the current task. kopf replaces these handlers when it starts to watch."""
     task = asyncio.current_task()
     assert task is not None
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -145,9 +149,9 @@ def end_on_signals() -> None:
 
 
 async def operate(settings: Settings) -> None:
-    """Until SIGTERM or SIGINT: then it returns, or is cancelled where it was still starting.
+    """Runs the operator until SIGTERM or SIGINT. The call then returns, or is cancelled if it was still starting.
 
-    Raises CannotStart and MustRestart. After MustRestart, tasks of kopf may be left that cannot be cancelled.
+    Raises CannotStart or MustRestart. After MustRestart, kopf may have left tasks that cannot be cancelled.
     """
     end_on_signals()
     kube = await KubeClient.connect()
@@ -212,7 +216,7 @@ async def operate(settings: Settings) -> None:
         if pulse.stale():
             return "the event loop is blocked"
         stale = [*loops.stale(), *backups.stale(), *waiting.stale()]
-        return f"no pass finished for too long: {', '.join(stale)}" if stale else ""
+        return f"these loops have died or have not finished a reconcile in time: {', '.join(stale)}" if stale else ""
 
     readiness = Readiness(time.monotonic)
 
@@ -250,7 +254,7 @@ async def operate(settings: Settings) -> None:
         )
         await supervise(asyncio.create_task(watching, name="watches"), beside)
     finally:
-        await stop_loops()  # where kopf has not done it: it was not watching yet
+        await stop_loops()  # kopf's cleanup handler does this only if the watches had started
         for task in beside:
             task.cancel()
         await members.close()

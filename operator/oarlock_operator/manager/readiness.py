@@ -1,7 +1,8 @@
-"""Can the operator do its work? Only while the API server lets it read RaftClusters.
+"""Reports the operator as ready while it can list RaftClusters from the API server.
 
-One small request says so, again and again. The operator's others could not: that it may not read Nodes, or that some
-object is not there, is an answer too. A single failure among successes makes nobody unready.
+The check repeats one small, dedicated request. The operator's other requests are not a usable signal, because some of
+them fail in normal operation, for example when it may not read Nodes or when an object does not exist. A single failed
+check does not make the operator unready.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ import math
 from collections.abc import Awaitable, Callable
 
 ASK_SECONDS, ASK_AGAIN_SECONDS = 10.0, 1.0
-UNREADY_SECONDS = 25.0  # a request may run into its time-out, and the next one mend it
-SILENCE = "the API server has not answered yet, or not for some time"
+UNREADY_SECONDS = 25.0  # long enough for one request to time out and the next one to succeed
+SILENCE = "the API server has not responded recently"
 
 
 class Readiness:
@@ -22,7 +23,7 @@ class Readiness:
         self._ready = -math.inf
 
     async def run(self, ask: Callable[[], Awaitable[str]]) -> None:
-        """`ask` gives a sentence that says why RaftClusters cannot be read, nothing if they can."""
+        """Calls `ask` periodically. It returns why RaftClusters cannot be listed, or an empty string if they can."""
         while True:
             why = await ask()
             self.note(why)
@@ -34,5 +35,5 @@ class Readiness:
         self._why = why or SILENCE
 
     def unready(self) -> str:
-        """A sentence, or nothing. For any thread: it must answer while the event loop hangs."""
+        """Returns why the operator is not ready, or an empty string. It works from any thread, without the loop."""
         return self._why if self._monotonic() - self._ready > UNREADY_SECONDS else ""

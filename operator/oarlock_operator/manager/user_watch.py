@@ -1,6 +1,7 @@
-"""Whose loop a change of a RaftUser wakes: that of the RaftCluster it names, and of the one that it named before.
+"""Wakes the loop of the RaftCluster that a changed RaftUser refers to, and of the one that it referred to before.
 
-Our own status writes are no news. What is remembered is bounded by the RaftUsers that there are.
+Status updates do not wake a loop, because the operator writes them itself. This module keeps one record for each
+existing RaftUser.
 """
 
 from __future__ import annotations
@@ -12,14 +13,14 @@ from ..state.users import Key
 
 
 class UserEvents:
-    """`wake` takes the namespace and the name of a RaftCluster."""
+    """Calls `wake` with the namespace and name of each RaftCluster that a RaftUser event affects."""
 
     def __init__(self, wake: Callable[[str, str], None]):
         self._wake = wake
         self._known: dict[str, tuple[Key, Any]] = {}  # by uid
 
     def hear(self, raw: Mapping[str, Any], *, gone: bool) -> None:
-        """One event of the watch. An object may have been stored without what its schema asks for now."""
+        """Handles one watch event. A stored object may lack fields that the current schema requires."""
         meta, named = raw["metadata"], (raw.get("spec") or {}).get("cluster") or {}
         cluster = (named.get("namespace") or meta["namespace"], named.get("name", ""))
         now = cluster, (meta.get("generation"), meta.get("deletionTimestamp"))

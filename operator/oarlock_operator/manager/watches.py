@@ -1,7 +1,11 @@
-"""The only file that imports kopf: it supplies watches, and each event does nothing but wake a loop.
+"""Watches Kubernetes objects with kopf, and wakes a reconcile loop for each event. No other module imports kopf.
 
-Not used, on purpose: kopf's daemons (restarted on a Terminating object they never start, and their cleanup is cut off),
-its change detection (it would write annotations to every object), its finalizer, its peering (it pauses on clocks).
+These features of kopf are deliberately not used:
+
+* Daemons, because after a restart they never start for a terminating object, and their cleanup is cut short.
+* Change detection, because it would write annotations to every object.
+* Peering, because it pauses the operator based on clock times.
+* Its finalizer.
 """
 
 from __future__ import annotations
@@ -25,11 +29,11 @@ from .loops import Loops
 from .user_watch import UserEvents
 
 CHILDREN = (("apps", "v1", "statefulsets"), ("", "v1", "pods"), ("", "v1", "persistentvolumeclaims"))
-REQUIRED = (names.PLURAL, *(plural for _, _, plural in CHILDREN))  # no cluster is managed well without these watches
+REQUIRED = (names.PLURAL, *(plural for _, _, plural in CHILDREN))  # the watches that readiness depends on
 
 
 class Backoffs:
-    """Endless, jittered: an API server that is away for an hour is asked again when it is back."""
+    """An endless sequence of retry delays with jitter, so that kopf reconnects after an outage of any length."""
 
     def __iter__(self) -> Iterator[float]:
         return (random.uniform(0.5, 1.0) * min(30.0, 2.0**n) for n in itertools.count())
@@ -44,7 +48,7 @@ def watch_registry(
     watches: WatchHealth | None = None,
     waiting: Loops | None = None,
 ) -> kopf.OperatorRegistry:
-    """Every handler of the operator. `on_exit` runs when kopf ends, before it cancels what it finds running."""
+    """Registers the operator's kopf handlers. `on_exit` runs at shutdown, before kopf cancels the remaining tasks."""
     found = kopf.OperatorRegistry()
     heard = BackupEvents(backups) if backups is not None else None
     watches = watches or WatchHealth(time.monotonic)
@@ -59,8 +63,8 @@ def watch_registry(
 
     @kopf.on.startup(registry=found)
     async def configure(settings: kopf.OperatorSettings, **_: Any) -> None:
-        settings.scanning.disabled = True  # no rights to list namespaces and CRDs are needed
-        settings.posting.enabled = False  # our Events are our own
+        settings.scanning.disabled = True  # avoids the need for permission to list namespaces and CRDs
+        settings.posting.enabled = False  # the operator posts its own Events
         settings.watching.server_timeout = 300
         settings.watching.client_timeout = 330
         settings.watching.connect_timeout = 10
@@ -74,7 +78,7 @@ def watch_registry(
 
     @kopf.on.login(registry=found)
     async def login(**_: Any) -> kopf.AiohttpSession:
-        """At the start, and after each 401."""
+        """Loads the credentials. kopf calls this at startup and after each 401 response."""
         nonlocal last_login
         await asyncio.sleep(last_login + kubeconfig.RENEW_SECONDS - time.monotonic())
         last_login = time.monotonic()
@@ -144,13 +148,14 @@ async def run_watches(
     watches: WatchHealth | None = None,
     waiting: Loops | None = None,
 ) -> None:
-    """Watch until SIGTERM or SIGINT, one namespace or, when it is empty, all.
+    """Watches `namespace`, or all namespaces if it is empty, until SIGTERM or SIGINT.
 
-    Call only once the custom resource is served: a watch of nothing stays blind. `users`: RaftUsers are served too.
-    `backups`: the loops of backups, where those are served. `watches` is told of each watch request.
-    `waiting` runs the one loop for RaftUsers that no cluster serves.
+    Call this only after RaftClusters are served, because a watch that is started earlier never receives events.
+
+    `users` enables the watch of RaftUsers. `backups` runs the backup loops, and is None if the backup resources are not
+    served. `watches` records each watch request. `waiting` runs the single loop for RaftUsers that no cluster serves.
     """
-    logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # each event would say that its handler succeeded
+    logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # at INFO, kopf logs every successful handler call
     where: dict[str, Any] = {"namespaces": [namespace]} if namespace else {"clusterwide": True}
     found = watch_registry(loops, on_exit, users=users, backups=backups, watches=watches, waiting=waiting)
     await kopf.operator(registry=found, standalone=True, **where)

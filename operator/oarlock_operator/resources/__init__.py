@@ -1,1 +1,1 @@
-"""The child objects, one file each: pure functions from a cluster to a manifest."""
+"""Builds the manifests of a cluster's child objects. The functions in this package do no I/O."""

@@ -1,9 +1,9 @@
-"""Secrets `<name>-admin` and `<name>-admin-copy`: the bearer tokens of everything on port 2380.
+"""Builds the Secrets `<name>-admin` and `<name>-admin-copy`, which hold the admin token for the peer port (2380).
 
-* `token` is the one that is sent. While it is replaced, `next` or `previous` is accepted too. Each is a file in
-  the pods.
-* A token lives as long as pods that know it: a new one beside them would lock the operator out.
-* The copy has no labels, so that what deletes the first by its labels does not find it.
+* Requests use the key `token`. During a rotation, members also accept `next` or `previous`. Each key is mounted as a
+  file in the Pods.
+* The token must be kept for as long as Pods use it. Generating a different token would lock the operator out.
+* The copy has no labels, so it survives when a tool deletes the admin Secret by label.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ TOKEN, NEXT, PREVIOUS = "token", "next", "previous"
 
 
 def secret(cluster: Cluster, tokens: Mapping[str, str], request: str = "") -> Manifest:
-    """`request`: the value of the annotation for which the token was replaced last."""
+    """Returns the admin Secret. `request` is the value of the rotate-token annotation that was last handled."""
     made = child(cluster, "v1", "Secret", names.admin_secret(cluster.name), type="Opaque", data=_data(tokens))
     made["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
     if request:
@@ -39,25 +39,25 @@ def copy_of(cluster: Cluster, live: Manifest) -> Manifest:
 
 
 def is_copy(live: Manifest | None) -> bool:
-    """Made by an operator, and not by somebody else under this name?"""
+    """Returns True if an operator created this Secret, as opposed to an unrelated Secret with the copy's name."""
     return live is not None and names.DESIRED_ANNOTATION in live["metadata"].get("annotations", {})
 
 
 def copied(world: ObservedState, live: Manifest) -> bool:
-    """Is what this admin Secret holds in its copy?"""
+    """Returns True if the copy is up to date with the admin Secret `live`."""
     there = world.children.get(f"Secret/{names.admin_copy(world.cluster.name)}")
     return there is not None and covers(there, copy_of(world.cluster, live))
 
 
 def with_tokens(live: Manifest, tokens: Mapping[str, str], request: str) -> Manifest:
-    """The Secret as it was read, with these tokens and no others, whoever wrote them: to be replaced as a whole."""
+    """Returns the live Secret with exactly these tokens. Write it with `replace`, so that all other keys go away."""
     meta = live["metadata"]
     annotations = {**meta.get("annotations", {}), **({names.ROTATE_ANNOTATION: request} if request else {})}
     return {**live, "metadata": {**meta, "annotations": annotations}, "data": _data(tokens)}
 
 
 def tokens_in(live: Manifest | None) -> dict[str, str]:
-    """By key, as the members read them from their files; what they refuse is not in it."""
+    """Returns the tokens by key, decoded as the members decode them. Tokens that members would reject are omitted."""
     found = {}
     for key in (TOKEN, NEXT, PREVIOUS):
         try:

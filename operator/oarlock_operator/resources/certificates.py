@@ -1,10 +1,11 @@
-"""What stands in Kubernetes of a cluster's certificates (`certificates.py` decides what):
+"""Builds the objects that store a cluster's certificates. `planner/certificates.py` decides their content.
 
-* Secret `<name>-certificate`: in the members' pods; tls.crt, tls.key, and ca.crt: all authorities that are trusted.
-* Secret `<name>-authority`: the key of the operator's own authority; in no pod.
-* ConfigMap `<name>-ca`: ca.crt alone, for applications.
+* The Secret `<name>-certificate` is mounted in the members' Pods. It has tls.crt, tls.key, and all trusted CAs in
+  ca.crt.
+* The Secret `<name>-authority` has the key of the CA that the operator manages. It is not mounted in any Pod.
+* The ConfigMap `<name>-ca` publishes only ca.crt, for applications.
 
-Both Secrets live as long as the volumes do, so that applications still trust a RaftCluster that is created again.
+Both Secrets are kept for as long as the volumes are, so that applications still trust a recreated RaftCluster.
 """
 
 from __future__ import annotations

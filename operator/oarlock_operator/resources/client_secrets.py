@@ -1,9 +1,14 @@
-"""Secrets that clients mount: `<name>-client-admin`, and one of the name of each RaftUser. Pure.
+"""Builds the Secrets with client credentials: `<name>-client-admin`, and one Secret named after each RaftUser.
 
-* `login` alone decides what is in them.
-* A token is drawn once. Whoever writes another into the Secret, of the same name, has that one registered.
-* A Secret is ours if it belongs to the object that it is for; or to nobody any more, and holds a token of that name.
-* A Secret that was copied from another namespace is ours too, but its token is not: the original cluster accepts it.
+In this module, a `user` of None stands for the administrator.
+
+* Only `login` determines the content of these Secrets.
+* A token is generated once. If someone writes a different token with the same token name into the Secret, the operator
+  registers that token with the members.
+* The operator manages a Secret if the matching RaftCluster or RaftUser owns it, or if it has no owner and contains a
+  token with the expected name.
+* The operator also manages a Secret that was copied from another namespace. It replaces the token in that Secret,
+  because the original cluster still accepts it.
 """
 
 from __future__ import annotations
@@ -25,7 +30,7 @@ SHORTEST_SECRET = 32  # characters
 
 
 def login(world: ObservedState, token: str) -> dict[str, str]:
-    """All that a client needs to know of the cluster, by key. The endpoint is one that every pod answers."""
+    """Returns the Secret's data, which is everything that a client needs. The endpoint's scheme works on every Pod."""
     cluster, stages = world.cluster, {pod.tls_stage for pod in world.pods}
     comes, goes = of_spec(cluster.spec.tls) is not TlsStage.PLAIN, TlsStage.REQUIRED in stages
     scheme = "https" if (comes or goes) and stages and TlsStage.PLAIN not in stages else "http"
@@ -34,7 +39,7 @@ def login(world: ObservedState, token: str) -> dict[str, str]:
 
 
 def secret(world: ObservedState, user: User | None, token: str) -> Manifest:
-    """Of the administrator where there is no user."""
+    """Returns the Secret of a RaftUser, or the administrator's Secret if `user` is None."""
     cluster = world.cluster
     data = {key: base64.b64encode(text.encode()).decode() for key, text in login(world, token).items()}
     if user is None:
@@ -54,7 +59,7 @@ def token_name(user: User | None) -> str:
 
 
 def token_in(live: Manifest | None, user: User | None) -> str:
-    """The token in a Secret; empty where there is none of use."""
+    """Returns the token in a Secret, or an empty string if it is missing, too short or has the wrong name."""
     try:
         token = decode_token(base64.b64decode(((live or {}).get("data") or {}).get(TOKEN, "")))
     except ValueError:
@@ -68,7 +73,7 @@ def is_copy(live: Manifest | None, user: User | None) -> bool:
     meta = (live or {}).get("metadata", {})
     if live is None or meta.get("ownerReferences") or names.DESIRED_ANNOTATION not in (meta.get("annotations") or {}):
         return False
-    if user is None:  # its token has the same name in every cluster
+    if user is None:  # the administrator's token has the same name in every cluster, so compare the endpoint
         found = re.fullmatch(r"https?://[^.]+\.([^.]+)\.svc:\d+", _text(live, ENDPOINT))
         return found is not None and found[1] != meta["namespace"] and bool(token_in(live, None))
     found = re.match(rf"{re.escape(names.USER_TOKENS)}([^.]+)\.{re.escape(user.name)}\.", _text(live, TOKEN))
@@ -94,7 +99,7 @@ def _text(live: Manifest, key: str) -> str:
 
 
 def taken(cluster: Cluster, user: User | None, live: Manifest | None) -> bool:
-    """Does something else have this name?"""
+    """Returns True if the Secret's name is taken by a Secret that the operator does not manage."""
     if live is None:
         return False
     nobodys = not live["metadata"].get("ownerReferences")
@@ -102,12 +107,12 @@ def taken(cluster: Cluster, user: User | None, live: Manifest | None) -> bool:
 
 
 def is_right(world: ObservedState, user: User | None, live: Manifest | None) -> bool:
-    """Is in the Secret what shall be, so that only the members need to know it?"""
+    """Returns True if the Secret is up to date. Its token may still have to be registered with the members."""
     token = token_in(live, user)
     if live is None or not token or not _owned(world.cluster, user, live):
         return False
     wanted = secret(world, user, token)
-    del wanted["metadata"]["ownerReferences"]  # it may have others besides
+    del wanted["metadata"]["ownerReferences"]  # the Secret may have additional owners
     return covers(live, wanted)
 
 
@@ -117,5 +122,5 @@ def _owned(cluster: Cluster, user: User | None, live: Manifest) -> bool:
 
 
 def digest(token: str) -> str:
-    """By which members know it."""
+    """Returns the SHA-256 digest by which the members identify a token."""
     return hashlib.sha256(token.encode()).hexdigest()

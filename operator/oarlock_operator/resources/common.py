@@ -1,4 +1,8 @@
-"""What all children share: labels, the owner, and the mark by which a field we stop sending is noticed."""
+"""Builds the metadata that all child objects share, and compares live objects with their desired manifests.
+
+Each manifest carries its own hash as an annotation. The hash reveals when the operator has stopped setting a field,
+which a field-by-field comparison with the live object cannot detect.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from ..state.observed import Cluster, Manifest
 def child(
     cluster: Cluster, api: str, kind: str, name: str, annotations: Mapping[str, str] | None = None, **body: Any
 ) -> Manifest:
-    """A complete manifest of a child of this cluster, with the hash of itself as an annotation."""
+    """Returns the manifest of a child object, with the cluster's labels, an owner reference and the hash annotation."""
     manifest: Manifest = {
         "apiVersion": api,
         "kind": kind,
@@ -32,7 +36,7 @@ def child(
 
 
 def marked(manifest: Manifest) -> Manifest:
-    """With the hash of itself as one more annotation."""
+    """Adds the manifest's hash as an annotation, in place, and returns the manifest."""
     text = json.dumps(manifest, sort_keys=True, separators=(",", ":"))
     mark = {names.DESIRED_ANNOTATION: hashlib.sha256(text.encode()).hexdigest()[:16]}
     manifest["metadata"]["annotations"] = manifest["metadata"].get("annotations", {}) | mark
@@ -40,13 +44,13 @@ def marked(manifest: Manifest) -> Manifest:
 
 
 def orphaned(manifest: Manifest, cluster: Cluster) -> bool:
-    """Made by an operator for a RaftCluster of this name that was deleted with `--cascade=orphan`, and now nobody's?"""
+    """Returns True if an operator created this object and it has no owner, as after `--cascade=orphan`."""
     meta = manifest["metadata"]
     return not meta.get("ownerReferences") and names.DESIRED_ANNOTATION in meta.get("annotations", {})
 
 
 def owned(manifest: Manifest, cluster: Cluster) -> bool:
-    """Is this live object a child of this very RaftCluster (and not of an earlier one of the same name)?"""
+    """Returns True if this RaftCluster owns the object. An earlier RaftCluster with the same name does not count."""
     return any(reference["uid"] == cluster.uid for reference in manifest["metadata"].get("ownerReferences", []))
 
 
@@ -56,8 +60,11 @@ def deletes_volumes(cluster: Cluster) -> bool:
 
 
 def covers(live: Any, wanted: Any) -> bool:
-    """Is all that is wanted in the live object? Extra keys are the API server's, which also leaves out much of what is
-    empty, 0 or false; lists must match item by item."""
+    """Returns True if the live object contains everything in `wanted`.
+
+    Extra keys are ignored, because the API server adds defaults. A missing key matches a wanted value that is empty, 0
+    or false, because the API server omits many such values. Lists must match item by item.
+    """
     if isinstance(wanted, dict):
         return isinstance(live, dict) and all(
             covers(live.get(key), value) or (not value and key not in live) for key, value in wanted.items()
@@ -68,7 +75,7 @@ def covers(live: Any, wanted: Any) -> bool:
 
 
 def _same_quantity(live: Any, wanted: Any) -> bool:
-    """`0.5` is stored as `500m`."""
+    """Compares two values as quantities, because the API server normalizes them, for example `0.5` to `500m`."""
     if not isinstance(live, str | int) or not isinstance(wanted, str | int) or isinstance(live, bool):
         return False
     try:

@@ -1,13 +1,13 @@
-"""NetworkPolicy `<name>-members`: who may connect to the members, where the cluster's network enforces policies.
+"""Builds the NetworkPolicy `<name>-members`, which restricts connections to the members if the network enforces it.
 
-* 2379, clients: anywhere; who they are is not known here.
-* 2380, peers and the admin interface: this cluster's pods, the operator's, and those that take its backups. The token
-  is the lock, this the fence.
-* 2381, metrics and probes: pods of any namespace. It changes nothing, and which Prometheus scrapes is not known here;
-  closed to whatever is outside Kubernetes.
+* The client port (2379) is open to every source, because the operator does not know where the clients are.
+* The peer port (2380) is open to this cluster's members, the operator and the cluster's backup Jobs. The admin token
+  is the primary protection of this port, and the policy adds a second layer.
+* The metrics port (2381) is open to Pods in all namespaces, because it is read-only and the operator does not know
+  which Prometheus scrapes it. It is closed to sources outside Kubernetes.
 
-A node's kubelet always reaches the pods on it. Policies add up: one that a person makes can open more. Egress is not
-restricted: members need DNS and each other, and open nothing else.
+The kubelet can always reach the Pods on its Node. NetworkPolicies are additive, so users can allow more with a policy
+of their own. Egress is not restricted, because members only connect to DNS and to each other.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ from .. import names
 from ..state.observed import Cluster, Manifest
 from .common import child
 
-NAMESPACE_LABEL = "kubernetes.io/metadata.name"  # Kubernetes sets it, and nobody can change it
-OPERATOR_LABELS = {"app.kubernetes.io/name": "oarlock-operator"}  # of the chart's pod
+NAMESPACE_LABEL = "kubernetes.io/metadata.name"  # set by Kubernetes and immutable
+OPERATOR_LABELS = {"app.kubernetes.io/name": "oarlock-operator"}  # as the chart sets them on the operator's Pod
 
 
 def policy(cluster: Cluster, operator_namespace: str) -> Manifest:
-    """`operator_namespace` is empty when the operator does not run in a pod: then its label counts in any namespace."""
+    """Returns the NetworkPolicy.
+
+    `operator_namespace` is empty if the operator runs outside a Pod. Its label is then accepted in every namespace.
+    """
     members = {"podSelector": {"matchLabels": names.selector(cluster.name)}}
     home = {"matchLabels": {NAMESPACE_LABEL: operator_namespace}} if operator_namespace else {}
     operator = {"namespaceSelector": home, "podSelector": {"matchLabels": OPERATOR_LABELS}}

@@ -1,8 +1,10 @@
-"""PodDisruptionBudget `<name>`: what Kubernetes may evict at once without taking the quorum.
+"""Builds the PodDisruptionBudget `<name>`, which prevents evictions from taking away the quorum.
 
-`minAvailable`, not `maxUnavailable`: the latter counts from the StatefulSet's size and refills while it changes.
-While a change is not committed the larger quorum of both configurations counts. One member: none, for it could never
-be drained. Two: 1, with no tolerance to protect; a quorum of 2 would block every drain.
+The budget uses `minAvailable`. `maxUnavailable` is relative to the StatefulSet's size, so it would allow further
+evictions while that size changes. During a membership change, the larger quorum of the two configurations applies.
+
+A single-member cluster has no budget, because its Node could never be drained. A two-member cluster has a budget of 1,
+because it tolerates no failure anyway and its quorum of 2 would block every drain.
 """
 
 from __future__ import annotations
@@ -15,9 +17,10 @@ from .common import child
 
 
 def min_available(configuration: ConfigurationModel, joining: int = 0) -> int:
-    """0 means that there shall be no budget. `joining`: members that the next change adds.
+    """Returns the budget's `minAvailable`, or 0 if the cluster should have no budget.
 
-    They count before they are asked for: the leader promotes them by itself, and nobody may be there to raise it then.
+    `joining` is the number of members that the next change adds. They are counted in advance, because the leader
+    promotes them automatically, and the operator might not be running at that moment to raise the budget.
     """
     new = len(configuration.voters)
     promoted = new + sum(member.promote for member in configuration.learners) + joining
@@ -31,7 +34,7 @@ def budget(cluster: Cluster, available: int) -> Manifest:
     spec = {
         "minAvailable": available,
         "selector": {"matchLabels": names.selector(cluster.name)},
-        # Unready pods may go while a quorum is ready; without one, an eviction could take the survivor.
+        # Unready Pods can be evicted only while a quorum is Ready. Otherwise an eviction could remove a survivor.
         "unhealthyPodEvictionPolicy": "IfHealthyBudget",
     }
     return child(cluster, "policy/v1", "PodDisruptionBudget", cluster.name, spec=spec)

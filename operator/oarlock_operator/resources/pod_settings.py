@@ -1,6 +1,7 @@
-"""What `spec.pod` makes of the operator's pod template. Where nothing is asked for, nothing changes.
+"""Applies `spec.pod` to the operator's Pod template.
 
-Rule of this module: what the operator has set stays, but for what a field says that it replaces.
+An unset field leaves the template unchanged. The operator's own values are kept, unless the description of a field says
+that it replaces them.
 """
 
 from __future__ import annotations
@@ -14,12 +15,12 @@ Manifest = dict[str, Any]
 AS_IN_A_POD = (
     *("nodeSelector", "tolerations", "affinity", "priorityClassName", "serviceAccountName", "imagePullSecrets"),
 )
-"""Fields that stand in a pod's spec as they stand in `spec.pod`."""
+"""The fields that are copied unchanged from `spec.pod` to the Pod spec."""
 IDS = ("runAsUser", "runAsGroup", "fsGroup")
 
 
 def settle(body: Manifest, settings: PodSettings) -> None:
-    """Changes the template in place."""
+    """Applies the settings to the Pod template `body`, in place."""
     asked = settings.model_dump(mode="json", by_alias=True, exclude_none=True)
     meta, spec = body["metadata"], body["spec"]
     (container,) = spec["containers"]
@@ -27,8 +28,8 @@ def settle(body: Manifest, settings: PodSettings) -> None:
     meta["annotations"] = {**meta["annotations"], **asked.get("annotations", {})}
     spec |= {field: asked[field] for field in AS_IN_A_POD if asked.get(field)}
     if "serviceAccountName" in spec:
-        # The API server keeps a second copy under the field's old name, and restores the first from it: so that the
-        # account can be taken away again, both must be ours.
+        # The API server mirrors this field to the deprecated `serviceAccount`, and restores it from there when it is
+        # removed. The operator must own both fields, or the ServiceAccount could never be unset.
         spec["serviceAccount"] = spec["serviceAccountName"]
     if "topologySpreadConstraints" in asked:
         (own,) = spec["topologySpreadConstraints"]

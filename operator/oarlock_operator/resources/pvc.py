@@ -1,9 +1,12 @@
-"""PersistentVolumeClaims `data-<name>-N`: made by the StatefulSet; here they grow, and are owned or not.
+"""Expands the PersistentVolumeClaims `data-<name>-N`, and sets their owner and annotations.
 
-Growing needs no quorum and no gate: a full disk must be curable. With `whenDeleted: Delete` the claims get the
-RaftCluster as an owner (not its controller), so that garbage collection takes them with it even if the operator is
-dead; with Retain they have none, nor before a last backup that is asked for. Only claims that were made for this very
-object, or that it took over, are touched.
+The StatefulSet creates the PVCs. This module only changes PVCs that were created for this RaftCluster or adopted by it.
+
+Expansion does not wait for a quorum or any other condition, because it must be able to fix a cluster with full disks.
+
+With `whenDeleted: Delete`, the RaftCluster is an owner (but not the controller) of the PVCs, so garbage collection
+deletes them even if the operator is not running. They have no owner with `Retain`, or while a required final backup has
+not been taken.
 """
 
 from __future__ import annotations
@@ -14,16 +17,18 @@ from ..state.observed import Cluster, Manifest, Volume
 from .common import deletes_volumes, owned
 
 LEAST = "128Mi"
-"""Log, state and reserve of a new member, and the 64 MiB below which it refuses puts."""
+"""The minimum volume size. It fits a new member's log, state and reserve, plus the 64 MiB that puts need free."""
 
 
 def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
-    """What to apply to an existing claim, so that it has its owner and its member; None when it has, or is not ours.
+    """Returns a manifest that sets the PVC's owner and annotations, or None if they are correct or it is not managed.
 
-    `member` is the node id of whoever holds data on it, or is about to; empty when nobody does, and what was noted
-    stays. `new`: nothing was ever on it. The size is sent as it is: a field that we once applied and then omit would be
-    removed. To grow is a request of its own, since Kubernetes refuses one as a whole, and the owner says whether the
-    data outlives the cluster.
+    `member` is the node ID of the member that has, or is about to have, data on the volume. If it is empty, the
+    recorded node ID is kept. `new` means that the volume has never held data.
+
+    The manifest repeats the current size, because server-side apply removes a field that was applied before and is then
+    omitted. Expansion is a separate request (`grown`), because Kubernetes rejects a request as a whole, and a rejected
+    expansion must not block the owner reference, which decides whether the data outlives the cluster.
     """
     if not ours(cluster, volume) or volume.terminating or not volume.manifest:
         return None
@@ -36,7 +41,7 @@ def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = Fa
 
 
 def grown(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
-    """What to apply so that it has the size that is asked for; None when it has, or is not ours."""
+    """Returns a manifest that expands the PVC to `spec.storage.size`, or None if it cannot or need not be expanded."""
     if not ours(cluster, volume) or volume.terminating or not volume.manifest or not grows(cluster, volume):
         return None
     temporary = _temporary(cluster, volume, new=new)
@@ -48,15 +53,18 @@ def _annotations(volume: Volume) -> dict[str, str]:
 
 
 def _temporary(cluster: Cluster, volume: Volume, *, new: bool) -> bool:
-    """Is it there for a further member only? Not once the spec asks for as many. A volume that was kept stays kept."""
+    """Returns True if the volume exists only for the extra member during a change of storage class.
+
+    A volume stops being temporary when `spec.replicas` covers its ordinal. A retained volume never becomes temporary.
+    """
     return volume.ordinal >= cluster.spec.replicas and (volume.temporary or new)
 
 
 def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary: bool) -> Manifest:
-    # The claim template of an older StatefulSet lacks the annotations for Argo CD. A user's own values stay.
+    # The claim template of an older StatefulSet lacks the annotations for Argo CD. Values that a user set are kept.
     annotations = {key: _annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
     annotations |= {names.MEMBER_ANNOTATION: noted} if noted else {}
-    if temporary or volume.temporary:  # said, not left out: who else has applied it would keep it
+    if temporary or volume.temporary:  # if the key were omitted, another field manager could keep it "true"
         annotations[names.TEMPORARY_ANNOTATION] = "true" if temporary else "false"
     owners = [names.owner(cluster.name, cluster.uid, controller=False)] if deletes_volumes(cluster) else []
     return {
@@ -65,7 +73,7 @@ def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary
         "metadata": {
             "name": volume.name,
             "namespace": cluster.namespace,
-            # A precondition: applied to a claim that is gone, this must not make a new one.
+            # The UID is a precondition, so that applying this manifest cannot recreate a deleted PVC.
             "uid": volume.uid,
             "annotations": annotations,
             **({"ownerReferences": owners} if owners else {}),
@@ -75,7 +83,7 @@ def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary
 
 
 def ours(cluster: Cluster, volume: Volume) -> bool:
-    """Made for this very object, or taken over with the cluster that is on it."""
+    """Returns True if the PVC was created for this RaftCluster, or was adopted together with the data on it."""
     latch = cluster.status.bootstrap
     return volume.cluster_uid == cluster.uid or (latch is not None and latch.adopted)
 
@@ -85,13 +93,13 @@ def requested(volume: Volume) -> str:
 
 
 def grows(cluster: Cluster, volume: Volume) -> bool:
-    """A claim that is not bound yet cannot grow; it is asked again once it is."""
+    """Returns True if the PVC is bound and requests less than the spec. An unbound PVC cannot be expanded yet."""
     bound = volume.manifest.get("status", {}).get("phase") == "Bound"
     return bound and quantity(cluster.spec.storage.size) > quantity(requested(volume))
 
 
 def too_small(cluster: Cluster) -> str:
-    """A sentence where no member could take a write on a volume of the size that is asked for; else empty."""
+    """Returns a condition message if `spec.storage.size` is too small to accept writes, or else an empty string."""
     size = cluster.spec.storage.size
     if quantity(size) >= quantity(LEAST):
         return ""
@@ -100,15 +108,16 @@ def too_small(cluster: Cluster) -> str:
 
 
 def shrinks(cluster: Cluster, volume: Volume) -> bool:
-    """Is less asked for than this volume has? Reported, never done."""
+    """Returns True if the spec asks for less than the PVC requests. The operator reports this, and shrinks nothing."""
     return quantity(cluster.spec.storage.size) < quantity(requested(volume))
 
 
 def growing(volume: Volume) -> str:
-    """What a volume waits for that is smaller than its claim, as a sentence; empty when it is not."""
+    """Returns a condition message if the volume is smaller than its PVC requests, or else an empty string."""
     status, wanted = volume.manifest.get("status", {}), requested(volume)
     capacity = status.get("capacity", {}).get("storage")
     if capacity is None or quantity(capacity) >= quantity(wanted):
         return ""
     said = [str(one["message"]).rstrip(". ") for one in status.get("conditions") or [] if one.get("message")]
-    return f"{volume.name} has {readable(capacity)}, and grows to {readable(wanted)}{f': {said[-1]}' if said else ''}."
+    detail = f": {said[-1]}" if said else ""
+    return f"PVC {volume.name} is being expanded from {readable(capacity)} to {readable(wanted)}{detail}."

@@ -1,9 +1,9 @@
-"""The defaults that were chosen for a cluster when it was created. Pure.
+"""Records and reads the defaults that were chosen for a cluster when it was created.
 
-They are recorded on the volume claims, because only the claims live as long as the data does. A StatefulSet or a
-RaftCluster that is created again for existing claims therefore gets the same pods. Claims without a record belong to a
-cluster that an older operator created, and such a cluster never gets these defaults: a new resource request could make
-a pod unschedulable on the only Node that can use its volume.
+They are recorded on the PVCs, because only the PVCs live as long as the data does. A StatefulSet or a RaftCluster that
+is recreated for existing PVCs therefore gets the same Pods. PVCs without a record belong to a cluster that an older
+operator created, and such a cluster never gets these defaults, because a new resource request could make a Pod
+unschedulable on the only Node that can use its volume.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ REQUESTS: tuple[Request, ...] = (("cpu", "100m"), ("memory", "128Mi"))
 
 
 class Defaults(BaseModel):
-    """`requests` apply while `spec.resources` is absent.
+    """The defaults of one cluster.
 
-    `assigned_ids` leaves the pods' user and groups to the platform while `spec.pod.securityContext` is absent.
+    `requests` apply while `spec.resources` is unset. `assigned_ids` lets the platform assign the Pods' user and groups
+    while `spec.pod.securityContext` is unset.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -33,7 +34,7 @@ class Defaults(BaseModel):
     assigned_ids: bool = False
 
     def annotations(self) -> dict[str, str]:
-        """Returns the record for the volume claims."""
+        """Returns the annotations that record these defaults on the PVCs."""
         return {names.DEFAULTS_ANNOTATION: self.model_dump_json()} if self != NONE else {}
 
 
@@ -46,7 +47,7 @@ def is_new(world: ObservedState) -> bool:
 
 
 def of(world: ObservedState) -> Defaults:
-    """Returns the recorded defaults; for a new cluster, those that `admission.new_defaults` chose."""
+    """Returns the recorded defaults or, for a new cluster, those that `namespace_limits.new_defaults` chose."""
     if is_new(world):
         return Defaults.model_validate_json(world.new_defaults or "{}")
     if world.statefulset is not None:

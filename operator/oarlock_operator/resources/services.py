@@ -1,12 +1,13 @@
-"""Service `<name>` for clients, and the headless Service `<name>-peers` that gives each pod its DNS name; and one
-Service for each pod, if `spec.service.perPod` asks for them.
+"""Builds the client Service `<name>`, the headless Service `<name>-peers`, and the optional Service for each Pod.
 
-The headless one publishes addresses that are not ready: members must find each other before anybody is ready.
-All select labels that a recreated pod has at once: the template's, and the pod's name, which Kubernetes adds. Labels
-that an operator writes are missing on it.
+The headless Service gives each Pod its DNS name. It publishes the addresses of unready Pods too, because the members
+must find each other before any of them can become ready.
+
+The Services only select labels that a recreated Pod has immediately: the labels of the Pod template, and the Pod name
+label that Kubernetes adds. A label that the operator had to add would be missing at first.
 
 A service mesh parses traffic as `appProtocol` declares it. The headless Service declares `tcp`, because members and the
-operator connect to pod addresses, which a mesh does not route as HTTP.
+operator connect to Pod addresses, which a mesh does not route as HTTP.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from ..state.tls_stage import TlsStage, of_spec
 from .common import child
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
-"""Label that Kubernetes gives to each pod of a StatefulSet."""
+"""The label that Kubernetes adds to each Pod of a StatefulSet."""
 
 
 def _port(name: str, number: int, protocol: str = "tcp") -> dict[str, Any]:
@@ -40,7 +41,7 @@ def client_service(cluster: Cluster, stages: Iterable[TlsStage] = ()) -> Manifes
 
 
 def pod_services(cluster: Cluster, pods: Iterable[int], stages: Iterable[TlsStage] = ()) -> list[Manifest]:
-    """For clients that address each member; `pods` are ordinals."""
+    """Returns a Service for each ordinal in `pods` if `spec.service.perPod` is set."""
     shape = cluster.spec.service.per_pod if cluster.spec.service is not None else None
     if shape is None:
         return []

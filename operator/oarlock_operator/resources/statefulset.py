@@ -1,10 +1,12 @@
-"""StatefulSet `<name>`: pods with a name and a volume each. Who is a member is never its business.
+"""Builds the StatefulSet `<name>`, which gives each Pod a stable name and a volume. It does not decide Raft membership.
 
-* `Parallel`: after a full outage every pod must come up at once; a quorum cannot wait for pod 0 to be ready.
-* `OnDelete`: the StatefulSet controller knows nothing of leaders and quorums, so it restarts nobody.
-* Fields that cannot be changed (volumeClaimTemplates, serviceName, selector) are copied from the live object.
-* Probes: none fails because of replay, a peer, a quorum or a slow disk. Startup asks whether the identity is loaded and
-  the port open; liveness only whether the event loop turns.
+* The Pod management policy is `Parallel`. After a full outage, all Pods must start together, because they cannot form a
+  quorum while they wait for Pod 0 to become ready.
+* The update strategy is `OnDelete`. The StatefulSet controller does not know about leaders and quorums, so it must not
+  restart Pods.
+* Immutable fields (volumeClaimTemplates, serviceName, selector) are copied from the live object.
+* No probe restarts a member because of log replay, a peer, a lost quorum or a slow disk. The startup probe checks that
+  the identity is loaded and the port is open. The liveness probe only checks that the event loop is responsive.
 * The template must work with the image of every release, because `spec.image` may name an old one.
 """
 
@@ -28,7 +30,7 @@ from .recorded_defaults import NONE, Defaults
 USER = 65532
 CONTAINER = "oarlock"
 GRACE_SECONDS = 30
-# For a Prometheus that finds pods by annotations; others have the chart's PodMonitor.
+# These annotations are for a Prometheus that discovers Pods by annotation. The chart has a PodMonitor for other setups.
 SCRAPED = {
     "prometheus.io/scrape": "true",
     "prometheus.io/port": str(names.OPS_PORT),
@@ -41,14 +43,14 @@ of the namespace that the pod runs in. A pod that was copied into another namesp
 before it opens its volume or contacts the original cluster."""
 NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"  # `spec.pod.env` cannot set names with this prefix.
 EVERY_ADDRESS = "*"
-"""IPv4 and IPv6. Older images pass it to the resolver and listen on IPv4. The first release rejects an empty host, and
-`[::]` fails on a kernel without IPv6."""
-DRAIN_SECONDS = 3  # for endpoints to be withdrawn everywhere before the process is told to stop
+"""Listens on all IPv4 and IPv6 addresses. Older images pass it to the resolver and listen on IPv4. An empty host is not
+an option because the first release rejects it, and `[::]` fails on a kernel without IPv6."""
+DRAIN_SECONDS = 3  # lets the Pod's removal from the Service endpoints propagate before the process receives SIGTERM
 
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """A pod template. `hash` is of what the operator rendered, before the API server added its defaults."""
+    """A Pod template. `hash` covers the template as the operator rendered it, without the API server's defaults."""
 
     hash: str
     body: Manifest
@@ -57,7 +59,7 @@ class Template:
 def template(
     cluster: Cluster, default_image: str, stage: TlsStage = TlsStage.PLAIN, defaults: Defaults = NONE
 ) -> Template:
-    """What the spec asks for. Not to be changed: a pass asks for it many times, and gets the same one."""
+    """Returns the Pod template for the cluster's spec. The result is cached and shared, so do not modify it."""
     resources = cluster.spec.resources
     asked = resources.model_dump_json(by_alias=True, exclude_none=True) if resources is not None else ""
     if resources is None and defaults.requests:
@@ -103,10 +105,13 @@ def statefulset(
     hibernated: int = 0,
     defaults: Defaults = NONE,
 ) -> Manifest:
-    """`replicas` is the diagnosis's, which knows about membership; `live` is the existing object, if any. `hibernated`:
-    how many there were, where that is to be noted.
+    """Returns the manifest of the StatefulSet.
 
-    The mark of what was applied counts the template by its hash: the live one, kept, is no difference.
+    `replicas` comes from the diagnosis, which takes the Raft membership into account. `live` is the existing object, if
+    there is one. A nonzero `hibernated` records the number of replicas before hibernation.
+
+    The manifest's hash covers the template's hash instead of its body. Keeping the live template, which includes the
+    API server's defaults, therefore does not count as a change.
     """
     fixed = live["spec"] if live is not None else {}
     spec = {
@@ -130,8 +135,10 @@ def statefulset(
 
 
 def claims_outlived(cluster: Cluster, live: Manifest) -> bool:
-    """Would the volumes that this StatefulSet makes from now on be smaller than asked for, of another class, or another
-    object's?"""
+    """Returns True if the StatefulSet's volume claim template is out of date.
+
+    That is the case if new PVCs would be too small, have the wrong storage class or carry another RaftCluster's UID.
+    """
     wanted = cluster.spec.storage.storage_class_name
     for claim in live["spec"].get("volumeClaimTemplates", []):
         size = claim["spec"]["resources"]["requests"]["storage"]
@@ -163,7 +170,7 @@ def _claims(live: list[Manifest] | None, cluster: Cluster, defaults: Defaults) -
 
 
 def _encrypt(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: bool) -> None:
-    """What a template has besides, where its pods speak TLS."""
+    """Adds the TLS arguments, variables, annotations and certificate volume to a Pod template, in place."""
     client, peer = {
         TlsStage.BOTH: ("permissive", "permissive"),
         TlsStage.PERMISSIVE: ("permissive", "required"),
@@ -178,7 +185,7 @@ def _encrypt(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: b
         f"--tls-client={client}",
         f"--tls-peer={peer}",
     ]
-    container["env"] += [  # for commands in the pod
+    container["env"] += [  # for `oarlock` commands that users run in the Pod
         {"name": "OARLOCK_CA_FILE", "value": f"{CERTIFICATE_DIRECTORY}/ca.crt"},
         {"name": "OARLOCK_ENDPOINTS", "value": client_url},
     ]
@@ -208,7 +215,7 @@ def _pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> 
         },
         "topologySpreadConstraints": [
             {
-                # Preferred, so that five members still fit on three nodes.
+                # This is only a preference, so that five members still fit on three Nodes.
                 "maxSkew": 1,
                 "topologyKey": "kubernetes.io/hostname",
                 "whenUnsatisfiable": "ScheduleAnyway",
@@ -247,7 +254,7 @@ def _container(name: str, namespace: str, image: str, resources: str, scheme: st
             _field("POD_UID", "metadata.uid"),
             _field("POD_IP", "status.podIP"),
             _field(NAMESPACE_VARIABLE, "metadata.namespace"),
-            # Of the admin Secret; not there but while the token is replaced. Older images do not know the variable.
+            # These keys of the admin Secret exist only during a token rotation. Older images ignore the variable.
             {"name": "OARLOCK_ACCEPT_TOKEN_FILE", "value": "/etc/oarlock/token/next:/etc/oarlock/token/previous"},
         ],
         "ports": [

@@ -92,5 +92,5 @@ async def test_what_keeps_raftclusters_from_being_read_is_said(connected: Any, r
 async def test_a_server_that_is_gone_keeps_them_too(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig(tmp_path / "config", "http://127.0.0.1:1")))
     kube = await KubeClient.connect()
-    assert "no answer: " in await kube.unreadable("")
+    assert "no response: " in await kube.unreadable("")
     await kube.close()

@@ -130,11 +130,11 @@ async def test_credentials_that_stay_refused_are_asked_for_now_and_then(
 @pytest.mark.parametrize(
     ("does", "why"),
     [
-        ("echo log in first >&2; exit 3", "ended with status 3: log in first"),
-        ("echo none today >&2", "gave no credentials: none today"),
-        ("echo '{\"status\": null}'", "gave no credentials"),
-        ('echo \'{"status": {"token": ""}}\'', "gave no credentials"),
-        ("exec sleep 600", "it took more than 2 s"),
+        ("echo log in first >&2; exit 3", "exited with status 3: log in first"),
+        ("echo none today >&2", "returned no credentials: none today"),
+        ("echo '{\"status\": null}'", "returned no credentials"),
+        ('echo \'{"status": {"token": ""}}\'', "returned no credentials"),
+        ("exec sleep 600", "timed out after 2 s"),
     ],
 )
 async def test_a_plugin_that_gives_nothing_makes_nobody_of_us(
@@ -228,7 +228,7 @@ async def test_no_proxy_is_read_as_kubectl_reads_it(tmp_path: Path, monkeypatch:
 
 async def test_a_proxy_that_is_none_of_http_is_named(tmp_path: Path) -> None:
     kubeconfig(tmp_path / "config", "http://kubernetes.invalid", proxy_url="socks5://user:secret@127.0.0.1:1")
-    with pytest.raises(CannotStart, match="socks5://, and only http:// and https:// are supported") as error:
+    with pytest.raises(CannotStart, match="socks5://, but only http:// and https:// proxies are supported") as error:
         await KubeClient.connect()
     assert "secret" not in str(error.value)
 

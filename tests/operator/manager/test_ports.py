@@ -82,7 +82,7 @@ async def test_a_refusal_keeps_the_members_own_sentence() -> None:
 async def test_an_answer_that_is_none_is_an_error_and_nothing_else(body: str) -> None:
     with pytest.raises(MemberError):
         await members(lambda _: httpx.Response(200, text=body)).status(Endpoint("10.0.0.7", "secret"))
-    with pytest.raises(MemberError, match="answered 502"):
+    with pytest.raises(MemberError, match="responded with HTTP 502"):
         await members(lambda _: httpx.Response(502, text=body)).status(Endpoint("10.0.0.7", "secret"))
 
 
@@ -157,7 +157,7 @@ def test_readiness_is_asked_for_apart_from_liveness() -> None:
 def test_one_failure_among_successes_makes_nobody_unready() -> None:
     now = 0.0
     readiness = Readiness(lambda: now)
-    assert "has not answered yet" in readiness.unready()
+    assert "has not responded recently" in readiness.unready()
     readiness.note("raftclusters.oarlock.dev is not served")
     assert readiness.unready() == "raftclusters.oarlock.dev is not served"
     for now in range(0, 300, 10):  # every second request fails
@@ -169,7 +169,7 @@ def test_one_failure_among_successes_makes_nobody_unready() -> None:
     readiness.note("")
     assert readiness.unready() == ""
     now += 60.0
-    assert "not for some time" in readiness.unready(), "the event loop hangs, and nothing is noted any more"
+    assert "has not responded recently" in readiness.unready(), "the event loop hangs, and nothing is noted any more"
 
 
 def test_a_deleted_cluster_leaves_no_series_behind() -> None:

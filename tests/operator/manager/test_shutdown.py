@@ -101,7 +101,7 @@ async def test_while_the_resource_is_not_served(tmp_path: Path) -> None:
             await happens(asked)
             code, said = await ready()
             assert code == 503
-            assert "not served" in said or "not answered yet" in said
+            assert "not served" in said or "not responded recently" in said
             status[0] = 0
             async with asyncio.timeout(30):
                 while await ready() != (200, "ok\n"):  # noqa: ASYNC110  # as a kubelet asks

@@ -62,7 +62,7 @@ def test_configuration_without_a_cluster_is_named(
     content: str | None, surroundings: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     surroundings.unlink() if content is None else surroundings.write_text(content)
-    assert f"{surroundings} does not say how to reach Kubernetes" in said(capsys, 1)
+    assert f"cannot load the Kubernetes configuration from {surroundings}: " in said(capsys, 1)
 
 
 def test_taken_port_is_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

@@ -415,7 +415,7 @@ def test_a_volume_that_has_not_grown_yet_is_told(said: str) -> None:
     found = world(volumes=[claim(0), volume(1, manifest=manifest), claim(2)], storage={"size": "2Gi"})
     degraded = conditions.degraded(found, diagnose(found))
     assert (degraded.status, degraded.reason) == (True, "VolumesGrowing")
-    assert degraded.message == f"data-demo-1 has 1Gi, and grows to 2Gi{f': {said}' if said else ''}."
+    assert degraded.message == f"PVC data-demo-1 is being expanded from 1Gi to 2Gi{f': {said}' if said else ''}."
 
 
 def test_a_statefulset_that_is_gone_does_not_come_back_smaller() -> None:
