@@ -1,9 +1,9 @@
-# One file, two images: `--target node` is a member, `--target operator` is what runs members on Kubernetes.
+# Builds two images: `--target node` for the members, and `--target operator` for the Kubernetes operator.
 #
-# Both run as an unprivileged user on a read-only root file system: everything a process writes goes below its data
-# directory or /tmp. Every package comes by hash from requirements/, and is byte-compiled here, because nothing can be
-# at run time. LOGNAME is set because the user id, whichever a cluster prescribes, has no name. BASE may be any Debian
-# with Python >= 3.11, venv and pip.
+# Both run as an unprivileged user on a read-only root file system, and write only to the data directory and /tmp.
+# Every package is pinned by hash in requirements/. The packages are byte-compiled during the build, because the file
+# system is read-only at run time. LOGNAME is set because the user ID, which the platform may assign, has no entry in
+# /etc/passwd. BASE can be any Debian image with Python >= 3.11, venv and pip.
 ARG BASE=python:3.13-slim
 
 FROM ${BASE} AS packages

@@ -1,10 +1,14 @@
-"""The alerts, as one table. `tools/render.py --write` makes the rule file, the chart's PrometheusRule and the
-table of docs/runbook.md from it; that page has a section for each name, with what to do.
+"""Defines the Prometheus alerts.
 
-* What is asked is what members and operator export, with the labels `namespace` and `pod`, or without them.
-* A member that is gone cannot say so: its leader does. A cluster that nobody wants to run has no series at all.
-* A cluster is called as its pods are, without their number; without Kubernetes by its job in Prometheus.
-* `after` outlasts what a rolling update does, member by member.
+`tools/render.py --write` generates the rule file for the chart's PrometheusRule and the table of alerts in
+docs/runbook.md from this module. The runbook has a section with instructions for each alert name.
+
+* The expressions use the metrics of the members and the operator, and work with or without the `namespace` and `pod`
+  labels.
+* A member that is down exports nothing, so its leader's metrics are used to detect it. A cluster that was stopped on
+  purpose has no series that could fire an alert.
+* A cluster's name is its Pod name without the ordinal. Outside Kubernetes, it is the name of the Prometheus job.
+* Each `after` is long enough that a rolling update, which restarts one member at a time, does not fire the alert.
 """
 
 from __future__ import annotations
@@ -23,30 +27,30 @@ MEMBER = "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels
 class Alert:
     name: str
     severity: Literal["warning", "critical"]
-    after: int  # minutes for which the expression has to hold
+    after: int  # minutes for which the expression must be true before the alert fires
     expression: str
-    summary: str  # a template of Prometheus: who, and how much
-    when: str  # for the table of the runbook
+    summary: str  # a Prometheus template that names the cluster or member and shows the measured value
+    when: str  # the "Fires when" column in the runbook
 
 
 def by_cluster(function: str, series: str) -> str:
-    """One value for each cluster, with the labels `namespace` and `cluster`."""
+    """Aggregates a series to one value for each cluster, with the labels `namespace` and `cluster`."""
     named = f'label_replace({series}, "cluster", "$1", "job", "(.+)")'
     named = f'label_replace({named}, "cluster", "$1", "pod", "(.+)-[0-9]+")'
     return f"{function} by (namespace, cluster) ({named})"
 
 
 NO_LEADER = f"""\
-# Members that answer, and hear no leader; those with an empty disk wait for none.
+# Members are running but have no contact with a leader. Members with an empty disk (term 0) do not expect a leader.
 {by_cluster("min", "(oarlock_raft_leader_contact_age_seconds and oarlock_raft_term > 0)")} > 5
-# No member answers: the operator knows whether there should be any.
+# No member is reachable. The operator exports this series only if the cluster should be running.
 or max by (namespace, cluster) (oarlock_operator_cluster_available) == 0
-# The same without Kubernetes: targets that were members yesterday, and none of them is up.
+# The same case outside Kubernetes: all targets that were members within the last day are down.
 or {by_cluster("max", '(up{pod=""} and on (job, instance) present_over_time(oarlock_member_ready[1d]))')} == 0"""
 
 UNSEEN = f"""\
 time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
-# ... of those whose members run: it is no news of a cluster that was deleted.
+# Only clusters with running members count, so that a deleted cluster does not fire the alert.
 and on (namespace, cluster) {by_cluster("count", "oarlock_member_ready")}"""
 
 ALERTS = (
@@ -55,25 +59,25 @@ ALERTS = (
         "critical",
         2,
         NO_LEADER,
-        f"Cluster {CLUSTER} has had no leader for 2 minutes: it takes no writes, and answers no linearizable reads.",
-        "A cluster has no leader, or none of its members answers.",
+        f"Cluster {CLUSTER} has had no leader for 2 minutes and cannot serve writes or linearizable reads.",
+        "A cluster has no leader, or none of its members is reachable.",
     ),
     Alert(
         "OarlockLeaderChanges",
         "warning",
         5,
         f"{by_cluster('max', 'round(increase(oarlock_raft_leader_changes_total[10m]))')} > 3",
-        f"Cluster {CLUSTER} has changed its leader "
-        '{{ $value | printf "%.0f" }} times in 10 minutes. Each change holds up its clients for a second or two.',
-        "More than three changes of the leader in 10 minutes.",
+        f"The leader of cluster {CLUSTER} has changed "
+        '{{ $value | printf "%.0f" }} times in 10 minutes. Each change can delay requests by 1 to 2 seconds.',
+        "The leader has changed more than three times in 10 minutes.",
     ),
     Alert(
         "OarlockMemberDown",
         "warning",
         10,
         f"{by_cluster('min', 'oarlock_raft_peer_in_contact').replace('cluster)', 'cluster, peer)', 1)} == 0",
-        "Member {{ $labels.peer }} of cluster " + CLUSTER + " has not answered its leader for 10 minutes.",
-        "A member does not answer its leader.",
+        "Member {{ $labels.peer }} of cluster " + CLUSTER + " has not responded to the leader for 10 minutes.",
+        "A member does not respond to the leader.",
     ),
     Alert(
         "OarlockQuorumAtRisk",
@@ -81,17 +85,17 @@ ALERTS = (
         15,
         f"{by_cluster('max', 'oarlock_raft_voters')} >= 3\n"
         f"and on (namespace, cluster) {by_cluster('max', 'oarlock_raft_failure_tolerance')} <= 0",
-        f"Of the {{{{ $value }}}} voters of cluster {CLUSTER} only a bare majority answers: "
-        "one more failure, and it takes no writes.",
-        "One more failure would stop a cluster of three or more.",
+        f"Only a bare majority of the {{{{ $value }}}} voters in cluster {CLUSTER} is responding. "
+        "If one more voter fails, the cluster cannot accept writes.",
+        "A cluster with three or more voters would lose its quorum if one more voter failed.",
     ),
     Alert(
         "OarlockCommitLag",
         "warning",
         5,
         f"{by_cluster('max', 'avg_over_time(oarlock_raft_commit_wait_seconds[5m])')} > 1",
-        f"Writes of cluster {CLUSTER} wait {{{{ $value | humanizeDuration }}}} for a majority to store them.",
-        "Writes wait more than a second for a majority.",
+        f"Writes to cluster {CLUSTER} are waiting {{{{ $value | humanizeDuration }}}} for a quorum to commit them.",
+        "The oldest uncommitted write has waited for more than one second, averaged over 5 minutes.",
     ),
     Alert(
         "OarlockApplyLag",
@@ -99,109 +103,111 @@ ALERTS = (
         10,
         "oarlock_raft_apply_lag_entries > 1000\n"
         "or (oarlock_raft_apply_lag_entries > 0 and changes(oarlock_raft_applied_index[5m]) == 0)",
-        f"Member {MEMBER} has not applied {{{{ $value }}}} committed entries: reads there wait, or are old.",
-        "A member has over 1,000 committed entries to apply, or is stuck before one.",
+        f"Member {MEMBER} has not applied {{{{ $value }}}} committed log entries. "
+        "Reads from this member are delayed or stale.",
+        "A member has more than 1,000 committed entries to apply, or has had a backlog and applied nothing for "
+        "5 minutes.",
     ),
     Alert(
         "OarlockSlowDisk",
         "warning",
         10,
         "histogram_quantile(0.99, rate(oarlock_wal_fsync_seconds_bucket[5m])) > 0.5",
-        f"The disk of member {MEMBER} takes {{{{ $value | humanizeDuration }}}} to store a write (99th percentile).",
-        "One write in a hundred takes the disk over half a second.",
+        f"The disk of member {MEMBER} takes {{{{ $value | humanizeDuration }}}} to sync a log write (99th percentile).",
+        "The 99th percentile of a member's log write latency is above 500 ms.",
     ),
     Alert(
         "OarlockDiskFillingUp",
         "warning",
         30,
         "oarlock_storage_free_bytes and predict_linear(oarlock_storage_free_bytes[1h], 4 * 3600) < 0",
-        f"The disk of member {MEMBER} will be full within 4 hours, as it fills now. "
-        "{{ $value | humanize1024 }}B are free.",
-        "A disk will be full within four hours, if it goes on like this.",
+        f"At the current rate, the disk of member {MEMBER} will be full within 4 hours. "
+        "It has {{ $value | humanize1024 }}B free.",
+        "At the rate of the last hour, a member's disk will be full within 4 hours.",
     ),
     Alert(
         "OarlockDiskFillingUp",
         "critical",
         5,
         "oarlock_storage_free_bytes and oarlock_storage_low_on_space == 1",
-        f"The disk of member {MEMBER} has {{{{ $value | humanize1024 }}}}B left. "
-        "Once a majority is as short of space, puts are refused.",
-        "A member is so short of space that it votes for refusing puts.",
+        f"The disk of member {MEMBER} has only {{{{ $value | humanize1024 }}}}B free. "
+        "The cluster rejects puts when a majority of its voters is low on space.",
+        "A member is low on disk space. The cluster rejects puts when a majority of its voters is low on space.",
     ),
     Alert(
         "OarlockSnapshotFailing",
         "warning",
         15,
         "increase(oarlock_snapshot_failures_total[5m]) > 0",
-        f"Member {MEMBER} has failed to take a snapshot for 15 minutes: its log grows until the disk is full.",
-        "A member tries again and again to take a snapshot, or to fetch one.",
+        f"Snapshots on member {MEMBER} have been failing for 15 minutes. Its log can grow until the disk is full.",
+        "A member repeatedly fails to take a snapshot or to fetch one from another member.",
     ),
     Alert(
         "OarlockStatesDiffer",
         "critical",
         1,
         f"{by_cluster('max', 'oarlock_raft_diverged_peers')} > 0",
-        f"In cluster {CLUSTER}, {{{{ $value }}}} of the members hold other data than their leader.",
-        "Members applied the same log to different states, and no majority can tell which is right.",
+        f"In cluster {CLUSTER}, the data of {{{{ $value }}}} of the members differs from the leader's data.",
+        "Members have different states after applying the same log, and no majority determines the correct state.",
     ),
     Alert(
         "OarlockDuplicateMember",
         "critical",
         1,
         f"{by_cluster('max', 'oarlock_peer_duplicates')} > 0",
-        f"Cluster {CLUSTER} has rejected duplicates of {{{{ $value }}}} of its members: "
-        "a process runs on a copy of a data directory.",
-        "A member has rejected a second process with a member's id, or a member of another scope.",
+        f"Cluster {CLUSTER} has rejected duplicates of {{{{ $value }}}} of its members. "
+        "A process is running on a copy of a member's data directory.",
+        "A member has rejected a second process with an existing node ID, or a member from a different scope.",
     ),
     Alert(
         "OarlockCertificateExpires",
         "warning",
         5,
         "oarlock_certificate_expires_timestamp_seconds < time() + 14 * 86400",
-        f"The certificate of member {MEMBER} is valid until {{{{ $value | humanizeTimestamp }}}}.",
-        "The certificate of a member ends within 14 days.",
+        f"The certificate of member {MEMBER} expires at {{{{ $value | humanizeTimestamp }}}}.",
+        "A member's certificate expires within 14 days.",
     ),
     Alert(
         "OarlockCertificateExpires",
         "critical",
         5,
         "oarlock_certificate_expires_timestamp_seconds < time() + 3 * 86400",
-        f"The certificate of member {MEMBER} is valid until {{{{ $value | humanizeTimestamp }}}}.",
-        "It ends within 3 days.",
+        f"The certificate of member {MEMBER} expires at {{{{ $value | humanizeTimestamp }}}}.",
+        "A member's certificate expires within 3 days.",
     ),
     Alert(
         "OarlockBackupTooOld",
         "warning",
         5,
         "time() - max by (namespace, cluster, schedule) (oarlock_operator_backup_due_timestamp_seconds) > 3600",
-        f"Cluster {CLUSTER} has no new backup of the schedule {{{{ $labels.schedule }}}}: "
-        "one was due {{ $value | humanizeDuration }} ago.",
-        "A backup that a RaftBackupSchedule should have made is an hour overdue.",
+        f"A backup of cluster {CLUSTER} on the schedule {{{{ $labels.schedule }}}} "
+        "was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since.",
+        "A RaftBackupSchedule's next successful backup is more than one hour overdue.",
     ),
     Alert(
         "OarlockOperatorBlind",
         "warning",
         5,
         UNSEEN,
-        f"The operator has not seen cluster {CLUSTER} for {{{{ $value | humanizeDuration }}}}: "
-        "nobody repairs, scales or updates it.",
-        "The members of a RaftCluster run, and the operator has not seen it for two minutes.",
+        f"The operator has not observed cluster {CLUSTER} for {{{{ $value | humanizeDuration }}}}, "
+        "so the cluster is not being repaired, scaled or updated.",
+        "A RaftCluster's members are running, but the operator has not observed the cluster for 2 minutes.",
     ),
 )
 
 
 def section(alert: Alert) -> str:
-    """Where the runbook says what to do."""
+    """Returns the link to the alert's section in the runbook."""
     return f"{RUNBOOK}#{alert.name.lower()}"
 
 
 def rules(*, faster: int = 1) -> str:
-    """The rule file. `faster`: it does not wait as long before an alert fires, for tests; what is asked stays."""
+    """Returns the Prometheus rule file. Tests pass `faster` to divide the `for` durations, but not the query ranges."""
     return "".join(_lines(faster))
 
 
 def _lines(faster: int) -> Iterator[str]:
-    yield "# Generated from charts/alerts.py: a rule file of Prometheus, of which the chart makes a PrometheusRule.\n"
+    yield "# Generated from charts/alerts.py. Do not edit. The chart wraps this rule file in a PrometheusRule.\n"
     yield "groups:\n  - name: oarlock\n    rules:\n"
     for alert in ALERTS:
         yield f"      - alert: {alert.name}\n        expr: |-\n"
@@ -212,8 +218,8 @@ def _lines(faster: int) -> Iterator[str]:
 
 
 def table() -> str:
-    """For the runbook: one row an alert, its severities in it."""
-    lines = ["| alert | fires when | for | severity |", "|---|---|---|---|"]
+    """Returns the runbook's table of alerts, which has one row for each alert and severity."""
+    lines = ["| Alert | Fires when | For | Severity |", "|---|---|---|---|"]
     for alert in ALERTS:
         link = f"[`{alert.name}`](#{alert.name.lower()})"
         lines.append(f"| {link} | {alert.when} | {alert.after} min | {alert.severity} |")

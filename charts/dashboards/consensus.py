@@ -1,4 +1,4 @@
-"""Rows of the dashboard about the consensus: who is there, who leads, how far everybody is."""
+"""Defines the dashboard rows about Raft: the overview, members, elections and replication."""
 
 from __future__ import annotations
 
@@ -7,71 +7,74 @@ from charts.dashboards.promql import EVERY, m, quantile, rate, rise
 
 LEADER = m("oarlock_raft_role", 'role="leader"')
 READY = {1: ("ready", "green"), 0: ("not ready", "red")}
-LEADS = {1: ("leads", "blue"), 0: ("does not lead", "transparent")}
+LEADS = {1: ("leader", "blue"), 0: ("not leader", "transparent")}
 
 
 def at_a_glance() -> list[Panel]:
     return [
         number(
             "Members",
-            "Ready members, and members that Prometheus scrapes. Normal: both are what spec.replicas says. Fewer "
-            "ready: see the row Members for which, then `kubectl get raft` and `kubectl describe pod`. Fewer "
-            "scraped: the pod is gone or its port 2381 is not reached.",
+            "Number of ready members, and number of members that Prometheus scrapes. Normal: both equal spec.replicas. "
+            "If fewer are ready, find the member in the Members row, then run `kubectl get raft` and `kubectl describe "
+            "pod`. If fewer are scraped, a Pod is missing or its port 2381 is unreachable.",
             "none",
             Query(f"sum({m('oarlock_member_ready')})", "ready"),
             Query(f"count({m('oarlock_member_ready')})", "scraped"),
         ),
         number(
             "Leader",
-            "The member that leads. Normal: one name. None: no writes are possible; see Ready members and Leader "
-            "contact age. Two for a moment: one of them was cut off, and its reads and writes fail.",
+            "The current leader. Normal: one Pod name. Without a leader, the cluster accepts no writes; check the "
+            "panels 'Member readiness' and 'Time since leader contact'. Two names can appear briefly when an old "
+            "leader is partitioned from the cluster, in which case its reads and writes fail.",
             "none",
             Query(f"{LEADER} == 1", "{{pod}}"),
             names=True,
         ),
         number(
             "Term",
-            "The highest term of a member. Normal: it rises by one with each change of leader. Rising without end: "
-            "elections fail; see the row Elections.",
+            "Highest Raft term among the members. Normal: it increases by one with each leader change. If it increases "
+            "continuously, elections are failing; check the Elections row.",
             "none",
             Query(f"max({m('oarlock_raft_term')})", "term"),
             span=2,
         ),
         number(
             "Leader changes",
-            "In the time shown. Normal: none, but for updates and drained nodes. More than a few an hour: slow "
-            "disks (Log write), a starved CPU (Processor), or a network that loses packets (Streams that ended).",
+            "Number of leader changes in the selected time range. Normal: 0, except during rolling updates and Node "
+            "drains. More than a few per hour indicate slow disks ('Log write latency'), CPU starvation ('CPU usage') "
+            "or packet loss ('Peer stream failures').",
             "none",
             Query(f"max(increase({m('oarlock_raft_leader_changes_total')}[$__range]))", "changes"),
             above=((3, "orange"), (10, "red")),
         ),
         number(
             "Writes",
-            "Commands committed a second. Normal: as your clients write. Zero while clients write: nothing commits; "
-            "see Members and Commit lag.",
+            "Commands committed per second. Normal: the rate at which your clients write. If it is zero while clients "
+            "are writing, the cluster cannot commit; check the panels 'Members' and 'Commit lag'.",
             "wps",
             Query(f"sum(rate({m('oarlock_raft_commit_latency_seconds_count')}[{EVERY}]))", "committed"),
         ),
         number(
             "Commit latency, p99",
-            "From a proposal at the leader to its commit: a disk write on a quorum and a round trip. Normal: below "
-            "50 ms on local SSDs. Above: see Log write, then Peer contact age. Empty while nobody writes.",
+            "Time from a proposal on the leader to its commit, which takes a network round trip and a disk write on a "
+            "quorum. Normal: below 50 ms on local SSDs. If it is higher, check the panels 'Log write latency' and "
+            "'Time since peer contact'. This panel is empty while there are no writes.",
             "s",
             Query(quantile(0.99, m("oarlock_raft_commit_latency_seconds_bucket"), by=""), "p99"),
             above=((0.1, "orange"), (0.5, "red")),
         ),
         number(
-            "Least free disk",
-            "Free bytes on the fullest volume. Normal: a quarter of it and more. When too little is left on a "
-            "quorum, puts are refused with 507 while deletes and reads go on. Raise spec.storage.size, or delete "
-            "keys.",
+            "Lowest free space",
+            "Free space on the volume that has the least. Normal: at least a quarter of the volume. When a majority of "
+            "the voters is low on space, the cluster rejects puts with status 507, but still serves reads and deletes. "
+            "Increase spec.storage.size, or delete keys.",
             "bytes",
             Query(f"min({m('oarlock_storage_free_bytes')})", "free"),
         ),
         number(
             "Versions",
-            "Members by the version they run. Normal: one version; two during a rolling update. Two for longer: the "
-            "condition Progressing of the RaftCluster says what the update waits for.",
+            "Oarlock versions that the members run. Normal: one version, or two during a rolling update. If two "
+            "versions persist, the RaftCluster's Progressing condition shows what the update is waiting for.",
             "none",
             Query(f"count by (version) ({m('oarlock_build_info')})", "{{version}}"),
             names=True,
@@ -79,8 +82,8 @@ def at_a_glance() -> list[Panel]:
         ),
         number(
             "Revision",
-            "Of the store: it counts the changes ever made. Normal: it rises with the writes and never falls, but "
-            "for a cluster that was made anew.",
+            "Current revision of the store, which increases with every change. Normal: it grows with the writes, and "
+            "only decreases if the cluster is recreated.",
             "none",
             Query(f"max({m('oarlock_store_revision')})", "revision"),
             span=2,
@@ -91,38 +94,41 @@ def at_a_glance() -> list[Panel]:
 def members() -> list[Panel]:
     return [
         timeline(
-            "Ready members",
-            "1 while the ready probe succeeds: a voter that follows a leader, or leads. Normal: all. A quorum must "
-            "be ready for writes. One that stays away: its log (`kubectl logs`) and its state, beside.",
+            "Member readiness",
+            "Whether each member's readiness probe succeeds. A voter that has lost contact with the leader stays "
+            "ready, so that it can serve stale reads. Normal: all members are ready. If a member stays unready, check "
+            "its log with `kubectl logs` and its state in 'Members by state'.",
             Query(m("oarlock_member_ready"), "{{pod}}"),
             READY,
             span=6,
         ),
         graph(
             "Members by state",
-            "Normal: all Participating. Replaying: reading its log after a start. Isolated: it hears no leader. "
-            "Idle: an empty disk that waits for the operator. Corrupt, Stale, Removed, Outdated: `oarlock "
-            "status` or status.members of the RaftCluster say what to do.",
+            "Number of members in each state. Normal: all members are Participating. A Replaying member is reading its "
+            "log after a start. An Isolated member has no contact with a leader. An Idle member has an empty disk and "
+            "waits for the operator. For Corrupt, Stale, Removed and Outdated members, see `oarlock status` or the "
+            "RaftCluster's status.members.",
             "none",
             Query(f"sum by (state) ({m('oarlock_member_state')})", "{{state}}"),
             stacked=True,
             span=6,
         ),
         graph(
-            "Failures tolerated",
-            "Voters that may still fail before there is no quorum, as the leader sees it, and members that do not "
-            "answer it. Normal: 1 of three, 2 of five, and none away. 0 in a cluster of three or more: bring back the "
-            "member that is away before you do anything else.",
+            "Failure tolerance",
+            "Number of additional voters that can fail without loss of the quorum, and number of members that do not "
+            "respond, as reported by the leader. Normal: the tolerance is 1 with three voters and 2 with five, and all "
+            "members respond. If the tolerance is 0 with three or more voters, restore the unresponsive member before "
+            "you change anything else.",
             "none",
-            Query(f"max({m('oarlock_raft_failure_tolerance')})", "may fail"),
+            Query(f"max({m('oarlock_raft_failure_tolerance')})", "tolerance"),
             Query(f"max({m('oarlock_raft_voters')})", "voters"),
-            Query(f"count({m('oarlock_raft_peer_in_contact')} == 0) or vector(0)", "away"),
+            Query(f"count({m('oarlock_raft_peer_in_contact')} == 0) or vector(0)", "unresponsive"),
             span=6,
         ),
         timeline(
-            "Who leads",
-            "Normal: one bar at a time, seldom another. Gaps are times without a leader. Bars that take turns: see "
-            "Leader changes.",
+            "Leader history",
+            "Which member was the leader at each time. Normal: one bar at a time, and few changes. A gap is a period "
+            "without a leader. If the leader changes often, see the description of 'Leader changes'.",
             Query(LEADER, "{{pod}}"),
             LEADS,
             span=6,
@@ -133,39 +139,44 @@ def members() -> list[Panel]:
 def elections() -> list[Panel]:
     return [
         graph(
-            "Term of each member",
-            "Normal: equal lines that seldom step. A line below the others: that member hears nobody. All lines "
-            "climbing: no candidate wins; a quorum cannot be reached.",
+            "Term by member",
+            "Raft term of each member. Normal: all lines are equal and rarely increase. A member whose line is below "
+            "the others is not receiving messages. If all lines keep increasing, no candidate can win the votes of a "
+            "quorum.",
             "none",
             Query(m("oarlock_raft_term"), "{{pod}}"),
         ),
         graph(
             "Elections",
-            "Elections stood in and won. Normal: none. Many stood in and none won: no quorum, or a member that is "
-            "cut off one way; see Leader contact age for who hears nobody.",
+            "Elections that each member started and won. Normal: 0. If many elections start and none is won, there is "
+            "no quorum or a member has a one-way network partition. The panel 'Time since leader contact' shows which "
+            "members are affected.",
             "none",
-            Query(rise(m("oarlock_raft_elections_started_total")), "{{pod}} stood"),
+            Query(rise(m("oarlock_raft_elections_started_total")), "{{pod}} started"),
             Query(rise(m("oarlock_raft_elections_won_total")), "{{pod}} won"),
         ),
         graph(
-            "Leader changes seen",
-            "As each member saw them. Normal: none. Each costs the writes under way, and one to two seconds without "
-            "a leader unless the leadership was handed over.",
+            "Leader changes by member",
+            "Leader changes that each member observed. Normal: 0. Each change interrupts the writes in progress. "
+            "Unless the leadership was transferred, it also leaves the cluster without a leader for one to two "
+            "seconds.",
             "none",
             Query(rise(m("oarlock_raft_leader_changes_total")), "{{pod}}"),
         ),
         graph(
             "Time without a leader, p99",
-            "From the loss of a leader until another was known; a point for each time it happened. Normal: below "
-            "three seconds, next to nothing after a hand-over. Longer: votes were split or a quorum was away.",
+            "Time from the loss of a leader until a member knew the next leader, with one point for each occurrence. "
+            "Normal: below three seconds, and close to zero after a leadership transfer. Longer times indicate split "
+            "votes or a missing quorum.",
             "s",
             Query(quantile(0.99, m("oarlock_raft_election_duration_seconds_bucket")), "{{pod}}"),
             span=12,
         ),
         graph(
-            "Leader contact age",
-            "Since each member last heard of a leader. Normal: below 0.2 s, 0 on the leader. Above the election "
-            "time-out (1 to 2 s): that member is cut off, or there is no leader if all lines rise.",
+            "Time since leader contact",
+            "Time since each member last received a message from a leader. Normal: below 0.2 s, and 0 on the leader. A "
+            "member that is above the election timeout (1 to 2 s) is partitioned from the leader. If all lines rise, "
+            "the cluster has no leader.",
             "s",
             Query(m("oarlock_raft_leader_contact_age_seconds"), "{{pod}}"),
             span=12,
@@ -177,36 +188,41 @@ def replication() -> list[Panel]:
     return [
         graph(
             "Commit lag",
-            "Entries in a member's log that are not committed. Normal: near 0, a few hundred under load. Rising on "
-            "the leader: no quorum acknowledges; see Match lag for which peers.",
+            "Entries in each member's log that are not committed yet. Normal: close to 0, or a few hundred under load. "
+            "If the value rises on the leader, no quorum is acknowledging its entries; the panel 'Replication lag by "
+            "peer' shows which peers are behind.",
             "short",
             Query(m("oarlock_raft_commit_lag_entries"), "{{pod}}"),
         ),
         graph(
             "Apply lag",
-            "Committed entries that a member has not applied. Normal: near 0. Rising: its disk or CPU is too slow "
-            "for the load (Apply, Processor), or it is reading its log after a start.",
+            "Committed entries that each member has not applied yet. Normal: close to 0. If the value rises, the "
+            "member's disk or CPU is too slow for the load ('Apply latency', 'CPU usage'), or the member is replaying "
+            "its log after a start.",
             "short",
             Query(m("oarlock_raft_apply_lag_entries"), "{{pod}}"),
         ),
         graph(
-            "Match lag of each peer",
-            "On the leader: entries that a peer lacks. Normal: near 0. Growing: the peer is down, cut off or slower "
-            "than the load; while only a bare quorum keeps up, the next failure stops writes.",
+            "Replication lag by peer",
+            "Entries in the leader's log that each peer has not acknowledged yet. Normal: close to 0. If the value "
+            "grows, the peer is down, partitioned or too slow for the load. If only a bare quorum keeps up, the next "
+            "failure stops writes.",
             "short",
             Query(m("oarlock_raft_peer_match_lag_entries"), "{{peer}}"),
         ),
         graph(
-            "Peer contact age",
-            "On the leader: since a peer's last message. Normal: below 0.2 s. Above 2 s: the peer is down or cut off.",
+            "Time since peer contact",
+            "Time since the leader last received a message from each peer. Normal: below 0.2 s. A peer that is above 2 "
+            "s is down or partitioned from the leader.",
             "s",
             Query(m("oarlock_raft_peer_contact_age_seconds"), "{{peer}}"),
         ),
         graph(
             "Commit latency",
-            "From a proposal at the leader to its commit. Normal: p99 below 50 ms on local SSDs. When Log write is "
-            "as slow, it is the disk; when not, the network or a starved CPU. 'oldest': how long the oldest write that "
-            "is not committed has waited; it rises without end when no majority acknowledges.",
+            "Time from a proposal on the leader to its commit. Normal: p99 is below 50 ms on local SSDs. If 'Log write "
+            "latency' is equally high, the disk is the cause. Otherwise, the cause is the network or CPU starvation. "
+            "The series 'oldest' shows how long the oldest uncommitted write has waited, and keeps rising while no "
+            "quorum acknowledges it.",
             "s",
             Query(f"max({m('oarlock_raft_commit_wait_seconds')})", "oldest"),
             Query(quantile(0.5, m("oarlock_raft_commit_latency_seconds_bucket"), by=""), "p50"),
@@ -215,8 +231,8 @@ def replication() -> list[Panel]:
         ),
         graph(
             "Log growth",
-            "Entries appended, committed and applied a second, by member. Normal: the same lines for all. A member "
-            "whose lines stay below catches up more slowly than the cluster writes.",
+            "Log entries that each member appends, commits and applies per second. Normal: the rates are the same on "
+            "all members. A member whose rates stay lower is falling behind the cluster.",
             "cps",
             Query(f"deriv({m('oarlock_raft_last_index')}[{EVERY}])", "{{pod}} appended"),
             Query(f"deriv({m('oarlock_raft_commit_index')}[{EVERY}])", "{{pod}} committed"),
@@ -224,25 +240,28 @@ def replication() -> list[Panel]:
         ),
         graph(
             "Commands",
-            "Proposed at the leader, forwarded to it by followers, and refused (not applied) a second. Normal: none "
-            "refused. Refused ones have a cause in Requests by status: 412 is a client's precondition, 429 too much "
-            "load, 503 no leader, 507 a full disk.",
+            "Commands per second that the leader proposed, that followers forwarded to the leader, and that were "
+            "rejected without being applied. Normal: no rejected commands. The panel 'Requests by status' shows the "
+            "cause of a rejection: 412 is a failed precondition, 429 is overload, 503 is a missing leader, and 507 is "
+            "a full disk.",
             "cps",
             Query(rate(m("oarlock_commands_proposed_total")), "{{pod}} proposed"),
             Query(rate(m("oarlock_commands_forwarded_total")), "{{pod}} forwarded"),
-            Query(rate(m("oarlock_commands_refused_total")), "{{pod}} refused"),
+            Query(rate(m("oarlock_commands_refused_total")), "{{pod}} rejected"),
         ),
         graph(
             "Linearizable reads",
-            "Asked of each member a second. Each joins a round of heartbeats, so they cost a round trip to a quorum "
-            "and no disk write. Normal: as your clients spread them.",
+            "Linearizable reads that each member receives per second. A read waits for a round of heartbeats, so it "
+            "costs a round trip to a quorum but no disk write. Normal: the rates follow the way your clients "
+            "distribute their reads.",
             "rps",
             Query(rate(m("oarlock_reads_total")), "{{pod}}"),
         ),
         graph(
-            "Apply, p99",
-            "Time to apply one batch to the store. Normal: below 10 ms; it is cut into slices, so that heartbeats "
-            "go on. Above 100 ms: memory pressure (the store no longer fits in the page cache) or a throttled CPU.",
+            "Apply latency, p99",
+            "Time to apply one batch of entries to the store. Batches are kept short so that they do not delay "
+            "heartbeats. Normal: below 10 ms. Values above 100 ms indicate CPU throttling, or that the store does not "
+            "fit in the page cache.",
             "s",
             Query(quantile(0.99, m("oarlock_apply_seconds_bucket")), "{{pod}}"),
         ),

@@ -1,8 +1,8 @@
-"""Words for writing a dashboard: queries, panels, rows.
+"""Provides helpers that build the dashboard's queries, panels and rows with the Grafana Foundation SDK.
 
-* Every panel has a unit, a legend and a description that says what is normal and what to do when it is not.
-* A panel's data source is always the dashboard's variable, never a name.
-* Identifiers are given in order, so that the same source makes the same file.
+* Every panel has a unit, a legend, and a description of its normal values and of what to do about abnormal values.
+* Every panel takes its data source from the dashboard variable, and never names a data source directly.
+* Panel IDs are assigned sequentially, so the generated file is reproducible.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Query:
 def graph(
     title: str, description: str, unit: str, *queries: Query, span: int = 8, stacked: bool = False
 ) -> timeseries.Panel:
-    """Lines over time. Not a single point is hidden: a rare event is one point."""
+    """Returns a time series panel. Isolated points are shown, because a rare event produces only one point."""
     panel = (
         timeseries.Panel()
         .draw_style(common.GraphDrawStyle.LINE)
@@ -64,7 +64,10 @@ def number(
     names: bool = False,
     span: int = 3,
 ) -> stat.Panel:
-    """The latest value, green until it is `above` a bound; with `names` the legend is what is shown."""
+    """Returns a stat panel with the latest value, which is green until it reaches a threshold in `above`.
+
+    With `names`, the panel shows the legend instead of the value.
+    """
     values = len(queries) > 1
     mode = common.BigValueTextMode.VALUE_AND_NAME if values else common.BigValueTextMode.VALUE
     panel = (
@@ -90,7 +93,7 @@ def number(
 def timeline(
     title: str, description: str, query: Query, words: dict[int, tuple[str, str]], span: int = 8
 ) -> statetimeline.Panel:
-    """A bar for each series, coloured by value: `words` gives each value its word and colour."""
+    """Returns a state timeline with one bar for each series. `words` maps each value to its label and color."""
     told = {
         str(value): dashboard.ValueMappingResult(text=word, color=colour, index=n)
         for n, (value, (word, colour)) in enumerate(words.items())
@@ -124,7 +127,7 @@ def _filled(
 def variable(
     name: str, label: str, description: str, query: str, *, regex: str = "", several: bool = False
 ) -> build.QueryVariable:
-    """What a label can be, from Prometheus, read again when the shown time changes."""
+    """Returns a variable whose values come from a Prometheus query and are refreshed when the time range changes."""
     made = (
         build.QueryVariable(name)
         .label(label)

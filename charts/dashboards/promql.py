@@ -1,8 +1,9 @@
-"""The PromQL that panels are made of: which series, and what is asked of them.
+"""Builds the PromQL expressions that the dashboard's panels use.
 
-* Members are chosen by the labels `namespace` and `pod` alone, which every way to scrape pods gives; the pods of a
-  cluster are `<cluster>-<number>`. The operator's series themselves name the namespace and cluster they are about.
-* A counter is shown by its rate, and what happens rarely by its increase, so that one event can be seen.
+* Members are selected only by the labels `namespace` and `pod`, which every common scrape configuration for Pods adds.
+  A cluster's Pods are named `<cluster>-<ordinal>`. The operator's series have their own `namespace` and `cluster`
+  labels.
+* Counters are shown as rates. Counters of rare events are shown as increases, so that a single event is visible.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ EVERY = "$__rate_interval"
 
 
 def m(metric: str, matcher: str = "") -> str:
-    """The members' series of a metric."""
+    """Selects a metric's series for the chosen members."""
     return f"{metric}{{{','.join(filter(None, (MEMBERS, matcher)))}}}"
 
 
 def o(metric: str) -> str:
-    """The operator's series about this cluster."""
+    """Selects an operator metric's series for the chosen cluster."""
     return f"{metric}{{{OPERATOR}}}"
 
 

@@ -1,4 +1,4 @@
-"""Rows of the dashboard about what carries the consensus: disks, clients, the network, processes, the operator."""
+"""Defines the dashboard rows about disks, snapshots, HTTP, peer connections, processes and the operator."""
 
 from __future__ import annotations
 
@@ -9,51 +9,56 @@ from charts.dashboards.promql import EVERY, m, o, quantile, rate, rise
 def disk() -> list[Panel]:
     return [
         graph(
-            "Log write, p99",
-            "One write to the log with its fdatasync: every commit waits for it on a quorum. Normal: below 10 ms on "
-            "local SSDs, 30 ms on network disks. Above 100 ms: the volume is too slow or shared; above 500 ms "
-            "elections follow.",
+            "Log write latency, p99",
+            "Time for one write to the Raft log, including fdatasync. Every commit waits for such a write on a quorum. "
+            "Normal: below 10 ms on local SSDs, and below 30 ms on network disks. Above 100 ms, the volume is too slow "
+            "or is shared with other workloads. Above 500 ms, expect leader elections.",
             "s",
             Query(quantile(0.99, m("oarlock_wal_fsync_seconds_bucket")), "{{pod}}"),
         ),
         graph(
-            "Log write, p50",
-            "The same, for the median. Normal: 0.2 to 5 ms. A high median is a slow disk; a low one beside a high "
-            "p99 is a disk that others use too.",
+            "Log write latency, p50",
+            "Median time for one write to the Raft log, including fdatasync. Normal: 0.2 to 5 ms. A high median "
+            "indicates a slow disk. A low median with a high p99 indicates a disk that is shared with other workloads.",
             "s",
             Query(quantile(0.5, m("oarlock_wal_fsync_seconds_bucket")), "{{pod}}"),
         ),
         graph(
-            "Written to the log",
-            "Bytes a second. Normal: about equal on all members, a little more than what clients write.",
+            "Log write throughput",
+            "Bytes per second that each member writes to its Raft log. Normal: about equal on all members, and "
+            "slightly more than the clients write.",
             "binBps",
             Query(rate(m("oarlock_wal_written_bytes_total")), "{{pod}}"),
         ),
         graph(
-            "Size of the log",
-            "On disk. Normal: a saw-tooth, as each snapshot lets old segments go. Growing for hours: snapshots fail "
-            "(see Snapshots), or a transfer or slow peer still needs the segments.",
+            "Log size",
+            "Size of each member's Raft log on disk. Normal: a sawtooth pattern, because old segments are deleted "
+            "after each snapshot. If the log grows for hours, snapshots are failing (see 'Snapshots'), or a snapshot "
+            "transfer or a slow peer still needs the segments.",
             "bytes",
             Query(m("oarlock_wal_bytes"), "{{pod}}"),
         ),
         graph(
-            "Free on the volume",
-            "Normal: more than the log, the store and two snapshots need to grow. Near 0: raise spec.storage.size; "
-            "the operator grows the volumes at once where their class allows it. 'set aside': data of earlier members "
-            "here; what its member does not delete itself waits for you.",
+            "Free disk space",
+            "Free space on each member's volume. Normal: enough for the log, the store and two snapshots to grow. If "
+            "it approaches 0, increase spec.storage.size, and the operator expands the volumes immediately if their "
+            "StorageClass allows it. The series 'quarantined' shows data from earlier members on the volume. You must "
+            "delete any quarantined data that the member does not delete automatically.",
             "bytes",
             Query(m("oarlock_storage_free_bytes"), "{{pod}}"),
-            Query(m("oarlock_storage_quarantine_bytes"), "{{pod}} set aside"),
+            Query(m("oarlock_storage_quarantine_bytes"), "{{pod}} quarantined"),
         ),
         graph(
             "Disk faults",
-            "Normal: 0 everywhere. 'low on space': puts are refused until space is freed. 'failed': a write failed "
-            "and the member stops; replace its volume. 'cut': bytes of a torn write dropped at the last start, as "
-            "after a power cut; what they held, the other members have.",
+            "Disk problems of each member. Normal: all series are 0. If a majority is 'low on space', puts are "
+            "rejected until space is freed. The series 'failed' means that a write failed and the member is stopping; "
+            "replace its volume. The series 'truncated' shows the bytes of a torn write that the member removed at its "
+            "last start, for example after a power failure. The other members still have any committed entries from "
+            "that write.",
             "none",
             Query(m("oarlock_storage_low_on_space"), "{{pod}} low on space"),
             Query(f"1 - {m('oarlock_storage_healthy')}", "{{pod}} failed"),
-            Query(m("oarlock_wal_cut_bytes"), "{{pod}} cut"),
+            Query(m("oarlock_wal_cut_bytes"), "{{pod}} truncated"),
         ),
     ]
 
@@ -62,10 +67,11 @@ def snapshots() -> list[Panel]:
     return [
         graph(
             "Snapshots",
-            "Taken, received from the leader, and failed. Normal: some taken, none failed; received only by a "
-            "member that was away for long or is new. Failures: mostly a full disk; the member's log says why, and "
-            "so does status.members of the RaftCluster. Damaged: the disk turned bits over; another snapshot was "
-            "taken, and the file is kept for a look beside it, as damaged-*. Replace that member.",
+            "Snapshots that each member took, installed from the leader, failed to take or fetch, or found damaged. "
+            "Normal: some are taken and none fail. Only a member that is new or was down for a long time installs one. "
+            "Most failures are caused by a full disk; the member's log and the RaftCluster's status.members show the "
+            "error. A damaged snapshot means that the disk corrupted data. The member takes a new snapshot and keeps "
+            "the old one as damaged-* for inspection, but you should replace that member.",
             "none",
             Query(rise(m("oarlock_snapshot_count_total")), "{{pod}} taken"),
             Query(rise(m("oarlock_snapshot_installed_total")), "{{pod}} installed"),
@@ -74,34 +80,36 @@ def snapshots() -> list[Panel]:
         ),
         graph(
             "Entries since the last snapshot",
-            "What a member replays on a start after it was killed. Normal: a saw-tooth. Growing for hours: snapshots "
-            "fail.",
+            "Log entries that each member has applied since its last snapshot, and may have to replay after a crash. "
+            "Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
             "short",
             Query(f"{m('oarlock_raft_applied_index')} - {m('oarlock_snapshot_last_index')}", "{{pod}}"),
         ),
         graph(
-            "Size of the last snapshot",
-            "Normal: follows the data. The volume needs room for two of them beside the log and the store.",
+            "Snapshot size",
+            "Size of each member's latest snapshot. Normal: it follows the size of the data. The volume needs space "
+            "for two snapshots in addition to the log and the store.",
             "bytes",
             Query(m("oarlock_snapshot_bytes"), "{{pod}}"),
         ),
         graph(
-            "Time for one, p99",
-            "Copy, digest and publication; a point for each time. Normal: seconds a gibibyte. Writes go on "
-            "meanwhile; if Log write rises at the same time, the disk is too slow for both.",
+            "Snapshot duration, p99",
+            "Time to copy, checksum and publish a snapshot, with one point for each snapshot. Normal: a few seconds "
+            "per GiB. Writes continue during a snapshot. If 'Log write latency' rises at the same time, the disk is "
+            "too slow to handle both.",
             "s",
             Query(quantile(0.99, m("oarlock_snapshot_seconds_bucket")), "{{pod}}"),
         ),
         graph(
-            "Written for snapshots",
-            "Bytes a second to the local disk. Normal: a burst for each snapshot taken.",
+            "Snapshot write throughput",
+            "Bytes per second that each member writes to its disk for snapshots. Normal: one burst for each snapshot.",
             "binBps",
             Query(rate(m("oarlock_snapshot_written_bytes_total")), "{{pod}}"),
         ),
         graph(
             "Snapshot transfers",
-            "Bytes a second between members. Normal: none, or a burst when a member was added. Again and again to "
-            "the same member: it falls behind faster than it catches up.",
+            "Bytes per second of snapshot transfers between members. Normal: 0, or a burst after a member was added. "
+            "Repeated transfers to the same member mean that it falls behind faster than it can catch up.",
             "binBps",
             Query(rate(m("oarlock_peer_snapshot_bytes_total"), "pod, direction"), "{{pod}} {{direction}}"),
         ),
@@ -112,63 +120,69 @@ def http() -> list[Panel]:
     return [
         graph(
             "Requests by route",
-            "Answered a second by all members, probes and scrapes included. Normal: as your clients ask.",
+            "HTTP requests per second on all selected members, by route, including probes and scrapes. Normal: the "
+            "rate at which your clients send requests.",
             "reqps",
             Query(rate(m("oarlock_http_requests_total"), "route"), "{{route}}"),
             span=12,
         ),
         graph(
             "Requests by status",
-            "Normal: 200 and 201, 404 and 412 as clients cause them. 503: no leader or no quorum. 504: a write with "
-            "unknown outcome. 429: more load than the cluster takes. 507: a full disk. 401: a wrong token.",
+            "HTTP requests per second, by status code. Normal: 200 and 201, and also 404 and 412, depending on what "
+            "clients request. Status 401 means an invalid token, 429 means overload, 503 means no leader or no quorum, "
+            "504 means a write with an unknown outcome, and 507 means a full disk.",
             "reqps",
             Query(rate(m("oarlock_http_requests_total"), "code"), "{{code}}"),
             span=12,
         ),
         graph(
-            "Time of requests, p99",
-            "To the answer's end, by route. Normal: writes a little above Commit latency, reads a few milliseconds. "
-            "A watch or a long poll takes as long as its client asked for.",
+            "Request duration, p99",
+            "Time until the response is complete, by route. Normal: writes take slightly longer than 'Commit latency', "
+            "and reads take a few milliseconds. A watch or a long poll lasts as long as its client requested.",
             "s",
             Query(quantile(0.99, m("oarlock_http_request_seconds_bucket"), "route"), "{{route}}"),
             span=12,
         ),
         graph(
-            "Connections turned away",
-            "Ended by a bound or a malformed request, by port and reason. Normal: none. Otherwise a client is "
-            "broken, too slow, or opens connections without reusing them; the reason says which.",
+            "Rejected connections",
+            "Connections that were closed because of a limit or a malformed request, by port and reason. Normal: 0. "
+            "Otherwise, the reason shows whether a client is broken, is too slow, or opens connections without reusing "
+            "them.",
             "none",
             Query(rise(m("oarlock_http_connections_rejected_total"), "port, reason"), "{{port}} {{reason}}"),
             span=12,
         ),
         graph(
-            "Held in memory",
-            "Writes that are not decided yet, entries on their way to the member's own disk, and large values that are "
-            "still being read. Normal: below a few MiB. At 64 MiB of one of them the member answers 429: clients send "
-            "more than disks and members take, or send too slowly.",
+            "Buffered bytes",
+            "Memory used by writes that are waiting for their result, by log entries that are waiting for the disk, "
+            "and by large request bodies that are still being received. Normal: below a few MiB. If any of them "
+            "reaches 64 MiB, the member responds with status 429. This happens when clients write faster than the "
+            "cluster can commit, or upload their requests too slowly.",
             "bytes",
-            Query(m("oarlock_commands_in_flight_bytes"), "{{pod}} undecided"),
-            Query(m("oarlock_wal_waiting_bytes"), "{{pod}} to be written"),
-            Query(m("oarlock_http_reading_bytes"), "{{pod}} being read"),
+            Query(m("oarlock_commands_in_flight_bytes"), "{{pod}} writes in flight"),
+            Query(m("oarlock_wal_waiting_bytes"), "{{pod}} waiting for disk"),
+            Query(m("oarlock_http_reading_bytes"), "{{pod}} request bodies"),
         ),
         graph(
-            "Reads, keys and copies held",
-            "Linearizable reads that wait for an answer, idempotency keys that are remembered (five minutes each), and "
-            "clients that copy a snapshot. Normal: reads near none, as many keys as writes bring. Beyond 65,536 reads, "
-            "1,048,576 keys or 4 copies the member answers 429.",
+            "Pending reads, idempotency keys and downloads",
+            "Linearizable reads that are waiting for a response, idempotency keys (each is kept for five minutes), and "
+            "clients that are downloading a snapshot. Normal: almost no waiting reads, and a number of keys that "
+            "follows the write rate. Above 65,536 reads, 1,048,576 keys or 4 downloads, the member responds with "
+            "status 429.",
             "none",
             Query(m("oarlock_reads_waiting"), "{{pod}} reads"),
-            Query(m("oarlock_snapshot_readers"), "{{pod}} copies"),
-            Query(m("oarlock_idempotency_records"), "{{pod}} keys"),
+            Query(m("oarlock_snapshot_readers"), "{{pod}} downloads"),
+            Query(m("oarlock_idempotency_records"), "{{pod}} idempotency keys"),
         ),
         graph(
             "Watches and leases",
-            "Open watches, with requests that wait for a change or a lock, and leases. Normal: as your clients ask; a "
-            "member that restarts hands its watches to the others. 'cut off': clients that read nothing for ten "
-            "seconds; they may go on where they were. 100,000 leases are the most that there can be.",
+            "Open watches, including requests that are waiting for a change or a lock, and active leases. Normal: the "
+            "numbers depend on your clients, and watches move to other members when a member restarts. The series "
+            "'closed' counts watches that were closed because the client read nothing for ten seconds; such a client "
+            "can resume where it stopped. A cluster can have at most 100,000 leases.",
             "short",
             Query(m("oarlock_watchers"), "{{pod}} watches"),
-            Query(rise(m("oarlock_watchers_cut_off_total")), "{{pod}} cut off"),
+            Query(rise(m("oarlock_watchers_cut_off_total")), "{{pod}} closed"),
             Query(f"max({m('oarlock_leases')})", "leases"),
         ),
     ]
@@ -177,57 +191,63 @@ def http() -> list[Panel]:
 def peers() -> list[Panel]:
     return [
         graph(
-            "Bytes between members",
-            "A second, by member and direction. Normal: the leader sends to each follower what clients write.",
+            "Peer traffic",
+            "Bytes per second between members, by member and direction. Normal: the leader sends each follower about "
+            "as much as the clients write.",
             "binBps",
             Query(rate(m("oarlock_peer_bytes_total"), "pod, direction"), "{{pod}} {{direction}}"),
         ),
         graph(
-            "Frames between members",
-            "A second. Normal: some tens for each peer at rest (heartbeats every 100 ms), more under load. None: "
-            "the member is cut off.",
+            "Peer frames",
+            "Frames per second between members, by member and direction. Normal: a few tens for each peer when the "
+            "cluster is idle, because heartbeats are sent every 100 ms, and more under load. A member with no frames "
+            "is partitioned from the others.",
             "mps",
             Query(rate(m("oarlock_peer_frames_total"), "pod, direction"), "{{pod}} {{direction}}"),
         ),
         graph(
-            "Streams that ended",
-            "Opened again, not answered, closed for silence, closed because nothing was taken. Normal: none, but "
-            "for restarts. Otherwise the network between these members loses packets, or one of them is starved of "
-            "CPU.",
+            "Peer stream failures",
+            "Peer streams that had to be reopened, connection attempts that failed, and streams that were closed "
+            "because the peer stopped sending ('silent') or reading ('stalled'). Normal: 0, except during restarts. "
+            "Otherwise, the network between the members is losing packets, or a member is starved of CPU.",
             "none",
             Query(rise(m("oarlock_peer_reconnects_total")), "{{pod}} reconnected"),
-            Query(rise(m("oarlock_peer_dial_failures_total")), "{{pod}} not answered"),
+            Query(rise(m("oarlock_peer_dial_failures_total")), "{{pod}} failed to connect"),
             Query(rise(m("oarlock_peer_streams_silent_total")), "{{pod}} silent"),
             Query(rise(m("oarlock_peer_streams_stalled_total")), "{{pod}} stalled"),
         ),
         graph(
-            "Messages not sent",
-            "By reason. Normal: none, or no_stream while a peer restarts: it is away. window: it takes less than it "
-            "is sent, its network or CPU is too slow. oversized: never; report it.",
+            "Dropped peer messages",
+            "Messages to peers that were dropped, by reason. Normal: 0, or no_stream while a peer restarts. The reason "
+            "window means that the peer's network or CPU is too slow to keep up. The reason oversized should never "
+            "occur; please report it as a bug.",
             "none",
             Query(rise(m("oarlock_peer_messages_dropped_total"), "pod, reason"), "{{pod}} {{reason}}"),
         ),
         graph(
-            "Peers turned away",
-            "Openings and frames refused here, and openings of ours refused there. Normal: none, but for a minute "
-            "around a replacement. unauthorized: a wrong token. wrong_target, removed: an old identity; the "
-            "operator replaces it. wrong_cluster: the addresses of two clusters are mixed up.",
+            "Rejected peer connections",
+            "Connections and frames that each member rejected, and connections from that member that a peer rejected. "
+            "Normal: 0, except for about a minute while a member is replaced. The reason unauthorized means a wrong "
+            "token. The reasons wrong_target and removed mean an outdated node ID, which the operator replaces. The "
+            "reason wrong_cluster means that the addresses of two clusters are mixed up.",
             "none",
-            Query(rise(m("oarlock_peer_rejected_total"), "pod, reason"), "{{pod}} refused: {{reason}}"),
-            Query(rise(m("oarlock_peer_refused_total"), "pod, code"), "{{pod}} was refused: {{code}}"),
+            Query(rise(m("oarlock_peer_rejected_total"), "pod, reason"), "{{pod}} rejected a peer: {{reason}}"),
+            Query(rise(m("oarlock_peer_refused_total"), "pod, code"), "{{pod}} was rejected: {{code}}"),
         ),
         graph(
-            "Impossible messages",
-            "What peers sent and no correct peer sends, by kind. Normal: none, ever. Otherwise something else "
-            "speaks on port 2380, or there is a defect: keep the logs of all members and report it.",
+            "Protocol violations",
+            "Received messages that a correct member never sends, by kind. Normal: always 0. Otherwise, another "
+            "program is connecting to port 2380, or Oarlock has a bug. Keep the logs of all members and report the "
+            "problem.",
             "none",
             Query(rise(m("oarlock_raft_remote_errors_total"), "pod, kind"), "{{pod}} {{kind}}"),
         ),
         graph(
             "Diverged members",
-            "Members that applied the same log to another state than their leader, compared once a second. Normal: 0. "
-            "Otherwise the one that a majority contradicts is Corrupt, votes no more, and is replaced. Without a "
-            "majority nobody is judged: keep the volumes, compare `state_hash` in the members' status, and report it.",
+            "Members whose state differs from the leader's state after applying the same log. The states are compared "
+            "once per second. Normal: 0. A member that a majority contradicts becomes Corrupt, stops voting and is "
+            "replaced. Without such a majority, no member is marked; keep the volumes, compare `state_hash` in the "
+            "members' status, and report the problem.",
             "none",
             Query(f"sum by (pod) ({m('oarlock_raft_diverged_peers')})", "{{pod}}"),
         ),
@@ -237,38 +257,41 @@ def peers() -> list[Panel]:
 def processes() -> list[Panel]:
     return [
         graph(
-            "Processor",
-            "Cores used. Normal: below 1, as one event loop does most of the work. Near 1 for long: the member is "
-            "at its limit, and heartbeats come late. Below 1 and slow: look for a CPU limit that throttles it.",
+            "CPU usage",
+            "CPU cores that each member uses. Normal: below 1, because a single event loop does most of the work. A "
+            "member that stays close to 1 is saturated, and its heartbeats are delayed. If a member is slow although "
+            "it is below 1, check whether a CPU limit throttles it.",
             "none",
             Query(f"rate({m('process_cpu_seconds_total')}[{EVERY}])", "{{pod}}"),
         ),
         graph(
             "Resident memory",
-            "The mapped store counts, and the kernel takes that part back under pressure. Normal: rises to the size "
-            "of the data and stays. Near spec.resources.limits.memory with restarts: raise the limit.",
+            "Resident memory of each member. It includes the memory-mapped store, which the kernel can reclaim under "
+            "memory pressure. Normal: it rises to about the size of the data and stays there. If members restart close "
+            "to spec.resources.limits.memory, increase that limit.",
             "bytes",
             Query(m("process_resident_memory_bytes"), "{{pod}}"),
         ),
         graph(
             "Open files",
-            "And the most that the process may open. Normal: some tens, and one for each client connection. Near "
-            "the limit: clients open connections without closing them.",
+            "Open file descriptors of each member, and their limit. Normal: a few tens, plus one for each client "
+            "connection. A value close to the limit means that clients open connections without closing them.",
             "none",
             Query(m("process_open_fds"), "{{pod}}"),
-            Query(m("process_max_fds"), "{{pod}} at most"),
+            Query(m("process_max_fds"), "{{pod}} limit"),
         ),
         graph(
-            "Time since the start",
-            "Normal: rises. Each drop is a restart: `kubectl describe pod` and `kubectl logs --previous` say why.",
+            "Uptime",
+            "Time since each member's process started. Normal: it rises steadily. Each drop is a restart; find the "
+            "cause with `kubectl describe pod` and `kubectl logs --previous`.",
             "s",
             Query(f"time() - {m('process_start_time_seconds')}", "{{pod}}"),
             span=16,
         ),
         graph(
-            "Log lines dropped",
-            "Lines of a member's own log that are lost. Normal: none. Otherwise what collects the logs of its node is "
-            "stuck or gone. The member works on without it.",
+            "Dropped log lines",
+            "Lines of log output that each member dropped. Normal: 0. Otherwise, the log collector on the member's "
+            "Node is stuck or not running. The member keeps working in that case.",
             "none",
             Query(rise(m("oarlock_log_lines_dropped_total")), "{{pod}}"),
         ),
@@ -278,62 +301,65 @@ def processes() -> list[Panel]:
 def operator() -> list[Panel]:
     return [
         graph(
-            "Passes over this cluster",
-            "A second, by result. Normal: ok, one every few seconds. error: see Failed passes. standby: another "
-            "operator holds the cluster's Lease. None: the operator is down; the cluster serves on, but nothing is "
-            "repaired.",
+            "Reconciles",
+            "Reconciles of this cluster per second, by result. Normal: one 'ok' every few seconds. For 'error', see "
+            "'Failed reconciles'. The result 'standby' means that another operator process holds the cluster's Lease. "
+            "If there are no reconciles, the operator is down; the cluster keeps serving clients, but is not repaired.",
             "ops",
             Query(rate(o("oarlock_operator_reconciles_total"), "result"), "{{result}}"),
         ),
         graph(
-            "Served, and seen",
-            "'served': 1 while the condition Available is True, 0 while it is not. 'last seen': how long ago the "
-            "operator read the cluster's objects. Normal: 1, and below a minute. Older: the operator is down, or the "
-            "API server refuses it; see its log.",
+            "Availability and last observation",
+            "The series 'available' is 1 while the Available condition is True, and 0 while it is False. The series "
+            "'last observed' is the time since the operator last read the cluster's objects. Normal: 1, and less than "
+            "a minute. If the observation is older, the operator is down or the API server rejects its requests; check "
+            "the operator's log.",
             "none",
-            Query(f"max({o('oarlock_operator_cluster_available')})", "served"),
-            Query(f"time() - max({o('oarlock_operator_cluster_seen_timestamp_seconds')})", "last seen (s)"),
+            Query(f"max({o('oarlock_operator_cluster_available')})", "available"),
+            Query(f"time() - max({o('oarlock_operator_cluster_seen_timestamp_seconds')})", "last observed (s)"),
         ),
         graph(
-            "Failed passes",
-            "Normal: none, or a few while the API server restarts. Steady: the condition Progressing with reason "
-            "ReconcileError says what fails, and so does the operator's log.",
+            "Failed reconciles",
+            "Reconciles of this cluster that failed. Normal: 0, or a few while the API server restarts. If failures "
+            "continue, the error is in the operator's log and in the Progressing condition, with the reason "
+            "ReconcileError.",
             "none",
             Query(f"sum(increase({o('oarlock_operator_reconcile_failures_total')}[{EVERY}]))", "failed"),
         ),
         graph(
-            "Time of a pass",
-            "Normal: p99 below 1 s; members that do not answer cost their time-out. Above 10 s: the API server is "
-            "slow.",
+            "Reconcile duration",
+            "Duration of a reconcile of this cluster. Normal: p99 is below 1 s, plus the request timeout if a member "
+            "does not respond. Values above 10 s indicate a slow API server.",
             "s",
             Query(quantile(0.5, o("oarlock_operator_reconcile_duration_seconds_bucket"), by=""), "p50"),
             Query(quantile(0.99, o("oarlock_operator_reconcile_duration_seconds_bucket"), by=""), "p99"),
         ),
         graph(
             "Membership changes",
-            "Members added, promoted, demoted and removed. Normal: only when spec.replicas changed or a disk was "
-            "lost. Again and again: `kubectl describe raft` has an Event for each.",
+            "Members that were added, promoted, demoted or removed. Normal: changes occur only after spec.replicas was "
+            "changed or a disk was lost. If they repeat, `kubectl describe raft` shows an Event for each change.",
             "none",
             Query(rise(o("oarlock_operator_membership_changes_total"), "kind"), "{{kind}}"),
         ),
         graph(
             "Actions",
-            "What the operator did, by kind. Normal: none on a cluster at rest. The same one again and again: it "
-            "does not reach its goal; status.operation and the conditions say why.",
+            "Actions that the operator performed on this cluster, by type. Normal: none while the cluster matches its "
+            "spec. If the same action repeats, it is not having the intended effect; check the RaftCluster's "
+            "status.operation and conditions.",
             "none",
             Query(rise(o("oarlock_operator_actions_total"), "action"), "{{action}}"),
         ),
         graph(
-            "Clusters watched over",
-            "By all operators that are scraped. Normal: the number of RaftClusters (`kubectl get raft -A`). 0: the "
-            "operator sees none; look at its log and its roles.",
+            "Managed clusters",
+            "RaftClusters that all scraped operators manage. Normal: the number that `kubectl get raft -A` lists. If "
+            "it is 0, the operator sees no RaftClusters; check its log and its RBAC permissions.",
             "none",
             Query("sum(oarlock_operator_clusters)", "clusters"),
         ),
         graph(
-            "The operator's log lines dropped",
-            "Of all operators that are scraped. Normal: none. Otherwise what collects the logs of its node is stuck or "
-            "gone. The operator works on without it.",
+            "Dropped operator log lines",
+            "Lines of log output that all scraped operators dropped. Normal: 0. Otherwise, the log collector on the "
+            "operator's Node is stuck or not running. The operator keeps working in that case.",
             "none",
             Query(f"sum(increase(oarlock_operator_log_lines_dropped_total[{EVERY}]))", "dropped"),
             span=16,

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: oarlock-cluster
-description: One RaftCluster, a linearizable, durable key-value store; the oarlock-operator runs it
+description: Creates an Oarlock cluster, a linearizable and durable key-value store. Requires the Oarlock operator.
 type: application
 version: 0.2.0
 appVersion: 0.2.0

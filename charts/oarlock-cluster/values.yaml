@@ -1,89 +1,99 @@
-# Name of the RaftCluster and of its Service; the release's name when empty. At most 40 characters.
+# Name of the RaftCluster and of its Service, with at most 40 characters. Defaults to the release name.
 name: ""
 
-# Number of voters, 1 to 9; the operator's default (3) when null. Leave it null to change it with `kubectl scale`: a
-# number given here is Helm's, and an upgrade after a scale is refused as a conflict.
+# Number of voting members, from 1 to 9. If null, a new cluster has 3 members. Leave it null if you want to use
+# `kubectl scale`. Otherwise Helm owns the field, and an upgrade after `kubectl scale` fails with a conflict.
 replicas: null
 
-# true stops all members and keeps their volumes; false lets them resume. The operator changes nothing when null.
+# Set to true to stop all members and keep their volumes, or to false to resume the cluster. If null, Helm does not set
+# the field.
 hibernated: null
 
-# Image of the members; the operator's own default when both are empty.
+# Container image of the members. If both the repository and the tag are empty, the operator's default image is used.
 image:
-  # oarlock/node when empty and a tag is given.
+  # Image repository. Defaults to oarlock/node if only the tag is set.
   repository: ""
-  # The chart's appVersion when empty and a repository is given.
+  # Image tag. Defaults to the chart's appVersion if only the repository is set.
   tag: ""
 
 storage:
-  # Size of each member's volume. It can grow, not shrink.
+  # Size of each member's volume. You can increase the size later, but you cannot decrease it.
   size: 10Gi
-  # The default class of Kubernetes when empty. Another class replaces the volumes one by one.
+  # StorageClass of the volumes. If empty, the default StorageClass is used. If you change it on a running cluster, the
+  # operator replaces the volumes one at a time.
   storageClassName: ""
   retention:
-    # What becomes of the volumes when the RaftCluster is deleted (so by `helm uninstall`): Retain or Delete.
+    # Whether the volumes are kept (Retain) or deleted (Delete) when the RaftCluster is deleted, for example by
+    # `helm uninstall`.
     whenDeleted: Retain
-    # What becomes of a member's volume after it was removed by scaling in: Retain or Delete.
+    # Whether a member's volume is kept (Retain) or deleted (Delete) when scaling in removes the member.
     whenScaled: Retain
 
-# Compute resources of each member's container, as in a pod. No CPU limit: throttling looks like a dead leader. When
-# empty, a new cluster gets default requests.
+# Compute resources of each member's container. If empty, a new cluster gets the operator's default requests. Avoid a
+# CPU limit, because the other members can mistake a throttled leader for a failed leader.
 resources: {}
 
-# In a rolling update each updated member must stay Ready so long, in seconds, before the next one is updated; the
-# operator's default (30) when null.
+# Number of seconds for which an updated member must stay Ready before a rolling update continues with the next member.
+# If null, the default of 30 seconds applies.
 minReadySeconds: null
 
-# Settings of the members' pods, as spec.pod of a RaftCluster has them: labels, annotations, nodeSelector, tolerations,
-# affinity, topologySpreadConstraints, priorityClassName, serviceAccountName, imagePullSecrets, securityContext,
-# containerSecurityContext, env, volumes, volumeMounts.
+# Settings for the members' Pods, as in spec.pod of a RaftCluster. The supported fields are labels, annotations,
+# nodeSelector, tolerations, affinity, topologySpreadConstraints, priorityClassName, serviceAccountName,
+# imagePullSecrets, securityContext, containerSecurityContext, env, volumes and volumeMounts.
 pod: {}
 
-# The Service for clients: type (ClusterIP, NodePort or LoadBalancer), annotations and ipFamilyPolicy; under perPod the
-# same for one more Service for each member.
+# Settings for the client Service: type (ClusterIP, NodePort or LoadBalancer), annotations and ipFamilyPolicy. To create
+# an additional Service for each member, set the same fields under perPod.
 service: {}
 
-# Begin with a backup, as spec.bootstrap of a RaftCluster has it (docs/backup.md). Not read once the cluster exists.
+# The backup to restore into a new cluster, as in spec.bootstrap of a RaftCluster. It is ignored after the cluster has
+# been bootstrapped.
 bootstrap: {}
 
-# Required: a deleted cluster (so by `helm uninstall`) stays until a last backup has been stored and read back. None when empty.
+# If set to Required, the deletion of the RaftCluster, for example by `helm uninstall`, waits until a final backup has
+# been stored and verified. If empty or None, no final backup is taken.
 finalBackup: ""
 
-# Where that goes, as spec.finalBackupDestination of a RaftCluster has it (docs/backup.md).
+# Where the final backup is stored, as in spec.finalBackupDestination of a RaftCluster.
 finalBackupDestination: {}
 
-# Resources and pod settings of the Jobs that back up and restore the cluster, as spec.job of a RaftCluster (docs/backup.md).
+# Compute resources and Pod settings for the backup and restore Jobs, as in spec.job of a RaftCluster.
 job: {}
 
 tls:
-  # Off, Permissive (clients may still speak plain HTTP) or Required; plain HTTP when empty. It can change at any time.
+  # TLS mode: Off, Permissive (clients can use TLS or plaintext HTTP) or Required. If empty, the cluster uses plaintext
+  # HTTP. You can change the mode on a running cluster.
   mode: ""
-  # Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it; the operator's own authority when empty.
+  # Name of a Secret with the keys tls.crt, tls.key and ca.crt, such as a Secret that cert-manager creates. If empty,
+  # the operator issues the certificate from its own CA.
   secretName: ""
-  # Further names and IP addresses for the operator's certificate.
+  # Additional DNS names and IP addresses for the certificate that the operator issues.
   alternativeNames: []
-  # Encrypt port 2381 as well: metrics and probes.
+  # Whether the metrics port (2381), which also serves the probes, uses TLS.
   opsPort: false
 
 snapshots:
-  # A snapshot after so many log entries, at least 100; the member's default when null.
+  # Number of applied log entries after which a member takes an additional snapshot. The minimum is 100. If null, the
+  # number of entries triggers no additional snapshots.
   entries: null
-  # A snapshot at least this often, in seconds, at least 30; none by time when null.
+  # Interval in seconds at which a member takes an additional snapshot if there are new log entries. The minimum is 30.
+  # If null, no periodic snapshots are taken.
   intervalSeconds: null
 
 auth:
-  # true: clients need a token. false: they do not, and each RaftUser gets one all the same. The operator changes nothing
-  # about access rights when null.
+  # Whether clients must present a token. The operator issues tokens for RaftUsers even if this is false. If null, the
+  # operator does not manage authentication.
   enabled: null
-  # Namespaces whose RaftUsers are accepted besides the cluster's own. Not read where enabled is null.
+  # Namespaces whose RaftUsers may access the cluster, in addition to the cluster's own namespace. This value is ignored
+  # if auth.enabled is null.
   userNamespaces: []
 
-# Annotations of the RaftCluster, such as oarlock.dev/paused: "true".
+# Annotations for the RaftCluster, such as `oarlock.dev/paused: "true"`.
 annotations: {}
 
 test:
-  # Image of the pod that `helm test` runs; the members' when empty, and oarlock/node of the chart's appVersion where the
-  # members' is the operator's default.
+  # Image of the Pod that `helm test` runs. Defaults to the members' image if you set one, and otherwise to oarlock/node
+  # with the chart's appVersion as the tag.
   image: ""
-  # Secrets to pull it with: [{name: ...}]; those of `pod` when empty.
+  # Secrets for pulling the test image, in the form `[{name: my-secret}]`. Defaults to pod.imagePullSecrets.
   pullSecrets: []

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: oarlock-operator
-description: Runs Raft clusters on Kubernetes; a RaftCluster is a linearizable, durable key-value store
+description: Installs the Oarlock operator, which runs linearizable and durable key-value stores on Kubernetes.
 type: application
 version: 0.2.0
 appVersion: 0.2.0

@@ -1,48 +1,51 @@
-# The operator's own image.
+# Container image of the operator. The backup and restore Jobs also run this image.
 image:
-  # Where it is, without a tag.
+  # Image repository, without a tag.
   repository: oarlock/operator
-  # The chart's appVersion when empty.
+  # Image tag. Defaults to the chart's appVersion.
   tag: ""
-  # Wins over the tag when set: sha256:...
+  # Image digest, in the form `sha256:...`. If set, it is used instead of the tag.
   digest: ""
-  # Always, IfNotPresent or Never.
+  # Image pull policy: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
-  # Secrets to pull it with: [{name: ...}].
+  # Secrets for pulling the image, in the form `[{name: my-secret}]`.
   pullSecrets: []
 
-# Image of the members of a RaftCluster that names none.
+# Default container image of the members, for RaftClusters that do not set spec.image.
 nodeImage:
-  # Where it is, without a tag.
+  # Image repository, without a tag.
   repository: oarlock/node
-  # The chart's appVersion when empty.
+  # Image tag. Defaults to the chart's appVersion.
   tag: ""
 
 crds:
-  # Off, when another release or `kubectl apply` owns the CustomResourceDefinitions.
+  # Whether to install the CustomResourceDefinitions. Set it to false if another release or `kubectl apply` manages them.
   install: true
 
-# Manage the RaftClusters of this namespace alone, with rights in it alone. Empty: of all namespaces.
+# If set, the operator only manages this namespace, and gets a Role there instead of a ClusterRole. If empty, it manages
+# all namespaces.
 watchNamespace: ""
 
 rbac:
-  # Let the operator read Nodes and PersistentVolumes, which belong to no namespace: so it finds out by itself that the
-  # disk of a silent member went with its Node. Off, a person must say so (annotation oarlock.dev/replace).
+  # Whether the operator may read Nodes and PersistentVolumes, which are cluster-scoped. This lets it detect that an
+  # unresponsive member's disk was lost together with its Node. If false, you must report such a loss yourself with the
+  # oarlock.dev/replace annotation.
   readNodes: true
-  # Grant `delete` on Secrets, ConfigMaps, NetworkPolicies and Leases, which OpenShift requires before the operator can
-  # adopt restored or orphaned objects. Auto: on OpenShift. Always: also where Helm cannot detect it. Never: nowhere.
+  # When to grant `delete` on Secrets, ConfigMaps, NetworkPolicies and Leases. OpenShift requires this permission before
+  # the operator can adopt restored or orphaned objects. Auto grants it if Helm detects OpenShift, Always grants it
+  # unconditionally, and Never does not grant it.
   changeOwners: Auto
 
 log:
-  # json or console.
+  # Log format of the operator: json or console.
   format: json
-  # DEBUG, INFO, WARNING or ERROR.
+  # Log level of the operator: DEBUG, INFO, WARNING or ERROR.
   level: INFO
 
 serviceAccount:
-  # The release's full name when empty.
+  # Name of the operator's ServiceAccount. Defaults to the full name of the release.
   name: ""
-  # Of the account.
+  # Annotations for the operator's ServiceAccount.
   annotations: {}
 
 # Compute resources of the operator's container.
@@ -54,41 +57,45 @@ resources:
     memory: 512Mi
 
 metrics:
-  # Annotations prometheus.io/scrape, port and path on the operator's pod. Members always carry theirs.
+  # Whether to add the annotations prometheus.io/scrape, prometheus.io/port and prometheus.io/path to the operator's
+  # Pod. The members' Pods always have them.
   scrapeAnnotations: true
-  # A ServiceMonitor for the operator. Auto: if the cluster serves monitoring.coreos.com/v1. Always: also where Helm
-  # cannot know that (helm template). Never: none.
+  # When to create a ServiceMonitor for the operator: Auto, Always or Never. Auto creates it if the API server serves
+  # monitoring.coreos.com/v1. Use Always if Helm cannot detect that API, as with `helm template`.
   serviceMonitor: Auto
-  # A PodMonitor for the members of every RaftCluster that this operator manages; values as above.
+  # When to create a PodMonitor for the members of all managed RaftClusters: Auto, Always or Never, as for
+  # metrics.serviceMonitor.
   podMonitor: Auto
-  # A PrometheusRule with the alerts about members and operator; values as above.
+  # When to create a PrometheusRule with the alerts for the members and the operator: Auto, Always or Never, as for
+  # metrics.serviceMonitor.
   alerts: Auto
-  # The page that each alert links to: its URL, where your engineers can open docs/runbook.md.
+  # URL of the runbook that the alerts link to. Set it to an address at which your engineers can open docs/runbook.md.
   runbook: docs/runbook.md
-  # Labels of the monitors and the PrometheusRule, where Prometheus selects them by label.
+  # Additional labels for the ServiceMonitor, PodMonitor and PrometheusRule. Set them if your Prometheus selects these
+  # objects by label.
   monitorLabels: {}
 
 dashboard:
-  # A ConfigMap with the Grafana dashboard, for Grafana's sidecar.
+  # Whether to create a ConfigMap with the Grafana dashboard, which Grafana's sidecar can load.
   configMap: true
-  # The labels that the sidecar looks for.
+  # Labels for the dashboard's ConfigMap. They must match the labels that Grafana's sidecar selects.
   labels:
     grafana_dashboard: "1"
-  # Of the ConfigMap, such as grafana_folder.
+  # Annotations for the dashboard's ConfigMap, such as grafana_folder.
   annotations: {}
 
-# More annotations of the operator's pod.
+# Additional annotations for the operator's Pod.
 podAnnotations: {}
-# More labels of the operator's pod.
+# Additional labels for the operator's Pod.
 podLabels: {}
-# Security context of the operator's pod and of its test. When empty: runAsNonRoot and the default seccomp profile, with
-# the user that the image or OpenShift chooses.
+# Security context of the operator's Pod and of the `helm test` Pod. If empty, the Pods use runAsNonRoot and the
+# RuntimeDefault seccomp profile, and run as the user that the image or OpenShift chooses.
 podSecurityContext: {}
-# Nodes that the operator may run on.
+# Labels that a Node must have to run the operator.
 nodeSelector: {}
-# Taints that it tolerates, besides 20 s of an unreachable node.
+# Additional tolerations for the operator's Pod. It always tolerates an unreachable or unready Node for 20 seconds.
 tolerations: []
-# Affinity of the operator's pod.
+# Affinity rules of the operator's Pod.
 affinity: {}
-# PriorityClass of the operator's pod.
+# Name of the PriorityClass for the operator's Pod.
 priorityClassName: ""

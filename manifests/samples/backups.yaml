@@ -1,4 +1,5 @@
-# A backup of the cluster in three.yaml each night, kept for two weeks on a volume. `kubectl get raftbackups` lists them.
+# Backs up the cluster from three.yaml to a volume every night, and keeps the last 14 backups.
+# List the backups with `kubectl get raftbackups`.
 apiVersion: oarlock.dev/v1alpha1
 kind: RaftBackupSchedule
 metadata:

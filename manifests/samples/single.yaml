@@ -1,4 +1,4 @@
-# One member, for trying things out: no failure is tolerated, and its node cannot be drained without a pause.
+# A single-member cluster for experiments. It tolerates no failure, and draining its Node causes an outage.
 apiVersion: oarlock.dev/v1alpha1
 kind: RaftCluster
 metadata:

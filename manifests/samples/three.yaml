@@ -1,4 +1,4 @@
-# Three members: one may fail.
+# A three-member cluster, which tolerates the failure of one member.
 apiVersion: oarlock.dev/v1alpha1
 kind: RaftCluster
 metadata:

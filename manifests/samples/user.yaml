@@ -1,4 +1,5 @@
-# A user of the cluster in three.yaml, which needs `auth: {}` in its spec. The Secret `web` holds its token.
+# A user of the cluster from three.yaml. Add `auth: {}` to that cluster's spec first.
+# The operator stores the user's token in the Secret `web`.
 apiVersion: oarlock.dev/v1alpha1
 kind: RaftUser
 metadata:

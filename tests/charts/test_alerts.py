@@ -60,7 +60,7 @@ def of(number: int) -> dict[str, str]:
     return Story().labels(number)
 
 
-NO_LEADER = "Cluster {} has had no leader for 2 minutes: it takes no writes, and answers no linearizable reads."
+NO_LEADER = "Cluster {} has had no leader for 2 minutes and cannot serve writes or linearizable reads."
 SILENT = {n: {"oarlock_raft_leader_contact_age_seconds": "9+30"} for n in NUMBERS}
 DOWN = {n: {**gone(n)[n], "up": "0"} for n in NUMBERS}
 CASES = {
@@ -74,92 +74,97 @@ CASES = {
     ),
     "a leader after the other": Case(
         *("LeaderChanges", "warning", 8.5),
-        "Cluster shop/db has changed its leader 9 times in 10 minutes. Each change holds up its clients for a second "
-        "or two.",
+        "The leader of cluster shop/db has changed 9 times in 10 minutes. Each change can delay requests by 1 to 2 "
+        "seconds.",
         {1: {"oarlock_raft_leader_changes_total": "1+0.5"}},
     ),
     "a pod is gone": Case(
         *("MemberDown", "warning", 10),
-        "Member db-2-c0ffee of cluster shop/db has not answered its leader for 10 minutes.",
+        "Member db-2-c0ffee of cluster shop/db has not responded to the leader for 10 minutes.",
         {**gone(2), 0: {'oarlock_raft_peer_in_contact{peer="db-2-c0ffee"}': "0"}},
         {**CLUSTER, "peer": "db-2-c0ffee"},
     ),
     "no more may fail": Case(
         *("QuorumAtRisk", "warning", 15),
-        "Of the 3 voters of cluster shop/db only a bare majority answers: one more failure, and it takes no writes.",
+        "Only a bare majority of the 3 voters in cluster shop/db is responding. "
+        "If one more voter fails, the cluster cannot accept writes.",
         {0: {"oarlock_raft_failure_tolerance": "0"}},
     ),
     "a slow majority": Case(
         *("CommitLag", "warning", 6.5),
-        "Writes of cluster shop/db wait 3s for a majority to store them.",
+        "Writes to cluster shop/db are waiting 3s for a quorum to commit them.",
         {0: {"oarlock_raft_commit_wait_seconds": "3"}},
     ),
     "too much to apply": Case(
         *("ApplyLag", "warning", 10),
-        "Member shop/db-1 has not applied 1001 committed entries: reads there wait, or are old.",
+        "Member shop/db-1 has not applied 1001 committed log entries. Reads from this member are delayed or stale.",
         {1: {"oarlock_raft_apply_lag_entries": "1001"}},
         of(1),
     ),
     "stuck before an entry": Case(
         *("ApplyLag", "warning", 15),
-        "Member shop/db-1 has not applied 5 committed entries: reads there wait, or are old.",
+        "Member shop/db-1 has not applied 5 committed log entries. Reads from this member are delayed or stale.",
         {1: {"oarlock_raft_apply_lag_entries": "5", "oarlock_raft_applied_index": "4000"}},
         of(1),
     ),
     "a slow disk": Case(
         *("SlowDisk", "warning", 10),
-        "The disk of member shop/db-2 takes 994.4ms to store a write (99th percentile).",
+        "The disk of member shop/db-2 takes 994.4ms to sync a log write (99th percentile).",
         {2: {f'oarlock_wal_fsync_seconds_bucket{{le="{bound}"}}': "0+10" for bound in ("0.01", "0.5")}},
         of(2),
     ),
     "a disk that fills": Case(
         *("DiskFillingUp", "warning", 44.5),
-        "The disk of member shop/db-2 will be full within 4 hours, as it fills now. 2.068GiB are free.",
+        "At the current rate, the disk of member shop/db-2 will be full within 4 hours. It has 2.068GiB free.",
         {2: {"oarlock_storage_free_bytes": "4000000000-20000000"}},
         of(2),
     ),
     "a disk that is full": Case(
         *("DiskFillingUp", "critical", 5),
-        "The disk of member shop/db-2 has 57.22MiB left. Once a majority is as short of space, puts are refused.",
+        "The disk of member shop/db-2 has only 57.22MiB free. "
+        "The cluster rejects puts when a majority of its voters is low on space.",
         {2: {"oarlock_storage_free_bytes": "60000000", "oarlock_storage_low_on_space": "1"}},
         of(2),
     ),
     "no snapshot": Case(
         *("SnapshotFailing", "warning", 15.5),
-        "Member shop/db-2 has failed to take a snapshot for 15 minutes: its log grows until the disk is full.",
+        "Snapshots on member shop/db-2 have been failing for 15 minutes. Its log can grow until the disk is full.",
         {2: {"oarlock_snapshot_failures_total": "0+0.5"}},
         of(2),
     ),
     "two truths": Case(
         *("StatesDiffer", "critical", 1),
-        "In cluster shop/db, 1 of the members hold other data than their leader.",
+        "In cluster shop/db, the data of 1 of the members differs from the leader's data.",
         {0: {"oarlock_raft_diverged_peers": "1"}},
     ),
     "a copy dials two members": Case(
         *("DuplicateMember", "critical", 1),
-        "Cluster shop/db has rejected duplicates of 2 of its members: a process runs on a copy of a data directory.",
+        "Cluster shop/db has rejected duplicates of 2 of its members. "
+        "A process is running on a copy of a member's data directory.",
         {0: {"oarlock_peer_duplicates": "1"}, 1: {"oarlock_peer_duplicates": "2"}},
     ),
     "a certificate of less than 14 days": Case(
         *("CertificateExpires", "warning", 5),
-        "The certificate of member shop/db-1 is valid until 1970-01-15 00:19:59 +0000 UTC.",
+        "The certificate of member shop/db-1 expires at 1970-01-15 00:19:59 +0000 UTC.",
         {1: {CERTIFICATE: str(BEGAN + 14 * DAY - 1)}},
         of(1),
     ),
     "no backup": Case(
         *("BackupTooOld", "warning", 5),
-        "Cluster shop/db has no new backup of the schedule nightly: one was due 1h 5m 30s ago.",
+        "A backup of cluster shop/db on the schedule nightly was due 1h 5m 30s ago, and no backup has succeeded since.",
         {None: {'oarlock_operator_backup_due_timestamp_seconds{schedule="nightly"}': str(BEGAN - 3630)}},
         {**CLUSTER, "schedule": "nightly"},
     ),
     "no operator": Case(
         *("OperatorBlind", "warning", 7),
-        "The operator has not seen cluster shop/db for 7m 30s: nobody repairs, scales or updates it.",
+        "The operator has not observed cluster shop/db for 7m 30s, "
+        "so the cluster is not being repaired, scaled or updated.",
         {None: dict.fromkeys(OPERATOR, GONE)},
     ),
     "an operator that the API server refuses": Case(
         *("OperatorBlind", "warning", 7.5),
-        "The operator has not seen cluster shop/db for 7m 30s: nobody repairs, scales or updates it.",
+        "The operator has not observed cluster shop/db for 7m 30s, "
+        "so the cluster is not being repaired, scaled or updated.",
         {None: {"oarlock_operator_cluster_seen_timestamp_seconds": str(BEGAN)}},
     ),
 }

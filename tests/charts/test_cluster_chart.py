@@ -161,7 +161,7 @@ def test_wrong_values_are_refused_by_the_schema(values: dict[str, Any]) -> None:
 def test_a_release_name_that_cannot_name_a_cluster_asks_for_a_name(release: str) -> None:
     done = run("template", release, CLUSTER)
     assert done.returncode != 0
-    assert "set the value name" in done.stderr
+    assert "Use --set name=NAME" in done.stderr
     assert cluster(release=release, name="good")["metadata"]["name"] == "good"
 
 
@@ -219,11 +219,11 @@ def test_notes_fit_the_values() -> None:
 @pytest.mark.parametrize(
     ("values", "warning"),
     [
-        ({"replicas": 1}, "one member tolerates no failure"),
+        ({"replicas": 1}, "A single member tolerates no failure"),
         ({"replicas": 2}, "2 members tolerate no more failures than 1"),
         ({"replicas": 4}, "4 members tolerate no more failures than 3"),
         ({"storage__retention__whenDeleted": "Delete"}, "deletes the volumes"),
-        ({"annotations": {"oarlock.dev/paused": "true"}}, "it is paused"),
+        ({"annotations": {"oarlock.dev/paused": "true"}}, "The cluster is paused"),
     ],
 )
 def test_notes_warn(values: dict[str, Any], warning: str) -> None:

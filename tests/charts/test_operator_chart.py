@@ -167,7 +167,7 @@ def test_in_one_namespace_nothing_looks_at_another() -> None:
     assert made["PodMonitor/op-oarlock-operator-members"]["spec"]["namespaceSelector"] == {"matchNames": ["one"]}
     assert made[POD]["spec"]["containers"][0]["args"][1] == "one"
     said = notes(OPERATOR, watchNamespace="one")
-    assert "of namespace one alone" in said
+    assert "in namespace one only" in said
     assert "kubectl -n one get raftcluster three" in said
 
 
@@ -225,7 +225,7 @@ def test_notes_say_what_to_do_next() -> None:
     said = notes(OPERATOR)
     assert "kubectl get raftcluster three" in said
     assert "are kept when this release is uninstalled" in said
-    assert "crds.install is off" in notes(OPERATOR, crds__install=False)
+    assert "crds.install is false" in notes(OPERATOR, crds__install=False)
     assert "helm -n ns test op" in said
 
 

@@ -1,4 +1,4 @@
-"""`helm test` of a cluster: it becomes Available, and a key written through its Service is read back."""
+"""The chart's `helm test`, which waits for the cluster to be Available and then writes and reads a key."""
 
 import pathlib
 import secrets
@@ -10,13 +10,13 @@ import time
 import httpx
 
 MOUNT = pathlib.Path("/var/run/secrets/kubernetes.io/serviceaccount")
-SECONDS = 200.0  # below the 5 minutes that `helm test` waits
-SERVICE_SECONDS = 15.0  # three of these and SECONDS stay below the 5 minutes too
+SECONDS = 200.0  # less than the 5-minute timeout of `helm test`
+SERVICE_SECONDS = 15.0  # for each of the three commands; together with SECONDS, still less than 5 minutes
 KEY = "helm-test"
 
 
 def unavailable(url: str, context: ssl.SSLContext, headers: dict[str, str]) -> str:
-    """Why the RaftCluster is not Available as it is written now; nothing if it is."""
+    """Returns why the current generation of the RaftCluster is not Available, or an empty string if it is."""
     try:
         told = httpx.get(url, verify=context, headers=headers, timeout=5, trust_env=False)
     except httpx.HTTPError as error:
@@ -26,17 +26,18 @@ def unavailable(url: str, context: ssl.SSLContext, headers: dict[str, str]) -> s
     cluster = told.json()
     status = cluster.get("status", {})
     if status.get("observedGeneration") != cluster["metadata"]["generation"]:
-        return "the operator has not seen this RaftCluster yet: is it running?"
+        return "the operator has not reconciled the current spec yet; check that the operator is running"
     for condition in status.get("conditions", []):
         if condition["type"] == "Available":
             return "" if condition["status"] == "True" else f"{condition['reason']}: {condition['message']}"
-    return "there is no condition Available yet"
+    return "the RaftCluster has no Available condition yet"
 
 
 def oarlock(*arguments: str) -> str:
-    """What the command printed. It is tried again for a while: a new Service reaches each node's kube-proxy late.
+    """Runs an `oarlock` command and returns its output. Exits the program if the command keeps failing.
 
-    Exits with what the command said last. Each command here may be carried out twice.
+    The command is retried for a while, because a new Service takes time to reach kube-proxy on every Node. It must
+    therefore be safe to run twice.
     """
     deadline = time.monotonic() + SERVICE_SECONDS
     while True:
@@ -45,14 +46,14 @@ def oarlock(*arguments: str) -> str:
             return done.stdout
         print(done.stderr.strip(), flush=True)
         if time.monotonic() > deadline:
-            sys.exit(f"`oarlock {arguments[0]}` did not succeed in {SERVICE_SECONDS:.0f} s")
+            sys.exit(f"`oarlock {arguments[0]}` did not succeed within {SERVICE_SECONDS:.0f} s")
         time.sleep(1)
 
 
 def main(namespace: str, name: str, scheme: str) -> int:
     url = f"https://kubernetes.default.svc/apis/oarlock.dev/v1alpha1/namespaces/{namespace}/raftclusters/{name}"
     context = ssl.create_default_context(cafile=str(MOUNT / "ca.crt"))
-    # Python 3.13 refuses certificates without key identifiers, which many clusters have. The rest is checked as ever.
+    # Python 3.13 rejects certificates without key identifiers, which many clusters use. All other checks still apply.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     headers = {"Authorization": f"Bearer {(MOUNT / 'token').read_text()}"}
     deadline = time.monotonic() + SECONDS
@@ -69,9 +70,9 @@ def main(namespace: str, name: str, scheme: str) -> int:
     finally:
         oarlock("delete", key, "--endpoint", service)
     if read.strip() != value:
-        print(f"wrote {value!r} to {key} and read {read!r}")
+        print(f"wrote {value!r} to {key}, but read back {read!r}")
         return 1
-    print(f"RaftCluster {namespace}/{name} is Available; {service} gave back what was written")
+    print(f"RaftCluster {namespace}/{name} is Available, and a test key was written and read back through {service}")
     return 0
 
 

@@ -10,7 +10,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- /* Only when it is set: otherwise it belongs to whoever scales. */}}
+  {{- /* Omitted unless it is set, so that `kubectl scale` can own the field. */}}
   {{- if not (kindIs "invalid" .Values.replicas) }}
   replicas: {{ .Values.replicas }}
   {{- end }}
@@ -62,7 +62,7 @@ spec:
   {{- with .Values.tls }}
   {{- if or .mode (kindIs "bool" .mode) }}
   tls:
-    {{- /* YAML reads an unquoted Off in a file of values as false. */}}
+    {{- /* YAML parses an unquoted Off in a values file as false. */}}
     mode: {{ .mode | default "Off" | quote }}
     {{- with .secretName }}
     secretName: {{ . | quote }}

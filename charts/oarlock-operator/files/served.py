@@ -1,4 +1,4 @@
-"""`helm test` of the operator: it says that it is healthy, and the API server serves its kind to its own account."""
+"""The chart's `helm test`, which checks that the operator is healthy and that its account can list RaftClusters."""
 
 import pathlib
 import ssl
@@ -13,7 +13,7 @@ SECONDS = 120.0
 
 
 def answer(url: str, **options: object) -> str:
-    """Nothing if it is 200, else why not."""
+    """Sends a GET request, and returns an empty string for status 200 or else a description of the failure."""
     try:
         told = httpx.get(url, timeout=5, trust_env=False, **options)
     except httpx.HTTPError as error:
@@ -22,10 +22,10 @@ def answer(url: str, **options: object) -> str:
 
 
 def main(health: str, namespace: str) -> int:
-    """`namespace` is the one that the operator watches; empty for all."""
+    """Runs the test. `namespace` is the namespace that the operator watches, or empty if it watches all of them."""
     kind = f"{GROUP}/namespaces/{namespace}/raftclusters?limit=1" if namespace else f"{GROUP}/raftclusters?limit=1"
     context = ssl.create_default_context(cafile=str(MOUNT / "ca.crt"))
-    # Python 3.13 refuses certificates without key identifiers, which many clusters have. The rest is checked as ever.
+    # Python 3.13 rejects certificates without key identifiers, which many clusters use. All other checks still apply.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     headers = {"Authorization": f"Bearer {(MOUNT / 'token').read_text()}"}
     deadline = time.monotonic() + SECONDS
@@ -34,7 +34,7 @@ def main(health: str, namespace: str) -> int:
             print(why)
             return 1
         time.sleep(1)
-    print("the operator is healthy, and raftclusters.oarlock.dev is served to it")
+    print("the operator is healthy, and its ServiceAccount can list RaftClusters")
     return 0
 
 

@@ -15,7 +15,8 @@
 {{ .Values.image.repository }}{{ if .Values.image.digest }}@{{ .Values.image.digest }}{{ else }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ end }}
 {{- end -}}
 
-{{- /* Whether to make a monitor: list of Auto, Always or Never, and the root context. Empty means no. */ -}}
+{{- /* Takes a list of a setting (Auto, Always or Never) and the root context. Returns "yes" if the monitoring object
+       should be created, and an empty string otherwise. */ -}}
 {{- define "oarlock-operator.monitored" -}}
 {{- $wanted := index . 0 -}}
 {{- $root := index . 1 -}}
@@ -33,21 +34,22 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ include "oarlock-operator.selector" . }}
 app.kubernetes.io/version: {{ regexReplaceAll "[-_.]+$" (.Chart.AppVersion | replace "+" "_" | trunc 63) "" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-{{- /* Flux appends +REVISION to the version, and a label can contain no plus sign. */}}
+{{- /* Flux appends +REVISION to the version, but a label value cannot contain a plus sign. */}}
 helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63) "" | quote }}
 {{- end -}}
 
-{{- /* Takes a list of further labels and the root context. The chart's own labels take precedence. */ -}}
+{{- /* Takes a list of additional labels and the root context. The chart's own labels take precedence. */ -}}
 {{- define "oarlock-operator.labelsWith" -}}
 {{- merge (include "oarlock-operator.labels" (index . 1) | fromYaml) (index . 0 | default dict) | toYaml -}}
 {{- end -}}
 
-{{- /* It names no user by default: the image has one, and OpenShift assigns another. */ -}}
+{{- /* The default sets no user ID, because the image defines a user and OpenShift assigns a different one. */ -}}
 {{- define "oarlock-operator.podSecurityContext" -}}
 {{- .Values.podSecurityContext | default (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toYaml -}}
 {{- end -}}
 
-{{- /* With watchNamespace there may be many releases of one name, and cluster roles have no namespace. */ -}}
+{{- /* With watchNamespace, releases in different namespaces can have the same name. A ClusterRole is cluster-scoped, so
+       its name must then include the namespace. */ -}}
 {{- define "oarlock-operator.nodeReader" -}}
 {{- if .Values.watchNamespace }}{{ .Release.Namespace }}-{{ end }}{{ include "oarlock-operator.name" . }}-nodes
 {{- end -}}

@@ -1,4 +1,4 @@
-{{- /* The sentences of the alerts are templates of Prometheus: the file is never rendered as one of Helm. */ -}}
+{{- /* The alert summaries are Prometheus templates, so files/alerts.yaml must not be rendered as a Helm template. */ -}}
 {{- if include "oarlock-operator.monitored" (list .Values.metrics.alerts .) }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -1,4 +1,5 @@
-{{- /* Not in crds/: Helm never upgrades what is there. Kept on uninstall: deleting them would delete every cluster. */ -}}
+{{- /* The CRDs are templates because Helm never upgrades the files in crds/. They are kept on uninstall, because
+       deleting them would delete every cluster. */ -}}
 {{- if .Values.crds.install }}
 {{- $labels := include "oarlock-operator.labels" . | fromYaml }}
 {{- $kept := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" "kustomize.toolkit.fluxcd.io/prune" "disabled" }}

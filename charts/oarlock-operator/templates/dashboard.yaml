@@ -1,4 +1,4 @@
-{{- /* The dashboard is full of Grafana's own braces: it is never rendered as a template. */ -}}
+{{- /* The dashboard uses Grafana's own double braces, so it must not be rendered as a Helm template. */ -}}
 {{- $dashboard := .Files.Get "files/dashboards/oarlock.json" }}
 {{- if and .Values.dashboard.configMap $dashboard }}
 apiVersion: v1

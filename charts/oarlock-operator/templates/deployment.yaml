@@ -7,7 +7,7 @@ metadata:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 spec:
   replicas: 1
-  # Two would only wait for each other's Leases.
+  # Overlapping Pods would gain nothing, because the new Pod would wait for the Leases that the old Pod holds.
   strategy:
     type: Recreate
   selector:
@@ -43,13 +43,13 @@ spec:
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE
               value: {{ printf "%s:%s" .Values.nodeImage.repository (.Values.nodeImage.tag | default .Chart.AppVersion) | quote }}
-            # Jobs that take backups run it, too.
+            # The backup and restore Jobs run this image too.
             - name: OARLOCK_OPERATOR_IMAGE
               value: {{ include "oarlock-operator.image" . | quote }}
             - name: OARLOCK_OPERATOR_NAMESPACE
               valueFrom:
                 fieldRef:
-                  # As the API server has it: without this, whoever applies it next conflicts with whoever did before.
+                  # The API server adds this default. Omitting it causes a conflict when another field manager applies.
                   apiVersion: v1
                   fieldPath: metadata.namespace
             {{- with .Values.watchNamespace }}
@@ -74,7 +74,7 @@ spec:
             failureThreshold: 3
           readinessProbe:
             httpGet:
-              # As /readyz. An older image, which image.tag may name, does not have that, and answers this as /healthz.
+              # Equivalent to /readyz. If image.tag selects an older image without /readyz, it treats this as /healthz.
               path: /healthz?ready
               port: metrics
             periodSeconds: 5
@@ -101,7 +101,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       tolerations:
-        # A node that does not answer is left after 20 s: nothing heals while the operator is on it.
+        # Leave a failed Node after 20 seconds, because no cluster is repaired while the operator is stuck there.
         - key: node.kubernetes.io/unreachable
           operator: Exists
           effect: NoExecute

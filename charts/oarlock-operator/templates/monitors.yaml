@@ -13,7 +13,7 @@ spec:
   endpoints:
     - port: metrics
       path: /metrics
-      # Its series name the namespace and cluster that they are about, which is not where the operator runs.
+      # Keep the namespace label of each series, which is the RaftCluster's namespace and not the operator's.
       honorLabels: true
 {{- end }}
 {{- if include "oarlock-operator.monitored" (list .Values.metrics.podMonitor .) }}
@@ -39,7 +39,7 @@ spec:
   podMetricsEndpoints:
     - port: ops
       path: /metrics
-      # Where a cluster encrypts this port too (spec.tls.opsPort).
+      # Scrape over HTTPS if the cluster uses TLS on this port (spec.tls.opsPort).
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_annotation_prometheus_io_scheme]
           regex: (https)

@@ -1,5 +1,5 @@
-{{- /* What the operator uses, and no more: Secrets by name (never listed or watched). With watchNamespace
-       the same rights in that namespace alone; what belongs to no namespace is read by a role apart. */ -}}
+{{- /* Grants only the permissions that the operator uses. Secrets are read by name and are never listed or watched.
+       With watchNamespace, the permissions are limited to that namespace. Cluster-scoped objects have their own role. */ -}}
 {{- $one := .Values.watchNamespace -}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ ternary "Role" "ClusterRole" (ne $one "") }}
@@ -14,7 +14,7 @@ rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
     verbs: [get, list, watch]
-  # A finalizer holds one whose spec.finalBackup asks for it. Nothing else of it is written.
+  # Needed only to add and remove the finalizer for spec.finalBackup.
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
     verbs: [patch]
@@ -27,7 +27,7 @@ rules:
   - apiGroups: [oarlock.dev]
     resources: [raftusers/status]
     verbs: [patch]
-  # Its schedules make and delete them; a finalizer holds one until what is stored has been deleted.
+  # Schedules create and delete RaftBackups. A finalizer keeps a RaftBackup until its stored backup has been deleted.
   - apiGroups: [oarlock.dev]
     resources: [raftbackups]
     verbs: [list, watch, create, patch, delete]
@@ -37,20 +37,20 @@ rules:
   - apiGroups: [oarlock.dev]
     resources: [raftbackups/status, raftbackupschedules/status]
     verbs: [patch]
-  # That take backups, with the operator's image and without rights.
+  # The backup and restore Jobs, which run the operator's image and have no Kubernetes permissions.
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [list, create, delete]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
-  # The last good pod template, to roll back to.
+  # A rollback reads the last working Pod template from its ControllerRevision.
   - apiGroups: [apps]
     resources: [controllerrevisions]
     verbs: [get]
-  # Deleted only when they are not Ready; else evicted. Created as a dry run alone, which makes none: to hear whether
-  # Kubernetes would refuse new pods, before a running one is given up for them. (Who may write StatefulSets can make pods
-  # anyway.)
+  # The operator only deletes Pods that are not Ready, and evicts the others. It uses `create` only for dry runs, which
+  # check that Kubernetes would accept the new Pods before a running Pod is removed. This adds no privilege, because
+  # permission to write StatefulSets already allows creating Pods.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, create, delete]
@@ -66,7 +66,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create, patch, update]
-  # The authority that signs members' certificates, for applications.
+  # A ConfigMap publishes the cluster's CA certificate for applications.
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, create, patch]
@@ -115,7 +115,8 @@ subjects:
     namespace: {{ .Release.Namespace | quote }}
 {{- if .Values.rbac.readNodes }}
 ---
-# Whether the Node of a silent member is gone for good, and its disk with it. Without this, a person must say so.
+# Lets the operator detect that an unresponsive member's Node, and the disk on it, are permanently gone. Without this
+# role, a user must report the loss with the oarlock.dev/replace annotation.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

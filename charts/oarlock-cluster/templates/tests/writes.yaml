@@ -105,7 +105,7 @@ spec:
           value: /ca/ca.crt
       {{- end }}
       {{- if (.Values.auth).enabled }}
-        # The pod waits until the operator has made it.
+        # The Pod does not start until the operator has created this Secret.
         - name: OARLOCK_CLIENT_TOKEN
           valueFrom:
             secretKeyRef:
@@ -117,7 +117,7 @@ spec:
           cpu: 10m
           memory: 64Mi
         limits:
-          {{- /* A quota on limits.cpu requires a limit of this pod too. */}}
+          {{- /* A ResourceQuota on limits.cpu requires this Pod to have a CPU limit too. */}}
           {{- with ((.Values.resources).limits).cpu }}
           cpu: {{ . | quote }}
           {{- end }}

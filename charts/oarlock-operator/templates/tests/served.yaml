@@ -1,4 +1,4 @@
-{{- /* With the operator's own account: what this pod may not read, the operator may not either. */ -}}
+{{- /* The test runs with the operator's ServiceAccount, so that it also checks the operator's permissions. */ -}}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -38,7 +38,7 @@ spec:
           cpu: 10m
           memory: 64Mi
         limits:
-          {{- /* A quota on limits.cpu requires a limit of this pod too. */}}
+          {{- /* A ResourceQuota on limits.cpu requires this Pod to have a CPU limit too. */}}
           {{- with ((.Values.resources).limits).cpu }}
           cpu: {{ . | quote }}
           {{- end }}
