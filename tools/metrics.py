@@ -1,7 +1,7 @@
-"""docs/metrics.md: every metric that a member or the operator exports, and the question that it answers.
+"""Generates docs/reference/metrics.md, which describes every metric that a member or the operator exports.
 
-What is exported is asked of a real member and of the operator's own registry. A metric without a question here is an
-error, and so is a question without its metric: so the page is complete.
+The names, types and labels are collected from a running member and from the operator's registry. Generation fails if an
+exported metric has no description here, or if a described metric is not exported, so the page is always complete.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import NamedTuple
 from prometheus_client import ProcessCollector
 from prometheus_client.core import Metric
 from tests.support.in_process_member import running_member
+from tools.markdown import GENERATED
 
 from oarlock import Machine, command
 from oarlock.api.prometheus import MemberCollector
@@ -30,149 +31,246 @@ FLAG = "1 or 0"
 HEAD = """\
 # Metrics
 
-Members serve them on port 2381, the operator on 8080, both at `/metrics`, as text for Prometheus. Names and meanings
-never change; new ones are added. See also [how Prometheus finds them](operator.md#metrics-and-dashboard), the
-[alerts](runbook.md#alerts) that are made of them, and the Grafana dashboard, which says of each what is normal.
+This page lists the Prometheus metrics that Oarlock exports. Each member serves its metrics at `/metrics` on port 2381,
+and the operator serves its metrics at `/metrics` on port 8080. New releases can add metrics, but they do not rename
+existing metrics or change their meaning.
 
-Prometheus adds `namespace` and `pod`, or `instance`. `peer` is a member's id. Counters begin at 0 with the process. A
-histogram has the series `…_bucket`, `…_sum` and `…_count`. What is said "on the leader" has no series, or 0, elsewhere.
+To set up scraping and the Grafana dashboard, see [Monitoring](../guides/monitoring.md). The dashboard's panels describe
+the normal range of each value. The [runbook](../runbook.md) explains the alerts that are based on these metrics.
+
+These conventions apply to all tables:
+
+* The Labels column shows only the labels that Oarlock sets. Prometheus adds target labels such as `namespace` and
+  `pod`, or `instance`. The `peer` label contains the node ID of another member.
+* Counters start at 0 when the process starts.
+* Each histogram is exported as three series, with the suffixes `_bucket`, `_sum` and `_count`.
+* A metric that is marked "Leader only" is measured by the current leader. On other members, it is absent or 0.
 """
 
 
 class Row(NamedTuple):
-    question: str
-    unit: str = ""  # where the name does not say it
+    description: str
+    unit: str = ""  # only needed if the metric's name does not end with its unit
 
 
-QUESTIONS: Mapping[str, Mapping[str, Row]] = {
+DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
     "Members": {
-        "oarlock_build_info": Row("Which version does the member run, and what is its id?", "always 1"),
-        "oarlock_member_state": Row("Does it take part, and if not, why?", "1 for its state"),
-        "oarlock_member_ready": Row("Does it take requests of clients?", FLAG),
-        "oarlock_certificate_expires_timestamp_seconds": Row("Until when is its certificate valid? (only with TLS)"),
-        "oarlock_log_lines_dropped_total": Row("Is what it logs lost, as nobody reads it?", "lines"),
-    },
-    "Leader and quorum": {
-        "oarlock_raft_role": Row("Who leads?", "1 for its role"),
-        "oarlock_raft_term": Row("How many elections have there been?", "term"),
-        "oarlock_raft_leader_contact_age_seconds": Row("How long has it heard of no leader? 0 on the leader."),
-        "oarlock_raft_leader_changes_total": Row("How often has the leader changed?", "changes"),
-        "oarlock_raft_elections_started_total": Row("How often did it stand for election?", "elections"),
-        "oarlock_raft_elections_won_total": Row("How often was it elected?", "elections"),
-        "oarlock_raft_election_duration_seconds": Row("How long was there no leader?"),
-        "oarlock_raft_voters": Row("On the leader: how many voters are there?", "members"),
-        "oarlock_raft_failure_tolerance": Row(
-            "On the leader: how many more voters may fail before writes stop?", "members"
-        ),
-        "oarlock_raft_peer_in_contact": Row("On the leader: does this member answer?", FLAG),
-        "oarlock_raft_peer_contact_age_seconds": Row(
-            "On the leader: how long ago did it answer last? NaN if it never did."
-        ),
-        "oarlock_raft_diverged_peers": Row("On the leader: how many members hold another state?", "members"),
-        "oarlock_raft_remote_errors_total": Row("Does somebody send what no correct member sends?", "messages"),
-    },
-    "Replication": {
-        "oarlock_raft_last_index": Row("How far does its log go?", "log index"),
-        "oarlock_raft_commit_index": Row("How far is the log known to be on a majority?", "log index"),
-        "oarlock_raft_applied_index": Row("How far has it applied the log?", "log index"),
-        "oarlock_raft_commit_lag_entries": Row("How much of its log is not committed?"),
-        "oarlock_raft_apply_lag_entries": Row("How much that is committed has it not applied?"),
-        "oarlock_raft_peer_match_lag_entries": Row("On the leader: how far is this member behind?"),
-        "oarlock_raft_commit_latency_seconds": Row("On the leader: how long does a write take to reach a majority?"),
-        "oarlock_raft_commit_wait_seconds": Row(
-            "On the leader: how long has the oldest write waited that no majority has yet?"
-        ),
-        "oarlock_apply_seconds": Row("How long does it take to apply a batch of entries?"),
-    },
-    "Commands and reads": {
-        "oarlock_store_revision": Row("How many changes have there been?", "revision"),
-        "oarlock_commands_proposed_total": Row("How many commands were committed here, as leader?", "commands"),
-        "oarlock_commands_forwarded_total": Row("How many did it send on to the leader?", "commands"),
-        "oarlock_commands_refused_total": Row("How many were refused, and not applied?", "commands"),
-        "oarlock_commands_in_flight_bytes": Row("How much memory do writes without a result take? At 64 MiB: 429."),
-        "oarlock_reads_total": Row("How many linearizable reads were asked of it?", "reads"),
-        "oarlock_reads_waiting": Row("How many of them wait for an answer?", "reads"),
-        "oarlock_idempotency_records": Row("How many idempotency keys are remembered?", "keys"),
-        "oarlock_leases": Row("How many leases are there, of at most 100,000?", "leases"),
-        "oarlock_access_rights": Row("Do clients need a token?", FLAG),
-        "oarlock_tokens": Row("How many tokens of clients are there?", "tokens"),
-    },
-    "Your own state machine": {
-        "oarlock_machine_commands_total": Row("How often was this command applied?", "commands"),
-        "oarlock_machine_command_seconds_total": Row("How long did that take, in all?"),
-        "oarlock_machine_slow_commands_total": Row("How often did it hold up the member for over 0.1 s?", "commands"),
-    },
-    "Disk": {
-        "oarlock_storage_free_bytes": Row("How much is free on the volume, and not reserved?"),
-        "oarlock_storage_low_on_space": Row("Is that too little to take puts?", FLAG),
-        "oarlock_storage_healthy": Row("Can it write to the disk?", FLAG),
-        "oarlock_storage_quarantine_bytes": Row("How much do data take that were set aside?"),
-        "oarlock_wal_fsync_seconds": Row("How long does the disk take to store a write?"),
-        "oarlock_wal_bytes": Row("How large is the log?"),
-        "oarlock_wal_written_bytes_total": Row("How much was written to it?"),
-        "oarlock_wal_waiting_bytes": Row("How much waits for the disk?"),
-        "oarlock_wal_cut_bytes": Row("How much of an incomplete write did the last start remove?"),
-    },
-    "Snapshots": {
-        "oarlock_snapshot_count_total": Row("How many did it take?", "snapshots"),
-        "oarlock_snapshot_installed_total": Row("How many did it get from a leader?", "snapshots"),
-        "oarlock_snapshot_failures_total": Row("How many tries failed?", "snapshots"),
-        "oarlock_snapshot_seconds": Row("How long does it take to take one?"),
-        "oarlock_snapshot_bytes": Row("How large is the last one?"),
-        "oarlock_snapshot_last_index": Row("How far in the log does it go?", "log index"),
-        "oarlock_snapshot_written_bytes_total": Row("How much was written for snapshots?"),
-        "oarlock_snapshots_damaged": Row("How many were damaged on the disk, and set aside?", "snapshots"),
-        "oarlock_snapshot_readers": Row("How many clients copy one now? At most 4.", "clients"),
-    },
-    "HTTP": {
-        "oarlock_http_requests_total": Row("What is asked, and how is it answered?", "requests"),
-        "oarlock_http_request_seconds": Row("How long do answers take?"),
-        "oarlock_http_reading_bytes": Row("How much memory do large bodies take that are still being received?"),
-        "oarlock_http_connections_rejected_total": Row("Which connections were ended, and why?", "connections"),
-        "oarlock_watchers": Row("How many clients wait for changes or locks?", "requests"),
-        "oarlock_watchers_cut_off_total": Row("How many watches ended, as nobody read them?", "watches"),
-    },
-    "Between members": {
-        "oarlock_peer_bytes_total": Row("How much do members send each other?"),
-        "oarlock_peer_frames_total": Row("In how many pieces?", "frames"),
-        "oarlock_peer_snapshot_bytes_total": Row("How much of snapshots goes from one to the other?"),
-        "oarlock_peer_reconnects_total": Row("How often did a stream break, and was opened again?", "streams"),
-        "oarlock_peer_dial_failures_total": Row("How often did a member not answer a call?", "calls"),
-        "oarlock_peer_streams_silent_total": Row("How often did a member say nothing any more?", "streams"),
-        "oarlock_peer_streams_stalled_total": Row("How often did a member read nothing any more?", "streams"),
-        "oarlock_peer_messages_dropped_total": Row("Which messages were not sent, and why?", "messages"),
-        "oarlock_peer_rejected_total": Row("Whom did it refuse, and why?", "connections, frames"),
-        "oarlock_peer_refused_total": Row("Who refused it, and why?", "connections"),
-        "oarlock_peer_duplicates": Row("How many members had a duplicate in the last five minutes?", "node ids"),
-    },
-    "Process of a member": {
-        "process_cpu_seconds_total": Row("How much processor time does it use?"),
-        "process_resident_memory_bytes": Row("How much memory? The store counts, as far as it is mapped."),
-        "process_virtual_memory_bytes": Row("How much address space? Always over a tebibyte."),
-        "process_open_fds": Row("How many files and connections are open?", "files"),
-        "process_max_fds": Row("How many may be?", "files"),
-        "process_start_time_seconds": Row("When did it start?", "Unix time"),
-    },
-    "Operator": {
-        "oarlock_operator_clusters": Row("How many RaftClusters does it manage?", "clusters"),
-        "oarlock_operator_cluster_available": Row(
-            "Are the cluster's clients served? No series while that is not expected: it is being bootstrapped, "
-            "hibernates, is paused or deleted.",
+        "oarlock_build_info": Row("The member's Oarlock version and node ID, as labels.", "always 1"),
+        "oarlock_member_state": Row(
+            "The member's state, such as `Participating`. The series for the current state is 1, and the others are 0.",
             FLAG,
         ),
-        "oarlock_operator_cluster_seen_timestamp_seconds": Row("When did the operator last see the cluster?"),
+        "oarlock_member_ready": Row("Whether the member's readiness probe succeeds.", FLAG),
+        "oarlock_certificate_expires_timestamp_seconds": Row(
+            "Time when the member's certificate expires. It is only exported if the member uses TLS."
+        ),
+        "oarlock_log_lines_dropped_total": Row(
+            "Lines of log output that the member dropped because its output was not being read or the disk was full.",
+            "lines",
+        ),
+    },
+    "Leader and quorum": {
+        "oarlock_raft_role": Row(
+            "The member's Raft role. The series for the current role is 1, and the others are 0.", FLAG
+        ),
+        "oarlock_raft_term": Row("The member's current Raft term.", "term"),
+        "oarlock_raft_leader_contact_age_seconds": Row(
+            "Time since the member last received a message from a leader, or since it started if it has received none. "
+            "It is 0 on the leader."
+        ),
+        "oarlock_raft_leader_changes_total": Row(
+            "Leader changes that the member has observed, including the first leader after it started.", "changes"
+        ),
+        "oarlock_raft_elections_started_total": Row("Elections in which the member was a candidate.", "elections"),
+        "oarlock_raft_elections_won_total": Row("Elections that the member won.", "elections"),
+        "oarlock_raft_election_duration_seconds": Row(
+            "Time that the member spent without a known leader, after it lost the leader or after it started."
+        ),
+        "oarlock_raft_voters": Row("Leader only. Number of voters in the cluster.", "members"),
+        "oarlock_raft_failure_tolerance": Row(
+            "Leader only. Number of additional voters that can fail without the cluster losing its quorum.", "members"
+        ),
+        "oarlock_raft_peer_in_contact": Row(
+            "Leader only. Whether the peer has responded within the last election timeout.", FLAG
+        ),
+        "oarlock_raft_peer_contact_age_seconds": Row(
+            "Leader only. Time since the peer's last message. It is NaN if the peer has not responded to this leader."
+        ),
+        "oarlock_raft_diverged_peers": Row(
+            "Leader only. Number of peers whose state differs from the leader's state after applying the same log.",
+            "members",
+        ),
+        "oarlock_raft_remote_errors_total": Row(
+            "Received Raft messages that violate the protocol. A correct member never sends such a message.", "messages"
+        ),
+    },
+    "Replication": {
+        "oarlock_raft_last_index": Row("Index of the last entry in the member's log.", "log index"),
+        "oarlock_raft_commit_index": Row("Highest log index that the member knows to be committed.", "log index"),
+        "oarlock_raft_applied_index": Row(
+            "Highest log index that the member has applied to its state machine.", "log index"
+        ),
+        "oarlock_raft_commit_lag_entries": Row("Entries in the member's log that are not yet known to be committed."),
+        "oarlock_raft_apply_lag_entries": Row("Committed entries that the member has not applied yet."),
+        "oarlock_raft_peer_match_lag_entries": Row(
+            "Leader only. Entries in the leader's log that the peer has not acknowledged yet."
+        ),
+        "oarlock_raft_commit_latency_seconds": Row(
+            "Time from the proposal of a command to its commit, for the commands that the member proposed as leader."
+        ),
+        "oarlock_raft_commit_wait_seconds": Row(
+            "Leader only. Time for which the oldest uncommitted write has been waiting."
+        ),
+        "oarlock_apply_seconds": Row("Time to apply one batch of log entries to the state machine."),
+    },
+    "Commands and reads": {
+        "oarlock_store_revision": Row("Current revision of the member's store.", "revision"),
+        "oarlock_commands_proposed_total": Row(
+            "Commands that the member proposed as leader and that were committed.", "commands"
+        ),
+        "oarlock_commands_forwarded_total": Row("Commands that the member forwarded to the leader.", "commands"),
+        "oarlock_commands_refused_total": Row("Commands that were rejected without being applied.", "commands"),
+        "oarlock_commands_in_flight_bytes": Row(
+            "Memory used by writes that are waiting for their result. At 64 MiB, the member rejects new writes with "
+            "status 429."
+        ),
+        "oarlock_reads_total": Row("Linearizable reads that the member has received.", "reads"),
+        "oarlock_reads_waiting": Row("Linearizable reads that are waiting for a response.", "reads"),
+        "oarlock_idempotency_records": Row("Number of stored idempotency records.", "records"),
+        "oarlock_leases": Row("Number of active leases. The limit is 100,000.", "leases"),
+        "oarlock_access_rights": Row("Whether authentication is enabled, so that clients need a token.", FLAG),
+        "oarlock_tokens": Row("Number of stored client tokens.", "tokens"),
+    },
+    "Custom state machines": {
+        "oarlock_machine_commands_total": Row("Commands that the member has applied, by command name.", "commands"),
+        "oarlock_machine_command_seconds_total": Row("Total time spent applying commands, by command name."),
+        "oarlock_machine_slow_commands_total": Row(
+            "Commands that blocked the member for more than 0.1 seconds, by command name.", "commands"
+        ),
+    },
+    "Disk": {
+        "oarlock_storage_free_bytes": Row("Free space on the data volume, excluding space that the member reserves."),
+        "oarlock_storage_low_on_space": Row(
+            "Whether the member is low on disk space. The cluster rejects puts when a majority of its voters is low on "
+            "space.",
+            FLAG,
+        ),
+        "oarlock_storage_healthy": Row("Whether the member's disk works. It is 0 after a disk failure.", FLAG),
+        "oarlock_storage_quarantine_bytes": Row("Disk space used by quarantined data."),
+        "oarlock_wal_fsync_seconds": Row("Time for one write to the Raft log, including the sync to disk."),
+        "oarlock_wal_bytes": Row("Size of the Raft log on disk."),
+        "oarlock_wal_written_bytes_total": Row("Bytes written to the Raft log."),
+        "oarlock_wal_waiting_bytes": Row("Memory used by log entries that are waiting to be written to disk."),
+        "oarlock_wal_cut_bytes": Row(
+            "Size of the incomplete write that the member removed from the end of its log when it last started."
+        ),
+    },
+    "Snapshots": {
+        "oarlock_snapshot_count_total": Row("Snapshots that the member has taken.", "snapshots"),
+        "oarlock_snapshot_installed_total": Row(
+            "Snapshots that the member has received from a leader and installed.", "snapshots"
+        ),
+        "oarlock_snapshot_failures_total": Row("Failed attempts to take or fetch a snapshot.", "attempts"),
+        "oarlock_snapshot_seconds": Row("Time to take a snapshot."),
+        "oarlock_snapshot_bytes": Row("Size of the member's latest snapshot."),
+        "oarlock_snapshot_last_index": Row("Index of the last log entry in the member's latest snapshot.", "log index"),
+        "oarlock_snapshot_written_bytes_total": Row("Total size of the snapshots that the member has taken."),
+        "oarlock_snapshots_damaged": Row(
+            "Number of snapshots that were found damaged on disk and are kept for inspection.", "snapshots"
+        ),
+        "oarlock_snapshot_readers": Row(
+            "Number of clients that are downloading a snapshot. The limit is 4.", "clients"
+        ),
+    },
+    "HTTP": {
+        "oarlock_http_requests_total": Row("Completed HTTP requests, by route and status code.", "requests"),
+        "oarlock_http_request_seconds": Row("Time until the response to an HTTP request was sent, by route."),
+        "oarlock_http_reading_bytes": Row("Memory used by large request bodies that are still being received."),
+        "oarlock_http_connections_rejected_total": Row(
+            "Connections that the member closed because of a limit or a malformed request, by port and reason.",
+            "connections",
+        ),
+        "oarlock_watchers": Row(
+            "Number of open watches and of requests that are waiting for a change or a lock.", "requests"
+        ),
+        "oarlock_watchers_cut_off_total": Row(
+            "Watches that the member closed because the client stopped reading.", "watches"
+        ),
+    },
+    "Peer connections": {
+        "oarlock_peer_bytes_total": Row("Bytes sent and received on the streams between members."),
+        "oarlock_peer_frames_total": Row("Frames sent and received on the streams between members.", "frames"),
+        "oarlock_peer_snapshot_bytes_total": Row("Bytes sent and received in snapshot transfers between members."),
+        "oarlock_peer_reconnects_total": Row("Established peer streams that ended and had to be reopened.", "streams"),
+        "oarlock_peer_dial_failures_total": Row(
+            "Attempts to connect to a peer that failed because the peer was unreachable.", "attempts"
+        ),
+        "oarlock_peer_streams_silent_total": Row(
+            "Streams that the member closed because the peer stopped sending.", "streams"
+        ),
+        "oarlock_peer_streams_stalled_total": Row(
+            "Streams that the member closed because the peer stopped reading.", "streams"
+        ),
+        "oarlock_peer_messages_dropped_total": Row(
+            "Messages to peers that the member dropped instead of sending, by reason.", "messages"
+        ),
+        "oarlock_peer_rejected_total": Row(
+            "Connections and frames from peers that the member rejected, by reason.", "connections, frames"
+        ),
+        "oarlock_peer_refused_total": Row(
+            "Connections from this member that a peer rejected, by error code.", "connections"
+        ),
+        "oarlock_peer_duplicates": Row(
+            "Number of node IDs for which the member rejected a duplicate process, or a member from a different scope, "
+            "in the last five minutes.",
+            "node IDs",
+        ),
+    },
+    "Member process": {
+        "process_cpu_seconds_total": Row("CPU time that the process has used."),
+        "process_resident_memory_bytes": Row(
+            "Resident memory of the process. It includes the resident pages of the memory-mapped store."
+        ),
+        "process_virtual_memory_bytes": Row(
+            "Virtual address space of the process. It is always above 1 TiB, because the store maps that much."
+        ),
+        "process_open_fds": Row("Number of open file descriptors, including connections.", "file descriptors"),
+        "process_max_fds": Row("Maximum number of open file descriptors.", "file descriptors"),
+        "process_start_time_seconds": Row("Time when the process started.", "Unix time"),
+    },
+    "Operator": {
+        "oarlock_operator_clusters": Row("Number of RaftClusters that the operator manages.", "clusters"),
+        "oarlock_operator_cluster_available": Row(
+            "Whether the cluster's `Available` condition is True. The series is absent while the condition is Unknown, "
+            "and while the cluster is bootstrapping, hibernated, paused or being deleted.",
+            FLAG,
+        ),
+        "oarlock_operator_cluster_seen_timestamp_seconds": Row(
+            "Time when the operator last read the cluster's Kubernetes objects."
+        ),
         "oarlock_operator_backup_last_success_timestamp_seconds": Row(
-            "When was the last backup begun that succeeded? (only with a RaftBackupSchedule)"
+            "Time when the last successful backup of a RaftBackupSchedule started."
         ),
         "oarlock_operator_backup_due_timestamp_seconds": Row(
-            "When was the backup after that one due, or when is it? No series while the schedule is silent."
+            "Scheduled time of the first backup after the last successful backup. A time in the past means that a "
+            "backup is running or overdue. The series is absent while the schedule is suspended or invalid, and while "
+            "its cluster is missing, hibernated, paused or being deleted."
         ),
-        "oarlock_operator_reconciles_total": Row("How often did it look after the cluster?", "passes"),
-        "oarlock_operator_reconcile_failures_total": Row("How often did that fail?", "passes"),
-        "oarlock_operator_reconcile_duration_seconds": Row("How long does it take?"),
-        "oarlock_operator_membership_changes_total": Row("Which members came and went?", "members"),
-        "oarlock_operator_actions_total": Row("What has it done?", "actions"),
-        "oarlock_operator_log_lines_dropped_total": Row("Is what it logs lost, as nobody reads it?", "lines"),
+        "oarlock_operator_reconciles_total": Row(
+            "Reconciles of the cluster, by result: `ok`, `error`, or `standby` if the operator could not acquire the "
+            "cluster's Lease.",
+            "reconciles",
+        ),
+        "oarlock_operator_reconcile_failures_total": Row("Reconciles of the cluster that failed.", "reconciles"),
+        "oarlock_operator_reconcile_duration_seconds": Row("Duration of a reconcile of the cluster."),
+        "oarlock_operator_membership_changes_total": Row(
+            "Members that were added, promoted, demoted or removed, by kind of change.", "members"
+        ),
+        "oarlock_operator_actions_total": Row("Actions that the operator performed on the cluster.", "actions"),
+        "oarlock_operator_log_lines_dropped_total": Row(
+            "Lines of log output that the operator dropped because its output was not being read or the disk was full.",
+            "lines",
+        ),
     },
 }
 
@@ -183,14 +281,14 @@ class Exported(NamedTuple):
 
 
 class _Any(Machine):
-    """A machine of a user's, as that has metrics of its own."""
+    """A custom state machine, which makes the member export the `oarlock_machine_*` metrics."""
 
     @command
     def add(self) -> None: ...
 
 
 async def of_a_member(directory: Path) -> list[Metric]:
-    """With TLS, and a state machine of its user's: then it has them all."""
+    """Collects the metrics of a member that has a certificate and a custom state machine, and so exports them all."""
     async with running_member(directory / "data", machine=TypedMachine(_Any)) as member:
         files = DevCa(directory, datetime.datetime.now(datetime.UTC)).issue("m1", ["127.0.0.1"])
         member.node.credentials = read_credentials(files)
@@ -217,27 +315,27 @@ def exported(families: Iterable[Metric]) -> dict[str, Exported]:
 
 
 def render() -> str:
-    """Raises ValueError where the page and what is exported differ."""
+    """Returns the page. Raises ValueError if the described metrics differ from the exported metrics."""
     with tempfile.TemporaryDirectory() as directory:
         families = asyncio.run(of_a_member(Path(directory)))
-    return page(exported([*families, *of_the_operator()]), QUESTIONS)
+    return page(exported([*families, *of_the_operator()]), DESCRIPTIONS)
 
 
-def page(found: Mapping[str, Exported], questions: Mapping[str, Mapping[str, Row]]) -> str:
-    asked = [name for rows in questions.values() for name in rows]
-    if missing := sorted(found.keys() - set(asked)):
-        raise ValueError(f"which question do these answer? Say so in tools/metrics.py: {', '.join(missing)}")
-    if gone := sorted(set(asked) - found.keys()):
-        raise ValueError(f"nobody exports these: {', '.join(gone)}")
-    return "".join(_lines(found, questions))
+def page(found: Mapping[str, Exported], descriptions: Mapping[str, Mapping[str, Row]]) -> str:
+    described = [name for rows in descriptions.values() for name in rows]
+    if missing := sorted(found.keys() - set(described)):
+        raise ValueError(f"these metrics have no description in tools/metrics.py: {', '.join(missing)}")
+    if gone := sorted(set(described) - found.keys()):
+        raise ValueError(f"these metrics are described in tools/metrics.py but not exported: {', '.join(gone)}")
+    return "".join(_lines(found, descriptions))
 
 
-def _lines(found: Mapping[str, Exported], questions: Mapping[str, Mapping[str, Row]]) -> Iterator[str]:
-    yield "<!-- Generated by tools/render.py from tools/metrics.py. Do not edit. -->\n" + HEAD
-    for topic, rows in questions.items():
-        yield f"\n## {topic}\n\n| metric | question | unit | type | labels |\n|---|---|---|---|---|\n"
+def _lines(found: Mapping[str, Exported], descriptions: Mapping[str, Mapping[str, Row]]) -> Iterator[str]:
+    yield f"{GENERATED}\n\n{HEAD}"
+    for topic, rows in descriptions.items():
+        yield f"\n## {topic}\n\n| Metric | Description | Unit | Type | Labels |\n|---|---|---|---|---|\n"
         for name, row in rows.items():
             ending = name.removesuffix("_total")
             unit = row.unit or next(unit for suffix, unit in UNITS.items() if ending.endswith(suffix))
             labels = ", ".join(f"`{label}`" for label in found[name].labels)
-            yield f"| `{name}` | {row.question} | {unit} | {found[name].type} | {labels} |\n"
+            yield f"| `{name}` | {row.description} | {unit} | {found[name].type} | {labels} |\n"

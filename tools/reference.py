@@ -1,4 +1,6 @@
-"""The tables of docs/crd.md, from the models. What stands outside of the marks in that file is written by hand.
+"""Generates the field tables in docs/reference/custom-resources.md from the CustomResourceDefinitions.
+
+Only the text between markers like these is replaced. The rest of the page is written by hand.
 
 <!-- generated: spec -->
 ...
@@ -16,15 +18,17 @@ MARKED = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->\n)", re.DOTA
 
 
 def fill(text: str) -> str:
-    """The page with each marked part made anew. Raises ValueError when a part is missing, or not known."""
+    """Returns the page with each marked section regenerated. Raises ValueError if a marker is missing or unknown."""
     parts = generated()
     if sorted(found := [name for _, name, _ in MARKED.findall(text)]) != sorted(parts):
-        raise ValueError(f"docs/crd.md has the marks {found}; there are the parts {sorted(parts)}")
+        raise ValueError(
+            f"docs/reference/custom-resources.md has the markers {found}, but needs exactly {sorted(parts)}"
+        )
     return MARKED.sub(lambda match: f"{match[1]}{parts[match[2]]}{match[3]}", text)
 
 
 def generated() -> dict[str, str]:
-    """By the name in the mark."""
+    """Returns the generated sections, keyed by the names in their markers."""
     return {
         **_of(crd.definition(), ""),
         **_of(crd.user_definition(), "user_"),
@@ -47,11 +51,11 @@ def _of(definition: dict[str, Any], prefix: str) -> dict[str, str]:
 
 def table(prefix: str, schema: dict[str, Any]) -> str:
     rows = [_row(path, field) for path, field in fields(prefix, schema)]
-    return _lines(["| field | type | default | meaning |", "|---|---|---|---|", *rows])
+    return _lines(["| Field | Type | Default | Description |", "|---|---|---|---|", *rows])
 
 
 def fields(prefix: str, schema: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
-    """Every field below `schema`, by path, in the order of the models."""
+    """Returns the path and schema of every field nested in `schema`, in the order in which the models define them."""
     found = []
     for name, field in schema.get("properties", {}).items():
         path = f"{prefix}.{name}"
@@ -64,7 +68,8 @@ def fields(prefix: str, schema: dict[str, Any]) -> list[tuple[str, dict[str, Any
 def _row(path: str, field: dict[str, Any]) -> str:
     kind = "quantity" if field.get("x-kubernetes-int-or-string") else field.get("type", "")
     if "additionalProperties" in field:
-        kind = "map of quantities" if "x-kubernetes-int-or-string" in field["additionalProperties"] else "map of texts"
+        quantities = "x-kubernetes-int-or-string" in field["additionalProperties"]
+        kind = "map of quantities" if quantities else "map of strings"
     if "enum" in field:
         kind = " or ".join(f"`{value}`" for value in field["enum"])
     elif field.get("format") == "date-time":

@@ -1,7 +1,9 @@
-"""The tables of values in docs/reference/helm-values.md, from the comments in each chart's values.yaml. What stands
-outside of the marks in that file is written by hand.
+"""Generates the tables in docs/reference/helm-values.md from the comments in each chart's values.yaml.
 
-A value's meaning is the comment above it. A map with a comment whose own values have none is one value.
+Only the text between the markers is replaced. The rest of the page is written by hand.
+
+The comment above a value is its description. If a map has a comment and its entries have none, the whole map is
+documented as a single value.
 """
 
 from __future__ import annotations
@@ -20,9 +22,9 @@ PARTS = {"operator": "oarlock-operator", "cluster": "oarlock-cluster"}
 
 
 def fill(text: str) -> str:
-    """The page with each marked part made anew. Raises ValueError when a part is missing or not known."""
+    """Returns the page with each marked section regenerated. Raises ValueError if a marker is missing or unknown."""
     if sorted(found := [name for _, name, _ in MARKED.findall(text)]) != sorted(PARTS):
-        raise ValueError(f"docs/reference/helm-values.md has the marks {found}; there are the parts {sorted(PARTS)}")
+        raise ValueError(f"docs/reference/helm-values.md has the markers {found}, but needs exactly {sorted(PARTS)}")
 
     def part(match: re.Match[str]) -> str:
         return f"{match[1]}{table((CHARTS / PARTS[match[2]] / 'values.yaml').read_text())}{match[3]}"
@@ -31,8 +33,8 @@ def fill(text: str) -> str:
 
 
 def table(values: str) -> str:
-    """Raises ValueError for a value that says nothing of itself."""
-    lines = ["| value | default | meaning |", "|---|---|---|"]
+    """Returns the table for the content of a values.yaml. Raises ValueError if a value has no comment."""
+    lines = ["| Value | Default | Description |", "|---|---|---|"]
     for path, default, meaning in rows(values):
         shown = "" if default in (None, {}, [], "") else f"`{_short(default)}`"
         lines.append(f"| `{path}` | {shown} | {meaning} |")
@@ -40,7 +42,7 @@ def table(values: str) -> str:
 
 
 def rows(values: str) -> Iterator[tuple[str, Any, str]]:
-    """(path, default, meaning) in the file's order; a map of values that have meanings of their own has no default."""
+    """Yields (path, default, description) in file order. A map whose entries have their own rows has no default."""
     comments, whole = _comments(values), ""
     for path, value in _paths(yaml.safe_load(values), ""):
         if whole and path.startswith(whole):
@@ -50,7 +52,7 @@ def rows(values: str) -> Iterator[tuple[str, Any, str]]:
             yield path, None if below else value, comments[path]
             whole = "" if below else f"{path}."
         elif not (isinstance(value, dict) and value):
-            raise ValueError(f"{path} says nothing of itself: it needs a comment above it")
+            raise ValueError(f"{path} has no description; add a comment above it in values.yaml")
 
 
 def _short(value: Any) -> str:
@@ -65,7 +67,7 @@ def _paths(node: dict[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
 
 
 def _comments(values: str) -> dict[str, str]:
-    """The comment above each key that has one, by the key's path."""
+    """Returns the comments above the keys, keyed by the dotted path of each key."""
     found: dict[str, str] = {}
     above: list[str] = []
     keys: list[tuple[int, str]] = []

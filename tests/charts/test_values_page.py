@@ -17,11 +17,11 @@ def test_a_value_is_its_comment_and_a_map_is_one_value_or_many() -> None:
 
 
 def test_a_value_that_says_nothing_is_an_error() -> None:
-    with pytest.raises(ValueError, match=r"image\.tag says nothing"):
+    with pytest.raises(ValueError, match=r"image\.tag has no description"):
         values.table("image:\n  tag: a\n")
 
 
 @pytest.mark.parametrize("text", ["", "<!-- generated: operator -->\n<!-- end -->\n"])
 def test_a_page_without_its_marks_is_an_error(text: str) -> None:
-    with pytest.raises(ValueError, match="has the marks"):
+    with pytest.raises(ValueError, match="has the markers"):
         values.fill(text)

@@ -33,7 +33,7 @@ def test_a_stale_table_is_made_anew_and_what_is_written_by_hand_stays() -> None:
 
 
 def test_a_mark_that_is_lost_or_unknown_is_an_error() -> None:
-    with pytest.raises(ValueError, match="parts"):
+    with pytest.raises(ValueError, match="has the markers"):
         reference.fill(PAGE.read_text().replace("<!-- generated: status -->", ""))
     with pytest.raises(ValueError, match="nothing"):
         reference.fill(PAGE.read_text() + "<!-- generated: nothing -->\n<!-- end -->\n")
