@@ -12,7 +12,7 @@ import subprocess
 from dataclasses import dataclass
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-PAGE = ROOT / "docs/evidence.md"
+PAGE = ROOT / "docs/development/long-test-results.md"
 
 SOURCES = (  # what a long test tests, or is made of
     *("node", "operator", "charts", "manifests", "Dockerfile", "requirements", "pyproject.toml", "tests"),

@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Checks that every guarantee in docs/guarantees.md has a test that CI runs on every commit.
+"""Checks that every guarantee in docs/concepts/guarantees.md has a test that CI runs on every commit.
 
-A long test never counts, whatever docs/evidence.md says, because its last run may predate the code. A row may name one
-as additional evidence. Rows that have only long tests belong in the section `LONG_ONLY`, and are not guarantees.
+A long test never counts, whatever docs/development/long-test-results.md says, because its last run may predate the
+code. A row may name one as additional evidence. Rows that have only long tests belong in the section `LONG_ONLY`, and
+are not guarantees.
 
 Everything that the page names in backticks must exist: a token with `::` is a test, one that ends in `.py` is a file.
 """
@@ -20,7 +21,7 @@ from collections.abc import Collection
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]
 
-PAGE = ROOT / "docs/guarantees.md"
+PAGE = ROOT / "docs/concepts/guarantees.md"
 ROTATING = "tests/e2e/scenarios"  # CI runs only one of these for each commit
 LONG_ONLY = "## Checked only by long tests"
 

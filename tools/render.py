@@ -39,7 +39,8 @@ HEAD = f"""\
 #   kubectl apply -f install.yaml
 #
 # WARNING: do not uninstall with `kubectl delete -f install.yaml`. That deletes the CustomResourceDefinitions, and with
-# them every RaftCluster, its pods and possibly its volumes. This command removes only the operator (docs/helm.md):
+# them every RaftCluster, its pods and possibly its volumes. This command removes only the operator
+# (docs/guides/helm.md):
 #
 #   {UNINSTALL}
 #

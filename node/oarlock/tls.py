@@ -1,4 +1,5 @@
-"""Builds TLS contexts from certificate files, and reads the names and expiry dates of certificates (docs/tls.md).
+"""Builds TLS contexts from certificate files, and reads the names and expiry dates of certificates
+(docs/guides/tls.md).
 
 Invariants:
 

@@ -166,7 +166,7 @@ def denials(errors: str) -> dict[str, str]:
 
 
 def missing_permission(rights: Mapping[str, str]) -> CommandError:
-    text = f"{'; '.join(rights.values())}: see docs/kubectl.md for the required permissions"
+    text = f"{'; '.join(rights.values())}: see docs/guides/kubectl-plugin.md for the required permissions"
     return CommandError(text, reason="forbidden")
 
 

@@ -4,8 +4,8 @@
 `detach` makes the same request for a copy of another cluster.
 
 These commands make no recovery decisions and never contact a member. The operator does both, as safety rule 37 (quorum
-recovery) in docs/rules.md describes. The request is stored in an annotation, which the command removes when the
-recovery is complete, so the command can be interrupted and run again.
+recovery) in docs/development/safety-rules.md describes. The request is stored in an annotation, which the command
+removes when the recovery is complete, so the command can be interrupted and run again.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ def namespace(server: ApiServer) -> str:
 
 
 def test_the_api_server_knows_every_field_that_the_manual_changes(shell: Shell, namespace: str) -> None:
-    """docs/operations.md; its scenario carries the commands out, which takes long."""
+    """docs/guides/manage-clusters.md; its scenario carries the commands out, which takes long."""
     typed = [change for blocks in SECTIONS.values() for block in blocks for change in CHANGES.findall(block)]
     assert len(typed) > 5, "the reader is blind"
     for change in typed:

@@ -30,7 +30,7 @@ def render(*flags: object, **values: Any) -> dict[str, Any]:
 
 
 def test_what_is_generated_is_what_is_checked_in() -> None:
-    """CRD from the models, docs/crd.md from the CRD, install.yaml from the chart."""
+    """CRD from the models, docs/reference/custom-resources.md from the CRD, install.yaml from the chart."""
     done = subprocess.run(
         [sys.executable, ROOT / "tools/render.py", "--check"], capture_output=True, text=True, check=False
     )

@@ -58,7 +58,8 @@ def lives(cluster: RaftCluster, shell: Shell) -> None:
 
 
 def may_do_what_the_manual_permits(cluster: RaftCluster, shell: Shell) -> None:
-    """The Role in docs/kubectl.md is enough, but for `doctor`'s look at the operator; a right that lacks is named."""
+    """The Role in docs/guides/kubectl-plugin.md is enough, but for `doctor`'s look at the operator; a right that lacks
+    is named."""
     (role,) = (
         one for one in manual.code_blocks(manual.page("guides/kubectl-plugin.md"), "yaml") if "kind: Role" in one
     )

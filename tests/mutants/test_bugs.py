@@ -74,7 +74,9 @@ def rows(title: str) -> dict[str, set[str]]:
     return {line.split("|")[1].strip(): set(re.findall(r"`([^`]+)`", line.split("|")[-2])) for line in lines}
 
 
-GO_RAFT, OTHERS, RULES = (rows(t) for t in ("go-raft", "Bugs of others", "The schedules behind docs/rules.md"))
+GO_RAFT, OTHERS, RULES = (
+    rows(t) for t in ("go-raft", "Bugs of others", "The schedules behind docs/development/safety-rules.md")
+)
 
 
 def test_every_name_in_the_tables_is_a_bug() -> None:
@@ -92,5 +94,5 @@ def test_a_bug_stands_in_the_row_of_each_defect_and_rule_that_its_source_names()
 
 
 def test_every_rule_has_a_row() -> None:
-    numbers = re.findall(r"^(\d+)\. ", (ROOT / "docs/rules.md").read_text(), re.MULTILINE)
+    numbers = re.findall(r"^(\d+)\. ", (ROOT / "docs/development/safety-rules.md").read_text(), re.MULTILINE)
     assert numbers == list(RULES)[1:]

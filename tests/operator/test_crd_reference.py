@@ -1,4 +1,4 @@
-"""docs/crd.md: tables from the models, and a part by hand that they leave alone."""
+"""docs/reference/custom-resources.md: tables from the models, and a part by hand that they leave alone."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tools import reference
 
 from oarlock_operator import crd
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/crd.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/reference/custom-resources.md"
 SCHEMA = crd.definition()["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]
 
 

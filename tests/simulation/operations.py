@@ -1,7 +1,7 @@
 """What a client wants, as an HTTP request, and what it learns from the answers. Pure.
 
-Rule of this module: it knows docs/api.md, and nothing of a member. What no request of the simulation deserves (a 500,
-an ETag that is not the revision) is a violation [answer].
+Rule of this module: it knows docs/reference/http-api.md, and nothing of a member. What no request of the simulation
+deserves (a 500, an ETag that is not the revision) is a violation [answer].
 """
 
 from __future__ import annotations

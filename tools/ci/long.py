@@ -1,4 +1,5 @@
-"""Runs a part of the long tests, and writes what came of it to docs/evidence.md (`make test-long PART=... [HOURS=N]`).
+"""Runs a part of the long tests, and writes what came of it to docs/development/long-test-results.md (`make test-long
+PART=... [HOURS=N]`).
 
 A part is a list of scenarios. When it was interrupted, the next run on the same commit goes on with the first scenario
 that has not ended. The page is written once all of them have. It names a commit, so uncommitted sources are refused.

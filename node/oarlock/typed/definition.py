@@ -130,7 +130,8 @@ class Machine:
     """
 
     version: ClassVar[int] = 1
-    """The version of the class. Increase it whenever a command, a table or a value changes; see docs/machines.md."""
+    """The version of the class. Increase it whenever a command, a table or a value changes; see
+    docs/guides/state-machines.md."""
 
     context: Context
     """The time, the index and the random numbers of the current command, which are the same on every member."""

@@ -12,7 +12,7 @@ from oarlock_operator import names
 GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for a few seconds.
 RUNNING = ("Starting", "Running", "LookingUp")
 INTENDED = ("Suspended", "ClusterPaused", "ClusterHibernated")
-_BACKUPS = "docs/runbook.md#raftbackup"
+_BACKUPS = "docs/reference/conditions.md#raftbackup"
 _UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "The operator has not reported a status yet."}
 
 
@@ -64,7 +64,7 @@ def users(seen: ObservedCluster) -> Iterator[Finding]:
             "NotAccepted": on(seen, f"edit raft/{seen.name}"),
         }.get(ready["reason"], f"kubectl -n {namespace} describe raftuser/{name}")
         what = f"RaftUser {namespace}/{name} has no valid token."
-        yield Finding("UserNotReady", what, _why(ready), (remedy,), "docs/runbook.md#raftusers")
+        yield Finding("UserNotReady", what, _why(ready), (remedy,), "docs/reference/conditions.md#raftuser")
 
 
 def without_cluster(found: Iterable[Manifest]) -> list[str]:

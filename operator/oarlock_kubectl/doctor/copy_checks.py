@@ -13,14 +13,14 @@ def copied(seen: ObservedCluster) -> Iterator[Finding]:
     told = seen.condition("Degraded")
     if told is not None and told.reason == "Copied":
         what = f"{seen.name} is a copy of another cluster."
-        yield Finding("Copied", what, told.message, (raft(seen, "detach"),), "docs/velero.md#copy-a-namespace")
+        yield Finding("Copied", what, told.message, (raft(seen, "detach"),), "docs/guides/velero.md#copy-a-namespace")
 
 
 def restored(seen: ObservedCluster) -> Iterator[Finding]:
     told = seen.condition("Degraded")
     if told is not None and told.reason == "VolumesRestored":
         what = f"{seen.name} is running on restored volumes."
-        section = "docs/velero.md#restore-a-namespace"
+        section = "docs/guides/velero.md#restore-a-namespace"
         yield Finding("VolumesRestored", what, told.message, (raft(seen, "recover"),), section)
 
 
@@ -32,5 +32,9 @@ def duplicates(seen: ObservedCluster) -> Iterator[Finding]:
         why = "It probably runs on a copy of a member's volume. The members reject it, and their logs show its address."
         logs = on(seen, f"logs {next(iter(reporting))}")
         yield Finding(
-            "DuplicateMember", f"A second process uses the node ID {ids}.", why, (logs,), "docs/velero.md#duplicates"
+            "DuplicateMember",
+            f"A second process uses the node ID {ids}.",
+            why,
+            (logs,),
+            "docs/guides/velero.md#duplicate-members",
         )

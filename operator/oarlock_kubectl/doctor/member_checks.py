@@ -30,7 +30,7 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
         ask = f"exec {ready[0]} -- oarlock member status --token-file /etc/oarlock/token/token"
         why = seen.silent.get(ready[0], "no reason was given")
         what = "The members are running but could not be queried, so the state of the quorum and the disks is unknown."
-        yield Finding("NotAsked", what, why, (on(seen, ask),), "docs/kubectl.md#rights")
+        yield Finding("NotAsked", what, why, (on(seen, ask),), "docs/guides/kubectl-plugin.md#permissions")
     if not voters or (not seen.statuses and ready):
         return
     lost = {one: why for one in voters if (why := lost_disk(seen, one))}
@@ -46,7 +46,7 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
             f"All data is lost, because every voter ({len(voters)} in total) has lost its disk.",
             evidence,
             (on(seen, "get raftbackups --sort-by=.metadata.creationTimestamp"),),
-            "docs/backup.md#restore",
+            "docs/guides/backup-and-restore.md#restore-a-backup",
         )
         return
     if len(voters) - len(lost) < needed:
@@ -55,7 +55,7 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
             f"The quorum is lost, because {len(lost)} of {len(voters)} voters have lost their disks.",
             evidence,
             (raft(seen, "recover"),),
-            "docs/operations.md#lost-quorum",
+            "docs/guides/manage-clusters.md#recover-a-lost-quorum",
         )
         return
     pods = [names.member_name(one) for one in away]
@@ -106,7 +106,7 @@ def states(seen: ObservedCluster) -> Iterator[Finding]:
             "The members applied the same log entries with different results. The operator repairs nothing while it "
             "cannot determine which state is correct.",
             (raft(seen, "pause"),),
-            "docs/runbook.md#states-that-differ",
+            "docs/guides/troubleshooting.md#state-divergence",
         )
 
 
@@ -161,7 +161,7 @@ def disks(seen: ObservedCluster) -> Iterator[Finding]:
         if not one.storage.healthy and pod not in short:
             why = one.storage.failure or "the member gave no reason"
             look = on(seen, f"logs {pod} --since=10m")
-            yield Finding("DiskFails", f"The disk of {pod} is failing.", why, (look,), "docs/runbook.md#log-events")
+            yield Finding("DiskFails", f"The disk of {pod} is failing.", why, (look,), "docs/reference/log-events.md")
 
 
 def twice(seen: ObservedCluster) -> str:

@@ -32,21 +32,33 @@ def pods(seen: ObservedCluster) -> Iterator[Finding]:
             patch = json.dumps({"spec": {"image": rollout.good_image}}) if rollout and rollout.good_image else ""
             back = f"patch raft/{seen.name} --type=merge -p {shlex.quote(patch)}"
             mend = on(seen, back if patch else f"edit raft/{seen.name}")
-            yield Finding("ImageNotPulled", f"{name} cannot pull {image}.", why, (mend,), "docs/runbook.md#progressing")
+            yield Finding(
+                "ImageNotPulled",
+                f"{name} cannot pull {image}.",
+                why,
+                (mend,),
+                "docs/reference/conditions.md#progressing",
+            )
             continue
         if pod is None:
             claim = seen.claim(name)
             if claim is not None and claim["metadata"].get("deletionTimestamp"):
                 continue  # The `claims` check reports the cause.
             look = on(seen, f"describe statefulset {seen.name}")
-            yield Finding("PodNotRunning", f"{name} is missing.", why, (look,), "docs/runbook.md#progressing")
+            yield Finding(
+                "PodNotRunning", f"{name} is missing.", why, (look,), "docs/reference/conditions.md#progressing"
+            )
             continue
         if pod.get("status", {}).get("reason") == "Evicted":
             mend = on(seen, f"delete pod {name}")
-            yield Finding("PodEvicted", f"{name} was evicted.", why, (mend,), "docs/runbook.md#progressing")
+            yield Finding(
+                "PodEvicted", f"{name} was evicted.", why, (mend,), "docs/reference/conditions.md#progressing"
+            )
             continue
         look = on(seen, f"logs {name} --previous" if why.startswith("CrashLoopBackOff") else f"describe pod {name}")
-        yield Finding("PodNotRunning", f"{name} is not running.", why, (look,), "docs/runbook.md#progressing")
+        yield Finding(
+            "PodNotRunning", f"{name} is not running.", why, (look,), "docs/reference/conditions.md#progressing"
+        )
 
 
 def claims(seen: ObservedCluster) -> Iterator[Finding]:
@@ -64,7 +76,7 @@ def claims(seen: ObservedCluster) -> Iterator[Finding]:
                 f"{user}Remaining finalizers: {holders}. The operator replaces the member once the other members can "
                 "continue without it.",
                 (on(seen, f"describe pvc {name}"),),
-                "docs/runbook.md#lost-disks-and-volumes",
+                "docs/guides/troubleshooting.md#lost-disks-and-volumes",
             )
         elif phase in ("Pending", "Lost"):
             why = (
@@ -78,7 +90,7 @@ def claims(seen: ObservedCluster) -> Iterator[Finding]:
                 f"The PVC {name} has no volume.",
                 f"{why}.",
                 (look,),
-                "docs/runbook.md#lost-disks-and-volumes",
+                "docs/guides/troubleshooting.md#lost-disks-and-volumes",
             )
 
 
@@ -93,7 +105,7 @@ def drains(seen: ObservedCluster) -> Iterator[Finding]:
             "Kubernetes does not evict a Pod that matches more than one PodDisruptionBudget. In addition to "
             f"{seen.name}, the Pods match: {others}.",
             (on(seen, f"delete pdb {others}"),),
-            "docs/runbook.md#progressing",
+            "docs/reference/conditions.md#progressing",
         )
         return
     if not covering or covering[0].get("status", {}).get("disruptionsAllowed"):
@@ -109,7 +121,7 @@ def drains(seen: ObservedCluster) -> Iterator[Finding]:
                 "The other Pods must be Ready first. Waiting for: "
                 f"{', '.join(away) or 'Kubernetes to update the PodDisruptionBudget'}.",
                 tuple(on(seen, f"describe pod {one}") for one in away) or (f"kubectl uncordon {node}",),
-                "docs/runbook.md#progressing",
+                "docs/reference/conditions.md#progressing",
             )
 
 
@@ -137,5 +149,5 @@ def clocks(seen: ObservedCluster) -> Iterator[Finding]:
             "Elections and leases do not depend on synchronized clocks, but certificates, expiring tokens and log "
             "timestamps do.",
             (f"kubectl debug node/{first} -it --image=busybox -- date -u",),
-            "docs/runbook.md#clocks",
+            "docs/guides/troubleshooting.md#clock-skew",
         )

@@ -77,7 +77,7 @@ def definition(seen: ObservedCluster) -> Iterator[Finding]:
             "Kubernetes drops the newer fields from the objects that you apply and from the status that the operator "
             "writes.",
             (_upgrade(newest),),
-            "docs/helm.md#upgrade",
+            "docs/guides/helm.md#upgrade",
         )
 
 
@@ -103,7 +103,7 @@ def paused(seen: ObservedCluster) -> Iterator[Finding]:
             f"The cluster has been paused since {since:%Y-%m-%d %H:%M} UTC.",
             "The operator does not change or repair the cluster until it is resumed.",
             (raft(seen, "resume"),),
-            "docs/operations.md#pause",
+            "docs/guides/manage-clusters.md#pause-the-operator",
         )
 
 

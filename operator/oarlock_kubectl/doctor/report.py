@@ -85,7 +85,9 @@ def _conditions(seen: ObservedCluster, known: set[str]) -> Iterator[Finding]:
         current = seen.managed or one.reason == "ReconcileError"  # An operator that cannot get the Lease reports why.
         if current and _is_wrong(one) and TOLD_BY.get(one.reason, "") not in known:
             what = f"{one.type} is {one.status}: {one.reason}"
-            yield Finding(one.reason, what, one.message, remedies(seen, one), f"docs/runbook.md#{one.type.lower()}")
+            yield Finding(
+                one.reason, what, one.message, remedies(seen, one), f"docs/reference/conditions.md#{one.type.lower()}"
+            )
 
 
 def _is_wrong(one: Condition) -> bool:

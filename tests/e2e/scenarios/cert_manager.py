@@ -1,4 +1,4 @@
-"""Real cert-manager issues and renews a cluster's certificate under load, from the manifests in docs/tls.md."""
+"""Real cert-manager issues and renews a cluster's certificate under load, from the manifests in docs/guides/tls.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/operations.md: a person goes through it from the top, and types each command of it."""
+"""docs/guides/manage-clusters.md: a person goes through it from the top, and types each command of it."""
 
 from __future__ import annotations
 

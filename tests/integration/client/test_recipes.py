@@ -1,4 +1,4 @@
-"""Every program of docs/recipes.md, as it stands there, while members and programs are killed.
+"""Every program of docs/guides/recipes.md, as it stands there, while members and programs are killed.
 
 Nothing is lost, nothing doubled, and nothing stays held by a dead process. `OARLOCK_RECIPES_SECONDS` makes it last
 longer (`make test-long PART=soak`).

@@ -1,4 +1,5 @@
-"""A program that embeds a member, as docs/machines.md shows it: what uvicorn runs in machines/test_embedded.py."""
+"""A program that embeds a member, as docs/guides/state-machines.md shows it: what uvicorn runs in
+machines/test_embedded.py."""
 
 import asyncio
 import os

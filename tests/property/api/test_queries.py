@@ -1,4 +1,5 @@
-"""Query strings to a real member: whatever they say, the answer is a value or a refusal that docs/api.md names.
+"""Query strings to a real member: whatever they say, the answer is a value or a refusal that docs/reference/http-api.md
+names.
 
 The whole applications are asked, with the bytes as they are: which reader gets which parameter is theirs to know, and a
 client library would mend what is sent. The readers alone are in test_parsers.py, with a bound on their memory.

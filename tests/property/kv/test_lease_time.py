@@ -21,7 +21,7 @@ from oarlock.raft.types import EntryKind
 
 STEP = 0.25  # seconds between two ticks of the leader
 ROUNDING = 0.002
-MINUTE = 60.0  # docs/api.md: the remaining TTL of longer leases is checkpointed at this interval
+MINUTE = 60.0  # docs/reference/http-api.md: the remaining TTL of longer leases is checkpointed at this interval
 TTLS = (1, 3, 20, 59, 60, 61, 90, 200)
 LEASES = 6
 

@@ -1,4 +1,4 @@
-"""Leases, transactions, locks and elections over HTTP: docs/api.md, line by line."""
+"""Leases, transactions, locks and elections over HTTP: docs/reference/http-api.md, line by line."""
 
 from __future__ import annotations
 

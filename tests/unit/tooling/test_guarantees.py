@@ -47,7 +47,7 @@ def test_rows_with_only_long_tests_are_listed_apart_and_not_counted() -> None:
 
 @pytest.mark.parametrize("line", ["So {} shows.", f"| promise | `{HERE}`, {{}} |"])
 @pytest.mark.parametrize(
-    "name", ["tests/unit/gone.py", "tests/unit/gone.py::test", f"{HERE}_not", "docs/guarantees.md::x"]
+    "name", ["tests/unit/gone.py", "tests/unit/gone.py::test", f"{HERE}_not", "docs/concepts/guarantees.md::x"]
 )
 def test_every_name_on_the_page_must_exist(line: str, name: str) -> None:
     assert faults(line.format(f"`{name}`")) == [f"there is no {name}"]

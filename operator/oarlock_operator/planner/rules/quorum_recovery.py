@@ -1,4 +1,5 @@
-"""Recovers a lost quorum, but only on request. See safety rule 37 (quorum recovery) in docs/rules.md.
+"""Recovers a lost quorum, but only on request. See safety rule 37 (quorum recovery) in
+docs/development/safety-rules.md.
 
 1. A user requests the recovery. Once the loss is proven, the operator records it in `status.recovery`.
 2. `Recover` makes one member the leader of a new cluster. If the request is withdrawn first, `Wake` unfreezes the
