@@ -74,9 +74,7 @@ def rows(title: str) -> dict[str, set[str]]:
     return {line.split("|")[1].strip(): set(re.findall(r"`([^`]+)`", line.split("|")[-2])) for line in lines}
 
 
-GO_RAFT, OTHERS, RULES = (
-    rows(t) for t in ("go-raft", "Bugs of others", "The schedules behind docs/development/safety-rules.md")
-)
+GO_RAFT, OTHERS, RULES = (rows(t) for t in ("Defects of go-raft", "Known bugs of other systems", "Safety rules"))
 
 
 def test_every_name_in_the_tables_is_a_bug() -> None:
