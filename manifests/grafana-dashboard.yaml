@@ -12,7 +12,7 @@ data:
   oarlock.json: |
     {
      "annotations": {},
-     "description": "One RaftCluster: its members, and what the operator does to it. Generated from charts/dashboards/oarlock.py.",
+     "description": "Shows the members of one RaftCluster and the operator's work on it. Generated from charts/dashboards/oarlock.py.",
      "editable": true,
      "fiscalYearStartMonth": 0,
      "graphTooltip": 1,
@@ -27,7 +27,7 @@ data:
        },
        "id": 1,
        "panels": [],
-       "title": "At a glance",
+       "title": "Overview",
        "type": "row"
       },
       {
@@ -35,7 +35,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Ready members, and members that Prometheus scrapes. Normal: both are what spec.replicas says. Fewer ready: see the row Members for which, then `kubectl get raft` and `kubectl describe pod`. Fewer scraped: the pod is gone or its port 2381 is not reached.",
+       "description": "Number of ready members, and number of members that Prometheus scrapes. Normal: both equal spec.replicas. If fewer are ready, find the member in the Members row, then run `kubectl get raft` and `kubectl describe pod`. If fewer are scraped, a Pod is missing or its port 2381 is unreachable.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -107,7 +107,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "The member that leads. Normal: one name. None: no writes are possible; see Ready members and Leader contact age. Two for a moment: one of them was cut off, and its reads and writes fail.",
+       "description": "The current leader. Normal: one Pod name. Without a leader, the cluster accepts no writes; check the panels 'Member readiness' and 'Time since leader contact'. Two names can appear briefly when an old leader is partitioned from the cluster, in which case its reads and writes fail.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -168,7 +168,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "The highest term of a member. Normal: it rises by one with each change of leader. Rising without end: elections fail; see the row Elections.",
+       "description": "Highest Raft term among the members. Normal: it increases by one with each leader change. If it increases continuously, elections are failing; check the Elections row.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -229,7 +229,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "In the time shown. Normal: none, but for updates and drained nodes. More than a few an hour: slow disks (Log write), a starved CPU (Processor), or a network that loses packets (Streams that ended).",
+       "description": "Number of leader changes in the selected time range. Normal: 0, except during rolling updates and Node drains. More than a few per hour indicate slow disks ('Log write latency'), CPU starvation ('CPU usage') or packet loss ('Peer stream failures').",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -298,7 +298,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Commands committed a second. Normal: as your clients write. Zero while clients write: nothing commits; see Members and Commit lag.",
+       "description": "Commands committed per second. Normal: the rate at which your clients write. If it is zero while clients are writing, the cluster cannot commit; check the panels 'Members' and 'Commit lag'.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -359,7 +359,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "From a proposal at the leader to its commit: a disk write on a quorum and a round trip. Normal: below 50 ms on local SSDs. Above: see Log write, then Peer contact age. Empty while nobody writes.",
+       "description": "Time from a proposal on the leader to its commit, which takes a network round trip and a disk write on a quorum. Normal: below 50 ms on local SSDs. If it is higher, check the panels 'Log write latency' and 'Time since peer contact'. This panel is empty while there are no writes.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -428,7 +428,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Free bytes on the fullest volume. Normal: a quarter of it and more. When too little is left on a quorum, puts are refused with 507 while deletes and reads go on. Raise spec.storage.size, or delete keys.",
+       "description": "Free space on the volume that has the least. Normal: at least a quarter of the volume. When a majority of the voters is low on space, the cluster rejects puts with status 507, but still serves reads and deletes. Increase spec.storage.size, or delete keys.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -480,7 +480,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Least free disk",
+       "title": "Lowest free space",
        "transparent": false,
        "type": "stat"
       },
@@ -489,7 +489,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Members by the version they run. Normal: one version; two during a rolling update. Two for longer: the condition Progressing of the RaftCluster says what the update waits for.",
+       "description": "Oarlock versions that the members run. Normal: one version, or two during a rolling update. If two versions persist, the RaftCluster's Progressing condition shows what the update is waiting for.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -550,7 +550,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Of the store: it counts the changes ever made. Normal: it rises with the writes and never falls, but for a cluster that was made anew.",
+       "description": "Current revision of the store, which increases with every change. Normal: it grows with the writes, and only decreases if the cluster is recreated.",
        "fieldConfig": {
         "defaults": {
          "thresholds": {
@@ -624,7 +624,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "1 while the ready probe succeeds: a voter that follows a leader, or leads. Normal: all. A quorum must be ready for writes. One that stays away: its log (`kubectl logs`) and its state, beside.",
+       "description": "Whether each member's readiness probe succeeds. A voter that has lost contact with the leader stays ready, so that it can serve stale reads. Normal: all members are ready. If a member stays unready, check its log with `kubectl logs` and its state in 'Members by state'.",
        "fieldConfig": {
         "defaults": {
          "mappings": [
@@ -686,7 +686,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Ready members",
+       "title": "Member readiness",
        "transparent": false,
        "type": "state-timeline"
       },
@@ -695,7 +695,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: all Participating. Replaying: reading its log after a start. Isolated: it hears no leader. Idle: an empty disk that waits for the operator. Corrupt, Stale, Removed, Outdated: `oarlock status` or status.members of the RaftCluster say what to do.",
+       "description": "Number of members in each state. Normal: all members are Participating. A Replaying member is reading its log after a start. An Isolated member has no contact with a leader. An Idle member has an empty disk and waits for the operator. For Corrupt, Stale, Removed and Outdated members, see `oarlock status` or the RaftCluster's status.members.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -757,7 +757,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Voters that may still fail before there is no quorum, as the leader sees it, and members that do not answer it. Normal: 1 of three, 2 of five, and none away. 0 in a cluster of three or more: bring back the member that is away before you do anything else.",
+       "description": "Number of additional voters that can fail without loss of the quorum, and number of members that do not respond, as reported by the leader. Normal: the tolerance is 1 with three voters and 2 with five, and all members respond. If the tolerance is 0 with three or more voters, restore the unresponsive member before you change anything else.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -802,7 +802,7 @@ data:
          },
          "expr": "max(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$pod\"})",
          "instant": false,
-         "legendFormat": "may fail",
+         "legendFormat": "tolerance",
          "range": true,
          "refId": "A"
         },
@@ -824,12 +824,12 @@ data:
          },
          "expr": "count(oarlock_raft_peer_in_contact{namespace=\"$namespace\",pod=~\"$pod\"} == 0) or vector(0)",
          "instant": false,
-         "legendFormat": "away",
+         "legendFormat": "unresponsive",
          "range": true,
          "refId": "C"
         }
        ],
-       "title": "Failures tolerated",
+       "title": "Failure tolerance",
        "transparent": false,
        "type": "timeseries"
       },
@@ -838,7 +838,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: one bar at a time, seldom another. Gaps are times without a leader. Bars that take turns: see Leader changes.",
+       "description": "Which member was the leader at each time. Normal: one bar at a time, and few changes. A gap is a period without a leader. If the leader changes often, see the description of 'Leader changes'.",
        "fieldConfig": {
         "defaults": {
          "mappings": [
@@ -847,12 +847,12 @@ data:
             "0": {
              "color": "transparent",
              "index": 1,
-             "text": "does not lead"
+             "text": "not leader"
             },
             "1": {
              "color": "blue",
              "index": 0,
-             "text": "leads"
+             "text": "leader"
             }
            },
            "type": "value"
@@ -900,7 +900,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Who leads",
+       "title": "Leader history",
        "transparent": false,
        "type": "state-timeline"
       },
@@ -922,7 +922,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: equal lines that seldom step. A line below the others: that member hears nobody. All lines climbing: no candidate wins; a quorum cannot be reached.",
+       "description": "Raft term of each member. Normal: all lines are equal and rarely increase. A member whose line is below the others is not receiving messages. If all lines keep increasing, no candidate can win the votes of a quorum.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -972,7 +972,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Term of each member",
+       "title": "Term by member",
        "transparent": false,
        "type": "timeseries"
       },
@@ -981,7 +981,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Elections stood in and won. Normal: none. Many stood in and none won: no quorum, or a member that is cut off one way; see Leader contact age for who hears nobody.",
+       "description": "Elections that each member started and won. Normal: 0. If many elections start and none is won, there is no quorum or a member has a one-way network partition. The panel 'Time since leader contact' shows which members are affected.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1026,7 +1026,7 @@ data:
          },
          "expr": "sum by (pod) (increase(oarlock_raft_elections_started_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
          "instant": false,
-         "legendFormat": "{{pod}} stood",
+         "legendFormat": "{{pod}} started",
          "range": true,
          "refId": "A"
         },
@@ -1051,7 +1051,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "As each member saw them. Normal: none. Each costs the writes under way, and one to two seconds without a leader unless the leadership was handed over.",
+       "description": "Leader changes that each member observed. Normal: 0. Each change interrupts the writes in progress. Unless the leadership was transferred, it also leaves the cluster without a leader for one to two seconds.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1101,7 +1101,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Leader changes seen",
+       "title": "Leader changes by member",
        "transparent": false,
        "type": "timeseries"
       },
@@ -1110,7 +1110,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "From the loss of a leader until another was known; a point for each time it happened. Normal: below three seconds, next to nothing after a hand-over. Longer: votes were split or a quorum was away.",
+       "description": "Time from the loss of a leader until a member knew the next leader, with one point for each occurrence. Normal: below three seconds, and close to zero after a leadership transfer. Longer times indicate split votes or a missing quorum.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1169,7 +1169,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Since each member last heard of a leader. Normal: below 0.2 s, 0 on the leader. Above the election time-out (1 to 2 s): that member is cut off, or there is no leader if all lines rise.",
+       "description": "Time since each member last received a message from a leader. Normal: below 0.2 s, and 0 on the leader. A member that is above the election timeout (1 to 2 s) is partitioned from the leader. If all lines rise, the cluster has no leader.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1219,7 +1219,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Leader contact age",
+       "title": "Time since leader contact",
        "transparent": false,
        "type": "timeseries"
       },
@@ -1241,7 +1241,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Entries in a member's log that are not committed. Normal: near 0, a few hundred under load. Rising on the leader: no quorum acknowledges; see Match lag for which peers.",
+       "description": "Entries in each member's log that are not committed yet. Normal: close to 0, or a few hundred under load. If the value rises on the leader, no quorum is acknowledging its entries; the panel 'Replication lag by peer' shows which peers are behind.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1300,7 +1300,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Committed entries that a member has not applied. Normal: near 0. Rising: its disk or CPU is too slow for the load (Apply, Processor), or it is reading its log after a start.",
+       "description": "Committed entries that each member has not applied yet. Normal: close to 0. If the value rises, the member's disk or CPU is too slow for the load ('Apply latency', 'CPU usage'), or the member is replaying its log after a start.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1359,7 +1359,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "On the leader: entries that a peer lacks. Normal: near 0. Growing: the peer is down, cut off or slower than the load; while only a bare quorum keeps up, the next failure stops writes.",
+       "description": "Entries in the leader's log that each peer has not acknowledged yet. Normal: close to 0. If the value grows, the peer is down, partitioned or too slow for the load. If only a bare quorum keeps up, the next failure stops writes.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1409,7 +1409,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Match lag of each peer",
+       "title": "Replication lag by peer",
        "transparent": false,
        "type": "timeseries"
       },
@@ -1418,7 +1418,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "On the leader: since a peer's last message. Normal: below 0.2 s. Above 2 s: the peer is down or cut off.",
+       "description": "Time since the leader last received a message from each peer. Normal: below 0.2 s. A peer that is above 2 s is down or partitioned from the leader.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1468,7 +1468,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Peer contact age",
+       "title": "Time since peer contact",
        "transparent": false,
        "type": "timeseries"
       },
@@ -1477,7 +1477,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "From a proposal at the leader to its commit. Normal: p99 below 50 ms on local SSDs. When Log write is as slow, it is the disk; when not, the network or a starved CPU. 'oldest': how long the oldest write that is not committed has waited; it rises without end when no majority acknowledges.",
+       "description": "Time from a proposal on the leader to its commit. Normal: p99 is below 50 ms on local SSDs. If 'Log write latency' is equally high, the disk is the cause. Otherwise, the cause is the network or CPU starvation. The series 'oldest' shows how long the oldest uncommitted write has waited, and keeps rising while no quorum acknowledges it.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1569,7 +1569,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Entries appended, committed and applied a second, by member. Normal: the same lines for all. A member whose lines stay below catches up more slowly than the cluster writes.",
+       "description": "Log entries that each member appends, commits and applies per second. Normal: the rates are the same on all members. A member whose rates stay lower is falling behind the cluster.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1650,7 +1650,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Proposed at the leader, forwarded to it by followers, and refused (not applied) a second. Normal: none refused. Refused ones have a cause in Requests by status: 412 is a client's precondition, 429 too much load, 503 no leader, 507 a full disk.",
+       "description": "Commands per second that the leader proposed, that followers forwarded to the leader, and that were rejected without being applied. Normal: no rejected commands. The panel 'Requests by status' shows the cause of a rejection: 412 is a failed precondition, 429 is overload, 503 is a missing leader, and 507 is a full disk.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1717,7 +1717,7 @@ data:
          },
          "expr": "sum by (pod) (rate(oarlock_commands_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
          "instant": false,
-         "legendFormat": "{{pod}} refused",
+         "legendFormat": "{{pod}} rejected",
          "range": true,
          "refId": "C"
         }
@@ -1731,7 +1731,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Asked of each member a second. Each joins a round of heartbeats, so they cost a round trip to a quorum and no disk write. Normal: as your clients spread them.",
+       "description": "Linearizable reads that each member receives per second. A read waits for a round of heartbeats, so it costs a round trip to a quorum but no disk write. Normal: the rates follow the way your clients distribute their reads.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1790,7 +1790,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Time to apply one batch to the store. Normal: below 10 ms; it is cut into slices, so that heartbeats go on. Above 100 ms: memory pressure (the store no longer fits in the page cache) or a throttled CPU.",
+       "description": "Time to apply one batch of entries to the store. Batches are kept short so that they do not delay heartbeats. Normal: below 10 ms. Values above 100 ms indicate CPU throttling, or that the store does not fit in the page cache.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1840,7 +1840,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Apply, p99",
+       "title": "Apply latency, p99",
        "transparent": false,
        "type": "timeseries"
       },
@@ -1862,7 +1862,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "One write to the log with its fdatasync: every commit waits for it on a quorum. Normal: below 10 ms on local SSDs, 30 ms on network disks. Above 100 ms: the volume is too slow or shared; above 500 ms elections follow.",
+       "description": "Time for one write to the Raft log, including fdatasync. Every commit waits for such a write on a quorum. Normal: below 10 ms on local SSDs, and below 30 ms on network disks. Above 100 ms, the volume is too slow or is shared with other workloads. Above 500 ms, expect leader elections.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1912,7 +1912,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Log write, p99",
+       "title": "Log write latency, p99",
        "transparent": false,
        "type": "timeseries"
       },
@@ -1921,7 +1921,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "The same, for the median. Normal: 0.2 to 5 ms. A high median is a slow disk; a low one beside a high p99 is a disk that others use too.",
+       "description": "Median time for one write to the Raft log, including fdatasync. Normal: 0.2 to 5 ms. A high median indicates a slow disk. A low median with a high p99 indicates a disk that is shared with other workloads.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1971,7 +1971,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Log write, p50",
+       "title": "Log write latency, p50",
        "transparent": false,
        "type": "timeseries"
       },
@@ -1980,7 +1980,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Bytes a second. Normal: about equal on all members, a little more than what clients write.",
+       "description": "Bytes per second that each member writes to its Raft log. Normal: about equal on all members, and slightly more than the clients write.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2030,7 +2030,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Written to the log",
+       "title": "Log write throughput",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2039,7 +2039,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "On disk. Normal: a saw-tooth, as each snapshot lets old segments go. Growing for hours: snapshots fail (see Snapshots), or a transfer or slow peer still needs the segments.",
+       "description": "Size of each member's Raft log on disk. Normal: a sawtooth pattern, because old segments are deleted after each snapshot. If the log grows for hours, snapshots are failing (see 'Snapshots'), or a snapshot transfer or a slow peer still needs the segments.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2089,7 +2089,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Size of the log",
+       "title": "Log size",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2098,7 +2098,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: more than the log, the store and two snapshots need to grow. Near 0: raise spec.storage.size; the operator grows the volumes at once where their class allows it. 'set aside': data of earlier members here; what its member does not delete itself waits for you.",
+       "description": "Free space on each member's volume. Normal: enough for the log, the store and two snapshots to grow. If it approaches 0, increase spec.storage.size, and the operator expands the volumes immediately if their StorageClass allows it. The series 'quarantined' shows data from earlier members on the volume. You must delete any quarantined data that the member does not delete automatically.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2154,12 +2154,12 @@ data:
          },
          "expr": "oarlock_storage_quarantine_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} set aside",
+         "legendFormat": "{{pod}} quarantined",
          "range": true,
          "refId": "B"
         }
        ],
-       "title": "Free on the volume",
+       "title": "Free disk space",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2168,7 +2168,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: 0 everywhere. 'low on space': puts are refused until space is freed. 'failed': a write failed and the member stops; replace its volume. 'cut': bytes of a torn write dropped at the last start, as after a power cut; what they held, the other members have.",
+       "description": "Disk problems of each member. Normal: all series are 0. If a majority is 'low on space', puts are rejected until space is freed. The series 'failed' means that a write failed and the member is stopping; replace its volume. The series 'truncated' shows the bytes of a torn write that the member removed at its last start, for example after a power failure. The other members still have any committed entries from that write.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2235,7 +2235,7 @@ data:
          },
          "expr": "oarlock_wal_cut_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} cut",
+         "legendFormat": "{{pod}} truncated",
          "range": true,
          "refId": "C"
         }
@@ -2262,7 +2262,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Taken, received from the leader, and failed. Normal: some taken, none failed; received only by a member that was away for long or is new. Failures: mostly a full disk; the member's log says why, and so does status.members of the RaftCluster. Damaged: the disk turned bits over; another snapshot was taken, and the file is kept for a look beside it, as damaged-*. Replace that member.",
+       "description": "Snapshots that each member took, installed from the leader, failed to take or fetch, or found damaged. Normal: some are taken and none fail. Only a member that is new or was down for a long time installs one. Most failures are caused by a full disk; the member's log and the RaftCluster's status.members show the error. A damaged snapshot means that the disk corrupted data. The member takes a new snapshot and keeps the old one as damaged-* for inspection, but you should replace that member.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2354,7 +2354,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "What a member replays on a start after it was killed. Normal: a saw-tooth. Growing for hours: snapshots fail.",
+       "description": "Log entries that each member has applied since its last snapshot, and may have to replay after a crash. Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2413,7 +2413,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: follows the data. The volume needs room for two of them beside the log and the store.",
+       "description": "Size of each member's latest snapshot. Normal: it follows the size of the data. The volume needs space for two snapshots in addition to the log and the store.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2463,7 +2463,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Size of the last snapshot",
+       "title": "Snapshot size",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2472,7 +2472,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Copy, digest and publication; a point for each time. Normal: seconds a gibibyte. Writes go on meanwhile; if Log write rises at the same time, the disk is too slow for both.",
+       "description": "Time to copy, checksum and publish a snapshot, with one point for each snapshot. Normal: a few seconds per GiB. Writes continue during a snapshot. If 'Log write latency' rises at the same time, the disk is too slow to handle both.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2522,7 +2522,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Time for one, p99",
+       "title": "Snapshot duration, p99",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2531,7 +2531,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Bytes a second to the local disk. Normal: a burst for each snapshot taken.",
+       "description": "Bytes per second that each member writes to its disk for snapshots. Normal: one burst for each snapshot.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2581,7 +2581,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Written for snapshots",
+       "title": "Snapshot write throughput",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2590,7 +2590,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Bytes a second between members. Normal: none, or a burst when a member was added. Again and again to the same member: it falls behind faster than it catches up.",
+       "description": "Bytes per second of snapshot transfers between members. Normal: 0, or a burst after a member was added. Repeated transfers to the same member mean that it falls behind faster than it can catch up.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2662,7 +2662,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Answered a second by all members, probes and scrapes included. Normal: as your clients ask.",
+       "description": "HTTP requests per second on all selected members, by route, including probes and scrapes. Normal: the rate at which your clients send requests.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2721,7 +2721,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: 200 and 201, 404 and 412 as clients cause them. 503: no leader or no quorum. 504: a write with unknown outcome. 429: more load than the cluster takes. 507: a full disk. 401: a wrong token.",
+       "description": "HTTP requests per second, by status code. Normal: 200 and 201, and also 404 and 412, depending on what clients request. Status 401 means an invalid token, 429 means overload, 503 means no leader or no quorum, 504 means a write with an unknown outcome, and 507 means a full disk.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2780,7 +2780,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "To the answer's end, by route. Normal: writes a little above Commit latency, reads a few milliseconds. A watch or a long poll takes as long as its client asked for.",
+       "description": "Time until the response is complete, by route. Normal: writes take slightly longer than 'Commit latency', and reads take a few milliseconds. A watch or a long poll lasts as long as its client requested.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2830,7 +2830,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Time of requests, p99",
+       "title": "Request duration, p99",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2839,7 +2839,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Ended by a bound or a malformed request, by port and reason. Normal: none. Otherwise a client is broken, too slow, or opens connections without reusing them; the reason says which.",
+       "description": "Connections that were closed because of a limit or a malformed request, by port and reason. Normal: 0. Otherwise, the reason shows whether a client is broken, is too slow, or opens connections without reusing them.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2889,7 +2889,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Connections turned away",
+       "title": "Rejected connections",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2898,7 +2898,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Writes that are not decided yet, entries on their way to the member's own disk, and large values that are still being read. Normal: below a few MiB. At 64 MiB of one of them the member answers 429: clients send more than disks and members take, or send too slowly.",
+       "description": "Memory used by writes that are waiting for their result, by log entries that are waiting for the disk, and by large request bodies that are still being received. Normal: below a few MiB. If any of them reaches 64 MiB, the member responds with status 429. This happens when clients write faster than the cluster can commit, or upload their requests too slowly.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -2943,7 +2943,7 @@ data:
          },
          "expr": "oarlock_commands_in_flight_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} undecided",
+         "legendFormat": "{{pod}} writes in flight",
          "range": true,
          "refId": "A"
         },
@@ -2954,7 +2954,7 @@ data:
          },
          "expr": "oarlock_wal_waiting_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} to be written",
+         "legendFormat": "{{pod}} waiting for disk",
          "range": true,
          "refId": "B"
         },
@@ -2965,12 +2965,12 @@ data:
          },
          "expr": "oarlock_http_reading_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} being read",
+         "legendFormat": "{{pod}} request bodies",
          "range": true,
          "refId": "C"
         }
        ],
-       "title": "Held in memory",
+       "title": "Buffered bytes",
        "transparent": false,
        "type": "timeseries"
       },
@@ -2979,7 +2979,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Linearizable reads that wait for an answer, idempotency keys that are remembered (five minutes each), and clients that copy a snapshot. Normal: reads near none, as many keys as writes bring. Beyond 65,536 reads, 1,048,576 keys or 4 copies the member answers 429.",
+       "description": "Linearizable reads that are waiting for a response, idempotency keys (each is kept for five minutes), and clients that are downloading a snapshot. Normal: almost no waiting reads, and a number of keys that follows the write rate. Above 65,536 reads, 1,048,576 keys or 4 downloads, the member responds with status 429.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3035,7 +3035,7 @@ data:
          },
          "expr": "oarlock_snapshot_readers{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} copies",
+         "legendFormat": "{{pod}} downloads",
          "range": true,
          "refId": "B"
         },
@@ -3046,12 +3046,12 @@ data:
          },
          "expr": "oarlock_idempotency_records{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} keys",
+         "legendFormat": "{{pod}} idempotency keys",
          "range": true,
          "refId": "C"
         }
        ],
-       "title": "Reads, keys and copies held",
+       "title": "Pending reads, idempotency keys and downloads",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3060,7 +3060,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Open watches, with requests that wait for a change or a lock, and leases. Normal: as your clients ask; a member that restarts hands its watches to the others. 'cut off': clients that read nothing for ten seconds; they may go on where they were. 100,000 leases are the most that there can be.",
+       "description": "Open watches, including requests that are waiting for a change or a lock, and active leases. Normal: the numbers depend on your clients, and watches move to other members when a member restarts. The series 'closed' counts watches that were closed because the client read nothing for ten seconds; such a client can resume where it stopped. A cluster can have at most 100,000 leases.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3116,7 +3116,7 @@ data:
          },
          "expr": "sum by (pod) (increase(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
          "instant": false,
-         "legendFormat": "{{pod}} cut off",
+         "legendFormat": "{{pod}} closed",
          "range": true,
          "refId": "B"
         },
@@ -3146,7 +3146,7 @@ data:
        },
        "id": 54,
        "panels": [],
-       "title": "Between members",
+       "title": "Peer connections",
        "type": "row"
       },
       {
@@ -3154,7 +3154,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "A second, by member and direction. Normal: the leader sends to each follower what clients write.",
+       "description": "Bytes per second between members, by member and direction. Normal: the leader sends each follower about as much as the clients write.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3204,7 +3204,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Bytes between members",
+       "title": "Peer traffic",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3213,7 +3213,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "A second. Normal: some tens for each peer at rest (heartbeats every 100 ms), more under load. None: the member is cut off.",
+       "description": "Frames per second between members, by member and direction. Normal: a few tens for each peer when the cluster is idle, because heartbeats are sent every 100 ms, and more under load. A member with no frames is partitioned from the others.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3263,7 +3263,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Frames between members",
+       "title": "Peer frames",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3272,7 +3272,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Opened again, not answered, closed for silence, closed because nothing was taken. Normal: none, but for restarts. Otherwise the network between these members loses packets, or one of them is starved of CPU.",
+       "description": "Peer streams that had to be reopened, connection attempts that failed, and streams that were closed because the peer stopped sending ('silent') or reading ('stalled'). Normal: 0, except during restarts. Otherwise, the network between the members is losing packets, or a member is starved of CPU.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3328,7 +3328,7 @@ data:
          },
          "expr": "sum by (pod) (increase(oarlock_peer_dial_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
          "instant": false,
-         "legendFormat": "{{pod}} not answered",
+         "legendFormat": "{{pod}} failed to connect",
          "range": true,
          "refId": "B"
         },
@@ -3355,7 +3355,7 @@ data:
          "refId": "D"
         }
        ],
-       "title": "Streams that ended",
+       "title": "Peer stream failures",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3364,7 +3364,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "By reason. Normal: none, or no_stream while a peer restarts: it is away. window: it takes less than it is sent, its network or CPU is too slow. oversized: never; report it.",
+       "description": "Messages to peers that were dropped, by reason. Normal: 0, or no_stream while a peer restarts. The reason window means that the peer's network or CPU is too slow to keep up. The reason oversized should never occur; please report it as a bug.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3414,7 +3414,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Messages not sent",
+       "title": "Dropped peer messages",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3423,7 +3423,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Openings and frames refused here, and openings of ours refused there. Normal: none, but for a minute around a replacement. unauthorized: a wrong token. wrong_target, removed: an old identity; the operator replaces it. wrong_cluster: the addresses of two clusters are mixed up.",
+       "description": "Connections and frames that each member rejected, and connections from that member that a peer rejected. Normal: 0, except for about a minute while a member is replaced. The reason unauthorized means a wrong token. The reasons wrong_target and removed mean an outdated node ID, which the operator replaces. The reason wrong_cluster means that the addresses of two clusters are mixed up.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3468,7 +3468,7 @@ data:
          },
          "expr": "sum by (pod, reason) (increase(oarlock_peer_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
          "instant": false,
-         "legendFormat": "{{pod}} refused: {{reason}}",
+         "legendFormat": "{{pod}} rejected a peer: {{reason}}",
          "range": true,
          "refId": "A"
         },
@@ -3479,12 +3479,12 @@ data:
          },
          "expr": "sum by (pod, code) (increase(oarlock_peer_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
          "instant": false,
-         "legendFormat": "{{pod}} was refused: {{code}}",
+         "legendFormat": "{{pod}} was rejected: {{code}}",
          "range": true,
          "refId": "B"
         }
        ],
-       "title": "Peers turned away",
+       "title": "Rejected peer connections",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3493,7 +3493,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "What peers sent and no correct peer sends, by kind. Normal: none, ever. Otherwise something else speaks on port 2380, or there is a defect: keep the logs of all members and report it.",
+       "description": "Received messages that a correct member never sends, by kind. Normal: always 0. Otherwise, another program is connecting to port 2380, or Oarlock has a bug. Keep the logs of all members and report the problem.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3543,7 +3543,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Impossible messages",
+       "title": "Protocol violations",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3552,7 +3552,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Members that applied the same log to another state than their leader, compared once a second. Normal: 0. Otherwise the one that a majority contradicts is Corrupt, votes no more, and is replaced. Without a majority nobody is judged: keep the volumes, compare `state_hash` in the members' status, and report it.",
+       "description": "Members whose state differs from the leader's state after applying the same log. The states are compared once per second. Normal: 0. A member that a majority contradicts becomes Corrupt, stops voting and is replaced. Without such a majority, no member is marked; keep the volumes, compare `state_hash` in the members' status, and report the problem.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3624,7 +3624,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Cores used. Normal: below 1, as one event loop does most of the work. Near 1 for long: the member is at its limit, and heartbeats come late. Below 1 and slow: look for a CPU limit that throttles it.",
+       "description": "CPU cores that each member uses. Normal: below 1, because a single event loop does most of the work. A member that stays close to 1 is saturated, and its heartbeats are delayed. If a member is slow although it is below 1, check whether a CPU limit throttles it.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3674,7 +3674,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Processor",
+       "title": "CPU usage",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3683,7 +3683,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "The mapped store counts, and the kernel takes that part back under pressure. Normal: rises to the size of the data and stays. Near spec.resources.limits.memory with restarts: raise the limit.",
+       "description": "Resident memory of each member. It includes the memory-mapped store, which the kernel can reclaim under memory pressure. Normal: it rises to about the size of the data and stays there. If members restart close to spec.resources.limits.memory, increase that limit.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3742,7 +3742,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "And the most that the process may open. Normal: some tens, and one for each client connection. Near the limit: clients open connections without closing them.",
+       "description": "Open file descriptors of each member, and their limit. Normal: a few tens, plus one for each client connection. A value close to the limit means that clients open connections without closing them.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3798,7 +3798,7 @@ data:
          },
          "expr": "process_max_fds{namespace=\"$namespace\",pod=~\"$pod\"}",
          "instant": false,
-         "legendFormat": "{{pod}} at most",
+         "legendFormat": "{{pod}} limit",
          "range": true,
          "refId": "B"
         }
@@ -3812,7 +3812,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: rises. Each drop is a restart: `kubectl describe pod` and `kubectl logs --previous` say why.",
+       "description": "Time since each member's process started. Normal: it rises steadily. Each drop is a restart; find the cause with `kubectl describe pod` and `kubectl logs --previous`.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3862,7 +3862,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Time since the start",
+       "title": "Uptime",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3871,7 +3871,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Lines of a member's own log that are lost. Normal: none. Otherwise what collects the logs of its node is stuck or gone. The member works on without it.",
+       "description": "Lines of log output that each member dropped. Normal: 0. Otherwise, the log collector on the member's Node is stuck or not running. The member keeps working in that case.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3921,7 +3921,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Log lines dropped",
+       "title": "Dropped log lines",
        "transparent": false,
        "type": "timeseries"
       },
@@ -3943,7 +3943,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "A second, by result. Normal: ok, one every few seconds. error: see Failed passes. standby: another operator holds the cluster's Lease. None: the operator is down; the cluster serves on, but nothing is repaired.",
+       "description": "Reconciles of this cluster per second, by result. Normal: one 'ok' every few seconds. For 'error', see 'Failed reconciles'. The result 'standby' means that another operator process holds the cluster's Lease. If there are no reconciles, the operator is down; the cluster keeps serving clients, but is not repaired.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -3993,7 +3993,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Passes over this cluster",
+       "title": "Reconciles",
        "transparent": false,
        "type": "timeseries"
       },
@@ -4002,7 +4002,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "'served': 1 while the condition Available is True, 0 while it is not. 'last seen': how long ago the operator read the cluster's objects. Normal: 1, and below a minute. Older: the operator is down, or the API server refuses it; see its log.",
+       "description": "The series 'available' is 1 while the Available condition is True, and 0 while it is False. The series 'last observed' is the time since the operator last read the cluster's objects. Normal: 1, and less than a minute. If the observation is older, the operator is down or the API server rejects its requests; check the operator's log.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -4047,7 +4047,7 @@ data:
          },
          "expr": "max(oarlock_operator_cluster_available{namespace=\"$namespace\",cluster=\"$cluster\"})",
          "instant": false,
-         "legendFormat": "served",
+         "legendFormat": "available",
          "range": true,
          "refId": "A"
         },
@@ -4058,12 +4058,12 @@ data:
          },
          "expr": "time() - max(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",cluster=\"$cluster\"})",
          "instant": false,
-         "legendFormat": "last seen (s)",
+         "legendFormat": "last observed (s)",
          "range": true,
          "refId": "B"
         }
        ],
-       "title": "Served, and seen",
+       "title": "Availability and last observation",
        "transparent": false,
        "type": "timeseries"
       },
@@ -4072,7 +4072,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: none, or a few while the API server restarts. Steady: the condition Progressing with reason ReconcileError says what fails, and so does the operator's log.",
+       "description": "Reconciles of this cluster that failed. Normal: 0, or a few while the API server restarts. If failures continue, the error is in the operator's log and in the Progressing condition, with the reason ReconcileError.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -4122,7 +4122,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Failed passes",
+       "title": "Failed reconciles",
        "transparent": false,
        "type": "timeseries"
       },
@@ -4131,7 +4131,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Normal: p99 below 1 s; members that do not answer cost their time-out. Above 10 s: the API server is slow.",
+       "description": "Duration of a reconcile of this cluster. Normal: p99 is below 1 s, plus the request timeout if a member does not respond. Values above 10 s indicate a slow API server.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -4192,7 +4192,7 @@ data:
          "refId": "B"
         }
        ],
-       "title": "Time of a pass",
+       "title": "Reconcile duration",
        "transparent": false,
        "type": "timeseries"
       },
@@ -4201,7 +4201,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Members added, promoted, demoted and removed. Normal: only when spec.replicas changed or a disk was lost. Again and again: `kubectl describe raft` has an Event for each.",
+       "description": "Members that were added, promoted, demoted or removed. Normal: changes occur only after spec.replicas was changed or a disk was lost. If they repeat, `kubectl describe raft` shows an Event for each change.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -4260,7 +4260,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "What the operator did, by kind. Normal: none on a cluster at rest. The same one again and again: it does not reach its goal; status.operation and the conditions say why.",
+       "description": "Actions that the operator performed on this cluster, by type. Normal: none while the cluster matches its spec. If the same action repeats, it is not having the intended effect; check the RaftCluster's status.operation and conditions.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -4319,7 +4319,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "By all operators that are scraped. Normal: the number of RaftClusters (`kubectl get raft -A`). 0: the operator sees none; look at its log and its roles.",
+       "description": "RaftClusters that all scraped operators manage. Normal: the number that `kubectl get raft -A` lists. If it is 0, the operator sees no RaftClusters; check its log and its RBAC permissions.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -4369,7 +4369,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "Clusters watched over",
+       "title": "Managed clusters",
        "transparent": false,
        "type": "timeseries"
       },
@@ -4378,7 +4378,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Of all operators that are scraped. Normal: none. Otherwise what collects the logs of its node is stuck or gone. The operator works on without it.",
+       "description": "Lines of log output that all scraped operators dropped. Normal: 0. Otherwise, the log collector on the operator's Node is stuck or not running. The operator keeps working in that case.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -4428,7 +4428,7 @@ data:
          "refId": "A"
         }
        ],
-       "title": "The operator's log lines dropped",
+       "title": "Dropped operator log lines",
        "transparent": false,
        "type": "timeseries"
       }
@@ -4463,7 +4463,7 @@ data:
          "type": "prometheus",
          "uid": "${datasource}"
         },
-        "description": "Of the cluster",
+        "description": "Namespace of the cluster",
         "includeAll": false,
         "label": "Namespace",
         "multi": false,
@@ -4487,7 +4487,7 @@ data:
          "type": "prometheus",
          "uid": "${datasource}"
         },
-        "description": "The RaftCluster: its pods' name without the number",
+        "description": "Name of the RaftCluster, which is the name of its Pods without the ordinal",
         "includeAll": false,
         "label": "Cluster",
         "multi": false,
@@ -4517,7 +4517,7 @@ data:
          "type": "prometheus",
          "uid": "${datasource}"
         },
-        "description": "One, some or all of the cluster's members",
+        "description": "Members of the cluster to show",
         "includeAll": true,
         "label": "Member",
         "multi": true,

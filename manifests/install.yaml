@@ -3,7 +3,8 @@
 #   kubectl apply -f install.yaml
 #
 # WARNING: do not uninstall with `kubectl delete -f install.yaml`. That deletes the CustomResourceDefinitions, and with
-# them every RaftCluster, its pods and possibly its volumes. This command removes only the operator (docs/guides/helm.md):
+# them every RaftCluster, its pods and possibly its volumes. This command removes only the operator
+# (docs/guides/helm.md):
 #
 #   kubectl -n oarlock-system delete deployment,service,serviceaccount,clusterrole,clusterrolebinding -l app.kubernetes.io/name=oarlock-operator,app.kubernetes.io/instance=oarlock-operator
 #
@@ -56,31 +57,31 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Members whose pod is Ready
+    - description: Number of members whose Pod is Ready
       jsonPath: .status.readyReplicas
       name: Ready
       type: integer
-    - description: Why clients are served, or not
+    - description: Reason of the Available condition
       jsonPath: .status.conditions[?(@.type=="Available")].reason
       name: Status
       type: string
-    - description: Pod of the leader
+    - description: Name of the leader's Pod
       jsonPath: .status.leader
       name: Leader
       type: string
-    - description: Term of the leader
+    - description: Raft term of the leader
       jsonPath: .status.term
       name: Term
       type: integer
-    - description: Lowest version that a voter runs
+    - description: Lowest Oarlock version among the voters
       jsonPath: .status.version
       name: Version
       type: string
-    - description: What the operator does, or why it cannot
+    - description: Reason of the Progressing condition
       jsonPath: .status.conditions[?(@.type=="Progressing")].reason
       name: Progress
       type: string
-    - description: Why the cluster is degraded, or not
+    - description: Reason of the Degraded condition
       jsonPath: .status.conditions[?(@.type=="Degraded")].reason
       name: Health
       type: string
@@ -90,7 +91,8 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A Raft cluster: a linearizable, durable key-value store.'
+        description: RaftCluster describes an Oarlock cluster, which is a linearizable,
+          durable key-value store based on Raft.
         properties:
           apiVersion:
             type: string
@@ -103,20 +105,21 @@ spec:
             description: The desired state of the cluster.
             properties:
               auth:
-                description: Access rights of clients. When absent, the operator changes
-                  nothing about them.
+                description: Client authentication settings. If unset, the operator
+                  neither enables nor disables authentication, and issues no tokens.
                 properties:
                   enabled:
                     default: true
-                    description: Whether clients need a token. While it is false,
-                      RaftUsers get theirs all the same, so that applications can
-                      have them before they need them.
+                    description: Whether clients must present a token. The operator
+                      issues tokens for RaftUsers even while this is false, so you
+                      can distribute the tokens before you enable authentication.
                     type: boolean
                   userNamespaces:
                     default: []
-                    description: Namespaces whose RaftUsers are accepted, besides
-                      the cluster's own. Whoever may make a RaftUser there chooses
-                      the keys that it may read and write.
+                    description: Namespaces whose RaftUsers may access this cluster,
+                      in addition to the cluster's own namespace. Anyone who can create
+                      a RaftUser in one of these namespaces can grant it access to
+                      any key.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -125,37 +128,40 @@ spec:
                     type: array
                 type: object
               bootstrap:
-                description: How the cluster begins; empty when absent. Not read once
-                  it exists.
+                description: Initial data of the cluster. If unset, the cluster starts
+                  empty. This field is ignored after the cluster has been bootstrapped.
                 properties:
                   restore:
-                    description: 'Begin with this backup: path or prefix are its own
-                      directory, as status.location of the RaftBackup has it. Empty
-                      volumes are needed.'
+                    description: The stored backup to restore into the new cluster.
+                      The path or prefix must be the backup's own directory, as shown
+                      in the RaftBackup's status.location. The members' volumes must
+                      be empty.
                     properties:
                       keepTokens:
                         default: false
-                        description: Tokens of clients that are in the backup stay
-                          valid. RaftUsers get theirs anew.
+                        description: Whether the client tokens in the backup remain
+                          valid after the restore. The operator issues tokens for
+                          RaftUsers in either case.
                         type: boolean
                       keyPrefix:
                         default: ""
-                        description: Restore only keys that begin with this; all when
-                          it is empty.
+                        description: If set, only keys with this prefix are restored.
+                          By default, all keys are restored.
                         maxLength: 1536
                         type: string
                       persistentVolumeClaim:
-                        description: A volume.
+                        description: A directory on a PersistentVolumeClaim.
                         properties:
                           claimName:
-                            description: Name of the PersistentVolumeClaim, in this
-                              namespace.
+                            description: Name of the PersistentVolumeClaim, which
+                              must be in the same namespace.
                             maxLength: 253
                             minLength: 1
                             type: string
                           path:
                             default: ""
-                            description: Directory on it.
+                            description: Directory on the volume, relative to its
+                              root.
                             maxLength: 512
                             pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                             type: string
@@ -163,92 +169,98 @@ spec:
                         - claimName
                         type: object
                       s3:
-                        description: Storage that speaks S3.
+                        description: A location in Amazon S3 or in S3-compatible object
+                          storage.
                         properties:
                           bucket:
-                            description: Bucket.
+                            description: Name of the bucket.
                             maxLength: 63
                             minLength: 3
                             pattern: ^[a-z0-9][a-z0-9.-]*$
                             type: string
                           checksums:
                             default: true
-                            description: Send a SHA-256 checksum with each upload,
-                              as a bucket with Object Lock requires. Set it to false
-                              for a service that does not support checksums.
+                            description: Whether to send a SHA-256 checksum with each
+                              upload, which a bucket with Object Lock requires. Set
+                              it to false for a service that does not support checksums.
                             type: boolean
                           credentialsSecretName:
-                            description: Secret with the keys AWS_ACCESS_KEY_ID and
-                              AWS_SECRET_ACCESS_KEY, if need be AWS_SESSION_TOKEN,
-                              and ca.crt for a service whose certificate is signed
-                              by an authority of yours. When absent, serviceAccountName
+                            description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
+                              and AWS_SECRET_ACCESS_KEY. The Secret can also contain
+                              AWS_SESSION_TOKEN, and ca.crt if a private CA signed
+                              the service's certificate. If unset, serviceAccountName
                               must name a ServiceAccount that has an AWS IAM role
                               (Amazon EKS).
                             maxLength: 253
                             minLength: 1
                             type: string
                           endpoint:
-                            description: URL of the service, such as `https://minio.example.com`;
-                              that of Amazon when absent.
+                            description: URL of the S3-compatible service, such as
+                              `https://minio.example.com`. Defaults to Amazon S3.
                             maxLength: 512
                             pattern: ^https?://[^/?#\s]+$
                             type: string
                           prefix:
                             default: ""
-                            description: What the names of the objects begin with,
-                              as a directory.
+                            description: Prefix of the object keys. It is treated
+                              as a directory in the bucket.
                             maxLength: 512
                             pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                             type: string
                           region:
                             default: us-east-1
-                            description: Region.
+                            description: Region of the bucket.
                             maxLength: 64
                             minLength: 1
                             type: string
                           virtualHostedStyle:
                             default: false
-                            description: Put the bucket's name into the host name
-                              of each request, and not into the path.
+                            description: Whether to use virtual-hosted-style requests,
+                              which have the bucket name in the host name instead
+                              of the path.
                             type: boolean
                         required:
                         - bucket
                         type: object
                       serviceAccountName:
-                        description: 'As in a RaftBackup: for the identity that your
-                          cloud gives it.'
+                        description: Name of the ServiceAccount that the restore Job
+                          runs as. Use it to give the Job a cloud identity.
                         maxLength: 253
                         minLength: 1
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: 'name exactly one destination: persistentVolumeClaim
-                        or s3'
+                    - message: exactly one of persistentVolumeClaim and s3 must be
+                        set
                       rule: has(self.persistentVolumeClaim) != has(self.s3)
                 type: object
               finalBackup:
                 default: None
-                description: 'Required: when the RaftCluster is deleted, it stays
-                  until a last backup has been stored and read back. None lets it
-                  go at once, also while it waits.'
+                description: Whether to back up the cluster before it is deleted.
+                  With Required, the deletion of the RaftCluster waits until a final
+                  backup has been stored and verified. With None, the deletion proceeds
+                  immediately. Changing the value to None also unblocks a deletion
+                  that is already waiting.
                 enum:
                 - None
                 - Required
                 type: string
               finalBackupDestination:
-                description: Where the last backup goes.
+                description: Where the final backup is stored. This field must be
+                  set if finalBackup is Required.
                 properties:
                   persistentVolumeClaim:
-                    description: A volume.
+                    description: A directory on a PersistentVolumeClaim.
                     properties:
                       claimName:
-                        description: Name of the PersistentVolumeClaim, in this namespace.
+                        description: Name of the PersistentVolumeClaim, which must
+                          be in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       path:
                         default: ""
-                        description: Directory on it.
+                        description: Directory on the volume, relative to its root.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
@@ -256,118 +268,125 @@ spec:
                     - claimName
                     type: object
                   s3:
-                    description: Storage that speaks S3.
+                    description: A location in Amazon S3 or in S3-compatible object
+                      storage.
                     properties:
                       bucket:
-                        description: Bucket.
+                        description: Name of the bucket.
                         maxLength: 63
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
                       checksums:
                         default: true
-                        description: Send a SHA-256 checksum with each upload, as
-                          a bucket with Object Lock requires. Set it to false for
-                          a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each
+                          upload, which a bucket with Object Lock requires. Set it
+                          to false for a service that does not support checksums.
                         type: boolean
                       credentialsSecretName:
-                        description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
-                          if need be AWS_SESSION_TOKEN, and ca.crt for a service whose
-                          certificate is signed by an authority of yours. When absent,
-                          serviceAccountName must name a ServiceAccount that has an
-                          AWS IAM role (Amazon EKS).
+                        description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
+                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN,
+                          and ca.crt if a private CA signed the service's certificate.
+                          If unset, serviceAccountName must name a ServiceAccount
+                          that has an AWS IAM role (Amazon EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the service, such as `https://minio.example.com`;
-                          that of Amazon when absent.
+                        description: URL of the S3-compatible service, such as `https://minio.example.com`.
+                          Defaults to Amazon S3.
                         maxLength: 512
                         pattern: ^https?://[^/?#\s]+$
                         type: string
                       prefix:
                         default: ""
-                        description: What the names of the objects begin with, as
-                          a directory.
+                        description: Prefix of the object keys. It is treated as a
+                          directory in the bucket.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
                       region:
                         default: us-east-1
-                        description: Region.
+                        description: Region of the bucket.
                         maxLength: 64
                         minLength: 1
                         type: string
                       virtualHostedStyle:
                         default: false
-                        description: Put the bucket's name into the host name of each
-                          request, and not into the path.
+                        description: Whether to use virtual-hosted-style requests,
+                          which have the bucket name in the host name instead of the
+                          path.
                         type: boolean
                     required:
                     - bucket
                     type: object
                   serviceAccountName:
-                    description: 'As in a RaftBackup: for the identity that your cloud
-                      gives it.'
+                    description: Name of the ServiceAccount that the Job for the final
+                      backup runs as. Use it to give the Job a cloud identity.
                     maxLength: 253
                     minLength: 1
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'name exactly one destination: persistentVolumeClaim or
-                    s3'
+                - message: exactly one of persistentVolumeClaim and s3 must be set
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
               hibernated:
                 default: false
-                description: Stop all members, and keep their volumes and everything
-                  else. Set it to false, and the same members resume.
+                description: If true, the operator stops all members but keeps their
+                  volumes, Secrets and Services. Set it to false to resume the cluster
+                  with the same members.
                 type: boolean
               image:
-                description: Image of the members; the operator's default when absent.
+                description: Container image of the members. Defaults to the image
+                  that the operator is configured with. A change starts a rolling
+                  update.
                 maxLength: 512
                 minLength: 1
                 type: string
               job:
-                description: Settings of the Jobs that back up and restore this cluster,
-                  including the final backup. Each field replaces what the Jobs would
-                  take from spec.pod.
+                description: Pod settings for the Jobs that back up and restore this
+                  cluster, including the final backup. Each field that is set replaces
+                  the value that the Jobs would otherwise inherit from spec.pod.
                 properties:
                   affinity:
-                    description: Affinity of the pod.
+                    description: Affinity rules of the Job's Pod.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations of the pod.
+                    description: Annotations for the Job's Pod.
                     maxProperties: 64
                     type: object
                   containerSecurityContext:
-                    description: Security context of the container. It replaces the
-                      operator's as a whole; {} leaves none.
+                    description: Security context of the Job's container. If set,
+                      it completely replaces the default. Set it to {} for no security
+                      context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   env:
-                    description: More environment variables, such as HTTPS_PROXY for
-                      the S3 service.
+                    description: Additional environment variables for the Job's container,
+                      such as HTTPS_PROXY for access to S3.
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and
-                              all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names
+                              that start with OARLOCK_ (except OARLOCK_MACHINE), are
+                              reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE''
                               || self in [''POD_NAME'', ''POD_UID'', ''POD_IP''])'
                         value:
-                          description: Its value.
+                          description: Value of the environment variable.
                           maxLength: 32768
                           type: string
                         valueFrom:
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value,
+                            as in a Pod spec.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                       required:
@@ -376,7 +395,8 @@ spec:
                     maxItems: 32
                     type: array
                   imagePullSecrets:
-                    description: Secrets to pull the operator's image with.
+                    description: Secrets for pulling the operator's image, which the
+                      Job runs.
                     items:
                       properties:
                         name:
@@ -391,23 +411,25 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels of the pod. The operator's own take precedence.
+                    description: Additional labels for the Job's Pod. The operator's
+                      own labels take precedence.
                     maxProperties: 64
                     type: object
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels of the Nodes that the pod may run on.
+                    description: Labels that a Node must have to run the Job's Pod.
                     maxProperties: 64
                     type: object
                   priorityClassName:
-                    description: PriorityClass of the pod.
+                    description: Name of the PriorityClass for the Job's Pod.
                     maxLength: 253
                     type: string
                   resources:
-                    description: Compute resources of the container. They replace
-                      the defaults as a whole (requests of 200m CPU and 128Mi, limits
-                      of 500m and 384Mi); {} leaves them to a LimitRange.
+                    description: Compute resources of the Job's container. If set,
+                      they replace all of the defaults, which are requests of 200m
+                      CPU and 128Mi memory and limits of 500m CPU and 384Mi memory.
+                      Set this field to {} to let a LimitRange supply the values.
                     properties:
                       limits:
                         additionalProperties:
@@ -416,7 +438,7 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                         maxProperties: 16
                         type: object
                       requests:
@@ -426,17 +448,17 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                         maxProperties: 16
                         type: object
                     type: object
                   securityContext:
-                    description: Security context of the pod. It replaces the operator's
-                      as a whole; {} leaves none.
+                    description: Security context of the Job's Pod. If set, it completely
+                      replaces the default. Set it to {} for no security context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   tolerations:
-                    description: Taints that the pod tolerates.
+                    description: Tolerations of the Job's Pod.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -445,55 +467,63 @@ spec:
                 type: object
               minReadySeconds:
                 default: 30
-                description: In a rolling update, each updated member must stay Ready
-                  this long, without a restart, before the next one is updated. If
-                  the first one crashes before that, the update is rolled back.
+                description: Number of seconds for which an updated member must stay
+                  Ready, without a restart, before a rolling update continues with
+                  the next member. If the first updated member crashes during this
+                  time, the update is rolled back.
                 format: int32
                 maximum: 3600
                 minimum: 0
                 type: integer
               pod:
-                description: Settings of the members' pods.
+                description: Settings for the members' Pods. A change starts a rolling
+                  update.
                 properties:
                   affinity:
-                    description: Affinity of the pods.
+                    description: Affinity rules of the members' Pods.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
                     additionalProperties:
                       type: string
-                    description: More annotations of the pods. Those of prometheus.io/
-                      replace the operator's.
+                    description: Additional annotations for the members' Pods. They
+                      can override the prometheus.io/ annotations that the operator
+                      sets.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: the operator sets annotations of oarlock.dev/
+                    - message: annotations with the prefix oarlock.dev/ are reserved
+                        for the operator
                       rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'')))'
                   containerSecurityContext:
-                    description: Security context of the container. It replaces the
-                      operator's as a whole; {} leaves none.
+                    description: Security context of each member's container. If set,
+                      it completely replaces the default. Set it to {} for no security
+                      context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   env:
-                    description: More environment variables.
+                    description: Additional environment variables for each member's
+                      container.
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and
-                              all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names
+                              that start with OARLOCK_ (except OARLOCK_MACHINE), are
+                              reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE''
                               || self in [''POD_NAME'', ''POD_UID'', ''POD_IP''])'
                         value:
-                          description: Its value.
+                          description: Value of the environment variable.
                           maxLength: 32768
                           type: string
                         valueFrom:
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value,
+                            as in a Pod spec.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                       required:
@@ -505,7 +535,7 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   imagePullSecrets:
-                    description: Secrets to pull the image with.
+                    description: Secrets for pulling the members' image.
                     items:
                       properties:
                         name:
@@ -523,65 +553,70 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels of the pods.
+                    description: Additional labels for the members' Pods.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: the operator sets app.kubernetes.io/name, instance
-                        and managed-by, and labels of oarlock.dev/
+                    - message: the labels app.kubernetes.io/name, app.kubernetes.io/instance
+                        and app.kubernetes.io/managed-by, and labels with the prefix
+                        oarlock.dev/, are reserved for the operator
                       rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'') ||
                         key in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'',
                         ''app.kubernetes.io/managed-by'', ''oarlock.dev/cluster'']))'
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels of the Nodes that members may run on.
+                    description: Labels that a Node must have to run a member.
                     maxProperties: 64
                     type: object
                   priorityClassName:
-                    description: PriorityClass of the pods.
+                    description: Name of the PriorityClass for the members' Pods.
                     maxLength: 253
                     type: string
                   securityContext:
-                    description: Security context of the pod. It replaces the operator's
-                      as a whole; {} leaves none.
+                    description: Security context of the members' Pods. If set, it
+                      completely replaces the default. Set it to {} for no security
+                      context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   serviceAccountName:
-                    description: ServiceAccount of the pods. Its token is not mounted.
+                    description: Name of the ServiceAccount that the members' Pods
+                      run as. The ServiceAccount's token is not mounted.
                     maxLength: 253
                     type: string
                   tolerations:
-                    description: Taints that the pods tolerate.
+                    description: Tolerations of the members' Pods.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
                   topologySpreadConstraints:
-                    description: 'How members spread, for instance over zones. It
-                      replaces the operator''s own constraint: one member per Node
-                      where there are enough. Where the labelSelector is absent, it
-                      selects the members.'
+                    description: Constraints that spread the members across topology
+                      domains, such as zones. If set, they replace the default constraint,
+                      which prefers one member per Node. A constraint without a labelSelector
+                      selects the members of this cluster.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 16
                     type: array
                   volumeMounts:
-                    description: Where the members' container mounts them, as in a
-                      pod.
+                    description: Additional volume mounts for each member's container,
+                      as in a Pod spec.
                     items:
                       properties:
                         mountPath:
-                          description: Where it is mounted.
+                          description: Path in the container at which the volume is
+                            mounted.
                           maxLength: 512
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator mounts /data and what is below /etc/oarlock
+                          - message: the paths /data and /etc/oarlock, and all paths
+                              below them, are reserved for the operator
                             rule: '!(self.matches(''^/+(data|etc/oarlock)(/|$)''))'
                         name:
-                          description: Name of the volume.
+                          description: Name of the volume to mount.
                           maxLength: 63
                           type: string
                       required:
@@ -595,7 +630,8 @@ spec:
                     - mountPath
                     x-kubernetes-list-type: map
                   volumes:
-                    description: More volumes, as in a pod.
+                    description: Additional volumes for the members' Pods, as in a
+                      Pod spec.
                     items:
                       properties:
                         name:
@@ -603,8 +639,8 @@ spec:
                           maxLength: 63
                           type: string
                           x-kubernetes-validations:
-                          - message: 'the operator has volumes of these names: data,
-                              token, tmp, certificate'
+                          - message: 'these volume names are reserved for the operator:
+                              data, token, tmp, certificate'
                             rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate''])'
                       required:
                       - name
@@ -618,16 +654,16 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'Number of voters. Odd numbers tolerate the most failures:
-                  3 tolerate one, 5 tolerate two.'
+                description: 'Number of voting members. Use an odd number: 3 members
+                  tolerate one failure, and 5 members tolerate two.'
                 format: int32
                 maximum: 9
                 minimum: 1
                 type: integer
               resources:
-                description: Compute resources of each member's container. When absent,
-                  a new cluster requests 100m CPU and 128Mi unless a LimitRange supplies
-                  requests; {} requests nothing.
+                description: Compute resources of each member's container. If unset,
+                  a new cluster requests 100m CPU and 128Mi memory, unless a LimitRange
+                  supplies default requests. Set this field to {} to request no resources.
                 properties:
                   limits:
                     additionalProperties:
@@ -636,7 +672,7 @@ spec:
                       - type: string
                       pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                       x-kubernetes-int-or-string: true
-                    description: Upper limits.
+                    description: Maximum amount of compute resources allowed.
                     maxProperties: 16
                     type: object
                   requests:
@@ -646,48 +682,52 @@ spec:
                       - type: string
                       pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                       x-kubernetes-int-or-string: true
-                    description: What is reserved.
+                    description: Minimum amount of compute resources required.
                     maxProperties: 16
                     type: object
                 type: object
               service:
-                description: The Service for clients.
+                description: Settings for the Service that clients connect to. A change
+                  does not restart any member.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations, such as those for a cloud's load balancer.
+                    description: Annotations for the Service, for example to configure
+                      a cloud load balancer.
                     maxProperties: 64
                     type: object
                   ipFamilyPolicy:
-                    description: PreferDualStack gives the Service an IPv4 and an
-                      IPv6 address where Kubernetes has both.
+                    description: IP family policy of the Service. PreferDualStack
+                      assigns both an IPv4 and an IPv6 address if the Kubernetes cluster
+                      supports dual-stack networking.
                     enum:
                     - SingleStack
                     - PreferDualStack
                     type: string
                   perPod:
-                    description: One more Service for each member, with the name of
-                      its pod, so that clients outside Kubernetes can address each.
-                      There are none when it is absent.
+                    description: If set, the operator creates an additional Service
+                      for each member, named after the member's Pod. These Services
+                      let clients outside Kubernetes connect to individual members.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations, such as those for a cloud's load
-                          balancer.
+                        description: Annotations for the Service, for example to configure
+                          a cloud load balancer.
                         maxProperties: 64
                         type: object
                       ipFamilyPolicy:
-                        description: PreferDualStack gives the Service an IPv4 and
-                          an IPv6 address where Kubernetes has both.
+                        description: IP family policy of the Service. PreferDualStack
+                          assigns both an IPv4 and an IPv6 address if the Kubernetes
+                          cluster supports dual-stack networking.
                         enum:
                         - SingleStack
                         - PreferDualStack
                         type: string
                       type:
                         default: ClusterIP
-                        description: Type of Service.
+                        description: Type of the Service.
                         enum:
                         - ClusterIP
                         - NodePort
@@ -696,7 +736,7 @@ spec:
                     type: object
                   type:
                     default: ClusterIP
-                    description: Type of Service.
+                    description: Type of the Service.
                     enum:
                     - ClusterIP
                     - NodePort
@@ -704,46 +744,47 @@ spec:
                     type: string
                 type: object
               snapshots:
-                description: Additional snapshots. Each member also takes one by itself
-                  when its log has grown.
+                description: Triggers for additional snapshots. Regardless of this
+                  field, each member takes snapshots automatically as its log grows.
                 properties:
                   entries:
-                    description: A member takes a snapshot once it has applied this
-                      many entries since its last one, though not more often than
-                      every 30 s.
+                    description: Number of applied log entries after which a member
+                      takes another snapshot. This setting triggers at most one snapshot
+                      every 30 seconds on each member.
                     format: int64
                     minimum: 100
                     type: integer
                   intervalSeconds:
-                    description: Take a snapshot when the last one is this old, if
-                      there are new log entries.
+                    description: Age of a member's last snapshot, in seconds, at which
+                      the member takes another snapshot if there are new log entries.
                     format: int32
                     minimum: 30
                     type: integer
                 type: object
               storage:
                 default: {}
-                description: The volume of each member.
+                description: Settings for each member's persistent volume.
                 properties:
                   retention:
                     default: {}
-                    description: Whether volumes are kept after their member or their
-                      cluster is deleted.
+                    description: Whether volumes are kept after their member is removed
+                      or the RaftCluster is deleted.
                     properties:
                       whenDeleted:
                         default: Retain
-                        description: What happens to the volumes when the RaftCluster
-                          is deleted.
+                        description: Whether the members' volumes are kept (Retain)
+                          or deleted (Delete) when the RaftCluster is deleted.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       whenScaled:
                         default: Retain
-                        description: What happens to a member's volume when scaling
-                          in removes the member. When the member is added again, what
-                          a retained one holds is set aside in a quarantine directory,
-                          and deleted when the disk runs short.
+                        description: Whether a member's volume is kept (Retain) or
+                          deleted (Delete) when scaling in removes the member. If
+                          a later scale-out reuses a retained volume, the old data
+                          is moved to a quarantine directory, which the member can
+                          delete when disk space runs low.
                         enum:
                         - Retain
                         - Delete
@@ -751,28 +792,29 @@ spec:
                     type: object
                   size:
                     default: 10Gi
-                    description: Size of each member's volume. It can grow; a smaller
-                      size than the volumes have is reported in the condition Degraded
-                      and otherwise ignored.
+                    description: Size of each member's volume. Increasing the size
+                      expands the existing volumes. Volumes cannot shrink, so a smaller
+                      size is reported in the Degraded condition and otherwise ignored.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
                     - message: size must be a positive quantity such as 10Gi
                       rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
                   storageClassName:
-                    description: StorageClass of the volumes; the default class of
-                      Kubernetes when it is absent. On a running cluster, another
-                      class replaces the volumes one by one.
+                    description: Name of the StorageClass for the volumes. If unset,
+                      the default StorageClass is used. If you change it on a running
+                      cluster, the operator replaces the volumes one at a time.
                     maxLength: 253
                     type: string
                 type: object
               tls:
-                description: Encrypted connections; plain HTTP when absent.
+                description: TLS settings. If unset, the cluster uses plaintext HTTP.
+                  You can enable or disable TLS on a running cluster without an outage.
                 properties:
                   alternativeNames:
                     default: []
-                    description: Further names and IP addresses for the operator's
-                      certificate, such as a load balancer's.
+                    description: Additional DNS names and IP addresses for the certificate
+                      that the operator issues, such as the address of a load balancer.
                     items:
                       pattern: ^[A-Za-z0-9*:.-]{1,253}$
                       type: string
@@ -780,9 +822,10 @@ spec:
                     type: array
                   mode:
                     default: Required
-                    description: 'Required: clients must speak TLS. Permissive: port
-                      2379 answers plain HTTP too, while clients change over. Members
-                      speak TLS with each other in both.'
+                    description: TLS mode of the client port (2379). Required accepts
+                      only TLS. Permissive also accepts plaintext HTTP, so that clients
+                      can migrate. In both modes, the members use TLS with each other.
+                      Off disables TLS.
                     enum:
                     - "Off"
                     - Permissive
@@ -790,98 +833,110 @@ spec:
                     type: string
                   opsPort:
                     default: false
-                    description: 'Encrypt port 2381 as well: metrics and probes.'
+                    description: Whether the metrics port (2381), which also serves
+                      the probes, uses TLS.
                     type: boolean
                   secretName:
-                    description: Secret with tls.crt, tls.key and ca.crt, as cert-manager
-                      writes it. When it is absent, the operator keeps an authority
-                      of its own, and renews the certificate.
+                    description: Name of a Secret with the keys tls.crt, tls.key and
+                      ca.crt, such as a Secret that cert-manager creates. If unset,
+                      the operator creates its own CA, and issues and renews the certificate.
                     maxLength: 253
                     type: string
                 type: object
             type: object
             x-kubernetes-validations:
-            - message: 'finalBackup: Required needs a finalBackupDestination'
+            - message: finalBackupDestination must be set when finalBackup is Required
               rule: '!has(self.finalBackup) || self.finalBackup != ''Required'' ||
                 has(self.finalBackupDestination)'
           status:
             description: The observed state of the cluster.
             properties:
               bootstrap:
-                description: How the cluster was bootstrapped.
+                description: Record of how the cluster was bootstrapped.
                 properties:
                   adopted:
                     default: false
-                    description: True when the cluster existed before this object.
+                    description: True if this RaftCluster adopted an existing cluster
+                      from its volumes instead of bootstrapping a new cluster.
                     type: boolean
                   clusterID:
                     default: ""
-                    description: Actual cluster id; empty until the seed leads.
+                    description: Cluster ID of the bootstrapped cluster. It is empty
+                      until the seed member has become the leader.
                     type: string
                   minVoters:
                     default: 1
-                    description: Writes are refused until the configuration has had
-                      this many voters.
+                    description: Number of voters that the new cluster must reach
+                      before it starts to accept writes.
                     type: integer
                   nodeID:
-                    description: Id of the seed's disk when it was chosen.
+                    description: Node ID of the seed member at the time when it was
+                      chosen.
                     type: string
                   recoveredFrom:
                     default: ""
-                    description: Id of the cluster that lost its quorum, if this one
-                      goes on with its data.
+                    description: After a quorum recovery, the ID of the previous cluster
+                      from which the data was recovered.
                     type: string
                   requestID:
                     default: ""
-                    description: Id of the bootstrap request, so that a repeat does
-                      not bootstrap twice.
+                    description: ID of the bootstrap request. It ensures that a retried
+                      request does not bootstrap a second cluster.
                     type: string
                   requestedClusterID:
                     default: ""
-                    description: Requested cluster id.
+                    description: Cluster ID that the operator requested.
                     type: string
                   seed:
-                    description: Pod that bootstraps the cluster.
+                    description: Name of the seed Pod, whose member bootstraps the
+                      cluster.
                     type: string
                 required:
                 - seed
                 - nodeID
                 type: object
               clusterID:
-                description: Effective cluster id.
+                description: Current cluster ID.
                 type: string
               conditions:
-                description: Available, Progressing, Degraded.
+                description: Conditions of the cluster. Available is True when the
+                  cluster serves clients. Progressing is True while the operator is
+                  changing the cluster. Degraded is True when the cluster tolerates
+                  fewer failures than it should or otherwise falls short of its spec.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status
+                        to another.
                       format: date-time
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based
+                        on.
                       format: int64
                       minimum: 0
                       type: integer
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status,
+                        in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Available, Progressing or Degraded.
+                      description: 'Type of the condition: Available, Progressing
+                        or Degraded.'
                       type: string
                   required:
                   - type
@@ -897,18 +952,20 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               finalBackup:
-                description: The last backup of a RaftCluster that is being deleted.
+                description: Progress of the final backup while the RaftCluster is
+                  being deleted.
                 properties:
                   message:
                     default: ""
-                    description: The same as a sentence.
+                    description: Human-readable description of the state of the final
+                      backup.
                     type: string
                   name:
                     default: ""
-                    description: The RaftBackup.
+                    description: Name of the RaftBackup for the final backup.
                     type: string
                   reason:
-                    description: How far it is, as one word.
+                    description: Machine-readable state of the final backup, in CamelCase.
                     type: string
                 required:
                 - reason
@@ -917,13 +974,13 @@ spec:
                 description: The newest successful backup of this cluster's data.
                 properties:
                   location:
-                    description: Where it is stored.
+                    description: Location of the stored backup.
                     type: string
                   name:
                     description: Name of the RaftBackup.
                     type: string
                   time:
-                    description: When the backup started.
+                    description: Time when the backup started.
                     format: date-time
                     type: string
                 required:
@@ -932,16 +989,17 @@ spec:
                 - location
                 type: object
               leader:
-                description: Pod of the leader.
+                description: Name of the leader's Pod. It is empty if the operator
+                  has found no leader.
                 type: string
               members:
-                description: Who participates.
+                description: Members of the cluster, including learners.
                 items:
                   properties:
                     catchUp:
                       default: Unknown
-                      description: How far it has copied the log, according to the
-                        leader.
+                      description: Replication progress of the member, as reported
+                        by the leader.
                       enum:
                       - CaughtUp
                       - Behind
@@ -950,65 +1008,69 @@ spec:
                       type: string
                     lastRestart:
                       default: ""
-                      description: How and when it last ended; empty if it never did.
+                      description: Cause and time of the container's last termination.
+                        It is empty if the container has not restarted.
                       type: string
                     lastSnapshot:
-                      description: Its last snapshot.
+                      description: The member's most recent snapshot.
                       properties:
                         failure:
                           default: ""
-                          description: Why the last attempt failed; empty if it succeeded.
+                          description: Error message of the last snapshot attempt.
+                            It is empty if the attempt succeeded.
                           type: string
                         index:
                           default: 0
-                          description: Index of its last log entry; 0 if there is
-                            no snapshot yet.
+                          description: Log index of the last entry in the snapshot.
+                            It is 0 if the member has no snapshot yet.
                           format: int64
                           type: integer
                         request:
                           default: ""
-                          description: Last value of oarlock.dev/snapshot-now for
-                            which the member was asked to take a snapshot.
+                          description: Last value of the oarlock.dev/snapshot-now
+                            annotation for which the operator requested a snapshot
+                            from this member.
                           type: string
                         time:
-                          description: When the operator saw the snapshot, or the
-                            failure.
+                          description: Time when the operator observed the snapshot
+                            or the failed attempt.
                           format: date-time
                           type: string
                       required:
                       - time
                       type: object
                     nodeID:
-                      description: 'Id of the member: its name, and a part that changes
-                        with each new disk.'
+                      description: Node ID of the member. It consists of the member's
+                        name and a suffix that changes with each new data directory.
                       type: string
                     pod:
-                      description: Name of its pod, as the member recorded it.
+                      description: Name of the member's Pod.
                       type: string
                     restarts:
                       default: 0
-                      description: How often the container of its current pod was
-                        restarted.
+                      description: Number of times that the container in the member's
+                        current Pod has restarted.
                       format: int32
                       type: integer
                     role:
-                      description: leader, follower, candidate or pre-candidate; empty
-                        if the member does not answer.
+                      description: 'Raft role of the member: leader, follower, candidate
+                        or pre-candidate. It is empty if the member does not respond.'
                       type: string
                     state:
-                      description: State that the member reports; or Unreachable,
-                        Lost or Hibernated.
+                      description: State that the member reports, such as Participating.
+                        The operator can also set it to Unreachable, Lost or Hibernated.
                       type: string
                     suffrage:
-                      description: Voter, Learner, or Outgoing (being removed).
+                      description: 'Voting status of the member: Voter, Learner, or
+                        Outgoing for a voter that is being removed.'
                       type: string
                     updated:
                       default: false
-                      description: Whether its pod has the current template.
+                      description: Whether the member's Pod uses the current Pod template.
                       type: boolean
                     version:
                       default: ""
-                      description: Version that it runs.
+                      description: Oarlock version that the member runs.
                       type: string
                   required:
                   - nodeID
@@ -1023,24 +1085,26 @@ spec:
                 - nodeID
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
               operation:
-                description: The operation in progress, if it takes several steps
-                  or deletes something.
+                description: The operation in progress. Only operations that have
+                  several steps or that delete something are recorded.
                 properties:
                   startedTime:
-                    description: When it began.
+                    description: Time when the operation started.
                     format: date-time
                     type: string
                   step:
-                    description: Its first action.
+                    description: Description of the operation's first step. It is
+                      not updated as the operation proceeds.
                     type: string
                   target:
-                    description: 'Its goal: a number of voters, a node id, a volume
-                      claim, a storage class, or the hash of a pod template.'
+                    description: Target of the operation. Depending on the type, it
+                      is a number of voters, a node ID, the name of a PersistentVolumeClaim
+                      or StorageClass, or the hash of a Pod template.
                     type: string
                   type:
                     description: Type of the operation.
@@ -1062,32 +1126,34 @@ spec:
                 - startedTime
                 type: object
               readyReplicas:
-                description: Members whose pod is Ready.
+                description: Number of members whose Pod is Ready.
                 type: integer
               recovery:
-                description: The recovery that the annotation oarlock.dev/recover
-                  asks for.
+                description: Progress and result of the quorum recovery that the oarlock.dev/recover
+                  annotation requests.
                 properties:
                   clusterID:
-                    description: Id of the cluster that lost its quorum.
+                    description: ID of the cluster that lost its quorum.
                     type: string
                   lost:
                     default: []
-                    description: Members whose disks are lost. Writes that only they
-                      had are lost.
+                    description: Node IDs of the members whose disks are lost. Writes
+                      that only these members stored cannot be recovered.
                     items:
                       type: string
                     type: array
                   outcome:
                     default: ""
-                    description: Recovered, or NotNeeded if there was a quorum. Empty
-                      while it is under way.
+                    description: 'Result of the recovery: Recovered, or NotNeeded
+                      if the cluster still had a quorum. It is empty while the recovery
+                      is in progress.'
                     type: string
                   requestID:
-                    description: What the ids of its requests to members begin with.
+                    description: Prefix of the request IDs that the operator uses
+                      for this recovery.
                     type: string
                   startedTime:
-                    description: When it began.
+                    description: Time when the recovery started.
                     format: date-time
                     type: string
                 required:
@@ -1096,63 +1162,65 @@ spec:
                 - startedTime
                 type: object
               replicas:
-                description: Voters in the committed configuration.
+                description: Number of voters in the committed Raft configuration.
                 type: integer
               restore:
-                description: What became of spec.bootstrap.restore.
+                description: Progress and result of the restore that spec.bootstrap.restore
+                  requests.
                 properties:
                   contentHash:
                     default: ""
-                    description: Hash of the restored keys; it was compared with that
-                      of the backup.
+                    description: Hash of the restored keys. The restore verifies it
+                      against the content of the backup.
                     type: string
                   keys:
                     default: 0
-                    description: Keys that were restored.
+                    description: Number of restored keys.
                     format: int64
                     type: integer
                   location:
                     default: ""
-                    description: Where the backup was read.
+                    description: Location of the restored backup.
                     type: string
                   message:
                     default: ""
-                    description: The same as a sentence.
+                    description: Human-readable description of the state of the restore.
                     type: string
                   reason:
-                    description: How far it is, as one word.
+                    description: Machine-readable state of the restore, in CamelCase.
                     type: string
                   revision:
                     default: 0
-                    description: Revision of the new cluster, above all of the old
-                      one.
+                    description: Revision of the new cluster after the restore. It
+                      is higher than every revision of the original cluster.
                     format: int64
                     type: integer
                 required:
                 - reason
                 type: object
               rollout:
-                description: The last good pod template, and the last one that failed.
+                description: 'Rollback information for rolling updates: the last working
+                  Pod template and the last template that failed.'
                 properties:
                   failedHash:
                     default: ""
-                    description: Hash of a template with which the first updated member
-                      did not start.
+                    description: Hash of the Pod template that was rolled back because
+                      the first updated member failed.
                     type: string
                   failedReason:
                     default: ""
-                    description: Why that member did not start.
+                    description: Why the first updated member failed.
                     type: string
                   goodHash:
                     default: ""
-                    description: Hash of the last good template.
+                    description: Hash of the last working Pod template.
                     type: string
                   goodImage:
                     default: ""
-                    description: Image in the last good template.
+                    description: Container image in the last working Pod template.
                     type: string
                   goodResources:
-                    description: Compute resources in the last good template.
+                    description: Compute resources in the last working Pod template.
                     properties:
                       limits:
                         additionalProperties:
@@ -1161,7 +1229,7 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                         maxProperties: 16
                         type: object
                       requests:
@@ -1171,65 +1239,69 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                         maxProperties: 16
                         type: object
                     type: object
                   revision:
                     default: ""
-                    description: Revision of the StatefulSet with the last good template.
+                    description: StatefulSet revision that contains the last working
+                      Pod template.
                     type: string
                 type: object
               rotateToken:
-                description: Last value of the annotation oarlock.dev/rotate-token
-                  for which the token was replaced.
+                description: Last value of the oarlock.dev/rotate-token annotation
+                  for which the admin token was rotated.
                 type: string
               selector:
-                description: Label selector of the members' pods, for the scale subresource.
+                description: Label selector for the members' Pods. The scale subresource
+                  uses it.
                 type: string
               snapshotNow:
-                description: Last value of the annotation oarlock.dev/snapshot-now
+                description: Last value of the oarlock.dev/snapshot-now annotation
                   for which every participating member has taken a snapshot.
                 type: string
               term:
-                description: Term of the leader.
+                description: Raft term of the leader.
                 format: int64
                 type: integer
               tls:
-                description: The members' certificate, where they have one.
+                description: State of TLS and of the members' certificate. It is unset
+                  if the cluster has no certificate.
                 properties:
                   authority:
                     default: ""
-                    description: Id of the certificate authority that has signed it.
+                    description: ID of the CA that signed the members' certificate.
                     type: string
                   expiresTime:
-                    description: Until when the members' certificate is valid.
+                    description: Time when the members' certificate expires.
                     format: date-time
                     type: string
                   mode:
                     default: "Off"
-                    description: 'What every pod does by now: Off, Permissive, Required;
-                      Changing in between.'
+                    description: 'TLS mode that all Pods currently use: Off, Permissive
+                      or Required. It is Changing during a transition between modes.'
                     type: string
                   nextAuthority:
                     default: ""
-                    description: Id of a new certificate authority that is published,
-                      and signs once applications have had a day to trust it. Sooner
-                      if the annotation oarlock.dev/ca-trusted has this value.
+                    description: During a CA rotation, the ID of the new CA. The operator
+                      publishes the new CA and starts to sign with it one day later,
+                      so that applications have time to trust it. To skip the wait,
+                      set the oarlock.dev/ca-trusted annotation to this ID.
                     type: string
                 required:
                 - expiresTime
                 type: object
               version:
-                description: The lowest version that a voter runs.
+                description: Lowest Oarlock version among the voters.
                 type: string
             type: object
         required:
         - spec
         type: object
         x-kubernetes-validations:
-        - message: metadata.name must start with a letter and hold only lower-case
-            letters, digits and dashes
+        - message: metadata.name must consist of lowercase letters, digits and dashes,
+            and must start with a letter
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: metadata.name must have at most 40 characters
           rule: size(self.metadata.name) <= 40
@@ -1268,15 +1340,15 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: The RaftCluster
+    - description: Name of the RaftCluster
       jsonPath: .spec.cluster.name
       name: Cluster
       type: string
-    - description: Whether its Secret holds a token
+    - description: Whether the Secret has a valid token
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: Why it is ready, or not
+    - description: Reason of the Ready condition
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       type: string
@@ -1286,8 +1358,9 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A user of a RaftCluster: gets a Secret with a token for its
-          own keys.'
+        description: RaftUser describes a client of a RaftCluster and its permissions.
+          The operator issues a token for the client and stores it in a Secret that
+          has the same name as the RaftUser.
         properties:
           apiVersion:
             type: string
@@ -1296,12 +1369,13 @@ spec:
           metadata:
             type: object
           spec:
-            description: The cluster, and what may be done there.
+            description: The cluster that the user accesses, and the user's permissions
+              in that cluster.
             properties:
               call:
                 default: []
-                description: Commands and queries of a state machine of your own;
-                  `*` is all.
+                description: Names of the commands and queries of a custom state machine
+                  that the user may call. `*` allows all of them.
                 items:
                   maxLength: 128
                   minLength: 1
@@ -1309,7 +1383,8 @@ spec:
                 maxItems: 256
                 type: array
               cluster:
-                description: The RaftCluster that the user gets a token for.
+                description: The RaftCluster for which the operator issues the user's
+                  token.
                 properties:
                   name:
                     description: Name of the RaftCluster.
@@ -1317,7 +1392,9 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; that of the RaftUser when absent.
+                    description: Namespace of the RaftCluster. Defaults to the RaftUser's
+                      namespace. A RaftCluster in a different namespace must list
+                      the RaftUser's namespace in spec.auth.userNamespaces.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -1326,7 +1403,8 @@ spec:
                 type: object
               lock:
                 default: []
-                description: Locks and elections whose names begin so may be taken.
+                description: Name prefixes of the locks that the user may acquire
+                  and of the elections that the user may lead.
                 items:
                   maxLength: 1536
                   type: string
@@ -1334,8 +1412,8 @@ spec:
                 type: array
               read:
                 default: []
-                description: Keys that begin so may be read, listed and watched; `''`
-                  is all keys.
+                description: Key prefixes that the user may read, list and watch.
+                  An empty prefix matches all keys.
                 items:
                   maxLength: 1536
                   type: string
@@ -1343,7 +1421,8 @@ spec:
                 type: array
               write:
                 default: []
-                description: Keys that begin so may be written, deleted, and locked.
+                description: Key prefixes that the user may write, delete and lock.
+                  An empty prefix matches all keys.
                 items:
                   maxLength: 1536
                   type: string
@@ -1353,40 +1432,44 @@ spec:
             - cluster
             type: object
           status:
-            description: Whether it has its token.
+            description: The observed state of the user's token.
             properties:
               conditions:
-                description: 'Ready: its Secret holds a token with these rights.'
+                description: Conditions of the user. Ready is True when the user's
+                  Secret contains a token that has the permissions in the spec.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status
+                        to another.
                       format: date-time
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based
+                        on.
                       format: int64
                       minimum: 0
                       type: integer
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status,
+                        in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Ready.
+                      description: Type of the condition. The only type is Ready.
                       type: string
                   required:
                   - type
@@ -1402,7 +1485,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
@@ -1411,8 +1494,8 @@ spec:
         - spec
         type: object
         x-kubernetes-validations:
-        - message: metadata.name must start with a letter and hold only lower-case
-            letters, digits and dashes
+        - message: metadata.name must consist of lowercase letters, digits and dashes,
+            and must start with a letter
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: metadata.name must have at most 50 characters
           rule: size(self.metadata.name) <= 50
@@ -1449,27 +1532,27 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: The RaftCluster
+    - description: Name of the RaftCluster
       jsonPath: .spec.cluster.name
       name: Cluster
       type: string
-    - description: Whether it is stored, and was read back
+    - description: Whether the backup is stored and verified
       jsonPath: .status.conditions[?(@.type=="Succeeded")].status
       name: Succeeded
       type: string
-    - description: Why it stands as it does
+    - description: Reason of the Succeeded condition
       jsonPath: .status.conditions[?(@.type=="Succeeded")].reason
       name: Reason
       type: string
-    - description: Bytes sent so far
+    - description: Number of bytes transferred so far
       jsonPath: .status.transferredBytes
       name: Bytes
       type: integer
-    - description: When the backup started
+    - description: Time when the backup started
       jsonPath: .status.startTime
       name: Taken
       type: date
-    - description: Why its Job cannot run
+    - description: Why the backup's Job cannot run
       jsonPath: .status.conditions[?(@.type=="Stalled")].message
       name: Problem
       type: string
@@ -1479,7 +1562,8 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A backup of a RaftCluster, taken once.
+        description: RaftBackup describes a single backup of a RaftCluster. The operator
+          takes the backup once.
         properties:
           apiVersion:
             type: string
@@ -1488,27 +1572,30 @@ spec:
           metadata:
             type: object
           spec:
-            description: What is backed up, and where to.
+            description: The cluster to back up and the destination of the backup.
+              Only spec.job can be changed.
             properties:
               activeDeadlineSeconds:
                 default: 3600
-                description: The backup fails if it takes longer.
+                description: Maximum duration of a backup, in seconds. A backup that
+                  takes longer fails.
                 format: int32
                 maximum: 604800
                 minimum: 60
                 type: integer
               backoffLimit:
                 default: 3
-                description: How often it is tried again after a failure.
+                description: Number of retries before a backup is marked as failed.
                 format: int32
                 maximum: 10
                 minimum: 0
                 type: integer
               cluster:
-                description: The RaftCluster that is backed up.
+                description: The RaftCluster to back up.
                 properties:
                   name:
-                    description: Name of the RaftCluster, in this namespace.
+                    description: Name of the RaftCluster, which must be in the same
+                      namespace.
                     maxLength: 40
                     minLength: 1
                     type: string
@@ -1517,26 +1604,27 @@ spec:
                 type: object
               deletionPolicy:
                 default: Retain
-                description: What happens to the stored backup when the RaftBackup
-                  is deleted.
+                description: Whether the stored backup is kept (Retain) or deleted
+                  (Delete) when the RaftBackup is deleted.
                 enum:
                 - Retain
                 - Delete
                 type: string
               destination:
-                description: Where backups are kept.
+                description: Where the backup is stored.
                 properties:
                   persistentVolumeClaim:
-                    description: A volume.
+                    description: A directory on a PersistentVolumeClaim.
                     properties:
                       claimName:
-                        description: Name of the PersistentVolumeClaim, in this namespace.
+                        description: Name of the PersistentVolumeClaim, which must
+                          be in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       path:
                         default: ""
-                        description: Directory on it.
+                        description: Directory on the volume, relative to its root.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
@@ -1544,102 +1632,106 @@ spec:
                     - claimName
                     type: object
                   s3:
-                    description: Storage that speaks S3.
+                    description: A location in Amazon S3 or in S3-compatible object
+                      storage.
                     properties:
                       bucket:
-                        description: Bucket.
+                        description: Name of the bucket.
                         maxLength: 63
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
                       checksums:
                         default: true
-                        description: Send a SHA-256 checksum with each upload, as
-                          a bucket with Object Lock requires. Set it to false for
-                          a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each
+                          upload, which a bucket with Object Lock requires. Set it
+                          to false for a service that does not support checksums.
                         type: boolean
                       credentialsSecretName:
-                        description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
-                          if need be AWS_SESSION_TOKEN, and ca.crt for a service whose
-                          certificate is signed by an authority of yours. When absent,
-                          serviceAccountName must name a ServiceAccount that has an
-                          AWS IAM role (Amazon EKS).
+                        description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
+                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN,
+                          and ca.crt if a private CA signed the service's certificate.
+                          If unset, serviceAccountName must name a ServiceAccount
+                          that has an AWS IAM role (Amazon EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the service, such as `https://minio.example.com`;
-                          that of Amazon when absent.
+                        description: URL of the S3-compatible service, such as `https://minio.example.com`.
+                          Defaults to Amazon S3.
                         maxLength: 512
                         pattern: ^https?://[^/?#\s]+$
                         type: string
                       prefix:
                         default: ""
-                        description: What the names of the objects begin with, as
-                          a directory.
+                        description: Prefix of the object keys. It is treated as a
+                          directory in the bucket.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
                       region:
                         default: us-east-1
-                        description: Region.
+                        description: Region of the bucket.
                         maxLength: 64
                         minLength: 1
                         type: string
                       virtualHostedStyle:
                         default: false
-                        description: Put the bucket's name into the host name of each
-                          request, and not into the path.
+                        description: Whether to use virtual-hosted-style requests,
+                          which have the bucket name in the host name instead of the
+                          path.
                         type: boolean
                     required:
                     - bucket
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: 'name exactly one destination: persistentVolumeClaim or
-                    s3'
+                - message: exactly one of persistentVolumeClaim and s3 must be set
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
               job:
-                description: Settings of the Jobs. Each field replaces the same field
-                  in spec.job of the RaftCluster. A change also applies to Jobs that
-                  are waiting to start.
+                description: Pod settings for the backup Jobs. Each field that is
+                  set replaces the same field in the RaftCluster's spec.job. A change
+                  also applies to Jobs that are waiting to start.
                 properties:
                   affinity:
-                    description: Affinity of the pod.
+                    description: Affinity rules of the Job's Pod.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations of the pod.
+                    description: Annotations for the Job's Pod.
                     maxProperties: 64
                     type: object
                   containerSecurityContext:
-                    description: Security context of the container. It replaces the
-                      operator's as a whole; {} leaves none.
+                    description: Security context of the Job's container. If set,
+                      it completely replaces the default. Set it to {} for no security
+                      context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   env:
-                    description: More environment variables, such as HTTPS_PROXY for
-                      the S3 service.
+                    description: Additional environment variables for the Job's container,
+                      such as HTTPS_PROXY for access to S3.
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and
-                              all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names
+                              that start with OARLOCK_ (except OARLOCK_MACHINE), are
+                              reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE''
                               || self in [''POD_NAME'', ''POD_UID'', ''POD_IP''])'
                         value:
-                          description: Its value.
+                          description: Value of the environment variable.
                           maxLength: 32768
                           type: string
                         valueFrom:
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value,
+                            as in a Pod spec.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                       required:
@@ -1648,7 +1740,8 @@ spec:
                     maxItems: 32
                     type: array
                   imagePullSecrets:
-                    description: Secrets to pull the operator's image with.
+                    description: Secrets for pulling the operator's image, which the
+                      Job runs.
                     items:
                       properties:
                         name:
@@ -1663,23 +1756,25 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels of the pod. The operator's own take precedence.
+                    description: Additional labels for the Job's Pod. The operator's
+                      own labels take precedence.
                     maxProperties: 64
                     type: object
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels of the Nodes that the pod may run on.
+                    description: Labels that a Node must have to run the Job's Pod.
                     maxProperties: 64
                     type: object
                   priorityClassName:
-                    description: PriorityClass of the pod.
+                    description: Name of the PriorityClass for the Job's Pod.
                     maxLength: 253
                     type: string
                   resources:
-                    description: Compute resources of the container. They replace
-                      the defaults as a whole (requests of 200m CPU and 128Mi, limits
-                      of 500m and 384Mi); {} leaves them to a LimitRange.
+                    description: Compute resources of the Job's container. If set,
+                      they replace all of the defaults, which are requests of 200m
+                      CPU and 128Mi memory and limits of 500m CPU and 384Mi memory.
+                      Set this field to {} to let a LimitRange supply the values.
                     properties:
                       limits:
                         additionalProperties:
@@ -1688,7 +1783,7 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                         maxProperties: 16
                         type: object
                       requests:
@@ -1698,17 +1793,17 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                         maxProperties: 16
                         type: object
                     type: object
                   securityContext:
-                    description: Security context of the pod. It replaces the operator's
-                      as a whole; {} leaves none.
+                    description: Security context of the Job's Pod. If set, it completely
+                      replaces the default. Set it to {} for no security context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   tolerations:
-                    description: Taints that the pod tolerates.
+                    description: Tolerations of the Job's Pod.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -1716,9 +1811,9 @@ spec:
                     type: array
                 type: object
               serviceAccountName:
-                description: ServiceAccount of the Job's pod, for the identity that
-                  your cloud gives it, and for its image pull secrets. The Job needs
-                  no rights in Kubernetes.
+                description: Name of the ServiceAccount that the backup Jobs run as.
+                  Use it to give the Jobs a cloud identity or image pull secrets.
+                  The Jobs need no Kubernetes permissions.
                 maxLength: 253
                 minLength: 1
                 type: string
@@ -1727,8 +1822,8 @@ spec:
             - destination
             type: object
             x-kubernetes-validations:
-            - message: 'a RaftBackup is a record: only spec.job can change; create
-                another one'
+            - message: only spec.job can be changed; to use different settings, create
+                a new RaftBackup
               rule: has(self.cluster) == has(oldSelf.cluster) && (!has(self.cluster)
                 || self.cluster == oldSelf.cluster) && has(self.destination) == has(oldSelf.destination)
                 && (!has(self.destination) || self.destination == oldSelf.destination)
@@ -1741,51 +1836,58 @@ spec:
                 && has(self.deletionPolicy) == has(oldSelf.deletionPolicy) && (!has(self.deletionPolicy)
                 || self.deletionPolicy == oldSelf.deletionPolicy)
           status:
-            description: How far it is, and where it is.
+            description: The progress and the location of the backup.
             properties:
               clusterID:
-                description: Id of the cluster that it was taken of.
+                description: ID of the cluster that was backed up.
                 type: string
               completionTime:
-                description: When it ended.
+                description: Time when the backup finished.
                 format: date-time
                 type: string
               conditions:
-                description: 'Succeeded: the backup is stored and has been read back.
-                  Removed: the stored backup is deleted with the RaftBackup; False
-                  says what prevents it. Stalled: present while a Job cannot run.
-                  Owned: False if the stored backup belongs to a RaftBackup elsewhere,
-                  and is never deleted from here.'
+                description: Conditions of the backup. Succeeded is True when the
+                  backup is stored and has been verified by reading it back. Removed
+                  reports on the deletion of the stored backup while the RaftBackup
+                  is being deleted; if it is False, its message explains what prevents
+                  the deletion. Stalled is present while a Job cannot run. Owned is
+                  False if the stored backup belongs to a RaftBackup in another namespace
+                  or Kubernetes cluster, in which case this RaftBackup never deletes
+                  it.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status
+                        to another.
                       format: date-time
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based
+                        on.
                       format: int64
                       minimum: 0
                       type: integer
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status,
+                        in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Succeeded, Removed, Stalled or Owned.
+                      description: 'Type of the condition: Succeeded, Removed, Stalled
+                        or Owned.'
                       type: string
                   required:
                   - type
@@ -1801,54 +1903,55 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               index:
-                description: Index of its last log entry.
+                description: Log index of the last entry that the backup includes.
                 format: int64
                 type: integer
               location:
-                description: 'Where it is: what a restore is told.'
+                description: Location of the stored backup, as a pvc:// or s3:// URL.
+                  Use it to restore the backup.
                 type: string
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
               revision:
-                description: The last revision in it; 0 if the member was too old
-                  to tell.
+                description: Latest revision in the backup. It is 0 if the member's
+                  version is too old to report it.
                 format: int64
                 type: integer
               sha256:
-                description: SHA-256 of the snapshot.
+                description: SHA-256 checksum of the snapshot file.
                 type: string
               sizeBytes:
-                description: Size of the snapshot.
+                description: Size of the backup's snapshot file, in bytes.
                 format: int64
                 type: integer
               source:
-                description: Node id of that member.
+                description: Node ID of the member that provided the snapshot.
                 type: string
               startTime:
-                description: When the backup started.
+                description: Time when the backup started.
                 format: date-time
                 type: string
               term:
-                description: Term of that entry.
+                description: Raft term of the last log entry that the backup includes.
                 format: int64
                 type: integer
               transferredBytes:
-                description: Bytes sent so far.
+                description: Number of bytes transferred to the destination so far.
                 format: int64
                 type: integer
               version:
-                description: Version of the member that gave it.
+                description: Oarlock version of the member that provided the snapshot.
                 type: string
             type: object
         required:
         - spec
         type: object
         x-kubernetes-validations:
-        - message: metadata.name must start with a letter and hold only lower-case
-            letters, digits and dashes
+        - message: metadata.name must consist of lowercase letters, digits and dashes,
+            and must start with a letter
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: metadata.name must have at most 52 characters
           rule: size(self.metadata.name) <= 52
@@ -1885,27 +1988,27 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: The RaftCluster
+    - description: Name of the RaftCluster
       jsonPath: .spec.cluster.name
       name: Cluster
       type: string
-    - description: When
+    - description: Schedule in cron format
       jsonPath: .spec.schedule
       name: Schedule
       type: string
-    - description: Whether backups are made
+    - description: Whether backups are taken on schedule
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: Why backups are made, or not
+    - description: Reason of the Ready condition
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       type: string
-    - description: When the last backup that succeeded was begun
+    - description: Time when the last successful backup started
       jsonPath: .status.lastSuccessTime
       name: Last success
       type: date
-    - description: When the next one is due
+    - description: Time when the next backup is due
       jsonPath: .status.nextScheduleTime
       name: Next
       type: string
@@ -1915,7 +2018,8 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Makes a RaftBackup at the times of a schedule.
+        description: RaftBackupSchedule creates RaftBackups on a cron schedule and
+          deletes the backups that have expired.
         properties:
           apiVersion:
             type: string
@@ -1924,27 +2028,30 @@ spec:
           metadata:
             type: object
           spec:
-            description: What is backed up, when, and for how long backups are kept.
+            description: The cluster to back up, the schedule, the destination and
+              the retention policy.
             properties:
               activeDeadlineSeconds:
                 default: 3600
-                description: The backup fails if it takes longer.
+                description: Maximum duration of a backup, in seconds. A backup that
+                  takes longer fails.
                 format: int32
                 maximum: 604800
                 minimum: 60
                 type: integer
               backoffLimit:
                 default: 3
-                description: How often it is tried again after a failure.
+                description: Number of retries before a backup is marked as failed.
                 format: int32
                 maximum: 10
                 minimum: 0
                 type: integer
               cluster:
-                description: The RaftCluster that is backed up.
+                description: The RaftCluster to back up.
                 properties:
                   name:
-                    description: Name of the RaftCluster, in this namespace.
+                    description: Name of the RaftCluster, which must be in the same
+                      namespace.
                     maxLength: 40
                     minLength: 1
                     type: string
@@ -1953,27 +2060,29 @@ spec:
                 type: object
               concurrencyPolicy:
                 default: Forbid
-                description: 'When one is due while the last is under way: Forbid
-                  waits for that, Replace ends it, Allow takes both.'
+                description: What to do when a backup is due while the previous backup
+                  is still running. Forbid waits for the previous backup to finish,
+                  Replace cancels it, and Allow runs both concurrently.
                 enum:
                 - Allow
                 - Forbid
                 - Replace
                 type: string
               destination:
-                description: Where backups are kept.
+                description: Where the backup is stored.
                 properties:
                   persistentVolumeClaim:
-                    description: A volume.
+                    description: A directory on a PersistentVolumeClaim.
                     properties:
                       claimName:
-                        description: Name of the PersistentVolumeClaim, in this namespace.
+                        description: Name of the PersistentVolumeClaim, which must
+                          be in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       path:
                         default: ""
-                        description: Directory on it.
+                        description: Directory on the volume, relative to its root.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
@@ -1981,102 +2090,106 @@ spec:
                     - claimName
                     type: object
                   s3:
-                    description: Storage that speaks S3.
+                    description: A location in Amazon S3 or in S3-compatible object
+                      storage.
                     properties:
                       bucket:
-                        description: Bucket.
+                        description: Name of the bucket.
                         maxLength: 63
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
                       checksums:
                         default: true
-                        description: Send a SHA-256 checksum with each upload, as
-                          a bucket with Object Lock requires. Set it to false for
-                          a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each
+                          upload, which a bucket with Object Lock requires. Set it
+                          to false for a service that does not support checksums.
                         type: boolean
                       credentialsSecretName:
-                        description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
-                          if need be AWS_SESSION_TOKEN, and ca.crt for a service whose
-                          certificate is signed by an authority of yours. When absent,
-                          serviceAccountName must name a ServiceAccount that has an
-                          AWS IAM role (Amazon EKS).
+                        description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
+                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN,
+                          and ca.crt if a private CA signed the service's certificate.
+                          If unset, serviceAccountName must name a ServiceAccount
+                          that has an AWS IAM role (Amazon EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the service, such as `https://minio.example.com`;
-                          that of Amazon when absent.
+                        description: URL of the S3-compatible service, such as `https://minio.example.com`.
+                          Defaults to Amazon S3.
                         maxLength: 512
                         pattern: ^https?://[^/?#\s]+$
                         type: string
                       prefix:
                         default: ""
-                        description: What the names of the objects begin with, as
-                          a directory.
+                        description: Prefix of the object keys. It is treated as a
+                          directory in the bucket.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
                       region:
                         default: us-east-1
-                        description: Region.
+                        description: Region of the bucket.
                         maxLength: 64
                         minLength: 1
                         type: string
                       virtualHostedStyle:
                         default: false
-                        description: Put the bucket's name into the host name of each
-                          request, and not into the path.
+                        description: Whether to use virtual-hosted-style requests,
+                          which have the bucket name in the host name instead of the
+                          path.
                         type: boolean
                     required:
                     - bucket
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: 'name exactly one destination: persistentVolumeClaim or
-                    s3'
+                - message: exactly one of persistentVolumeClaim and s3 must be set
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
               job:
-                description: Settings of the Jobs. Each field replaces the same field
-                  in spec.job of the RaftCluster. A change also applies to Jobs that
-                  are waiting to start.
+                description: Pod settings for the backup Jobs. Each field that is
+                  set replaces the same field in the RaftCluster's spec.job. A change
+                  also applies to Jobs that are waiting to start.
                 properties:
                   affinity:
-                    description: Affinity of the pod.
+                    description: Affinity rules of the Job's Pod.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations of the pod.
+                    description: Annotations for the Job's Pod.
                     maxProperties: 64
                     type: object
                   containerSecurityContext:
-                    description: Security context of the container. It replaces the
-                      operator's as a whole; {} leaves none.
+                    description: Security context of the Job's container. If set,
+                      it completely replaces the default. Set it to {} for no security
+                      context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   env:
-                    description: More environment variables, such as HTTPS_PROXY for
-                      the S3 service.
+                    description: Additional environment variables for the Job's container,
+                      such as HTTPS_PROXY for access to S3.
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and
-                              all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names
+                              that start with OARLOCK_ (except OARLOCK_MACHINE), are
+                              reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE''
                               || self in [''POD_NAME'', ''POD_UID'', ''POD_IP''])'
                         value:
-                          description: Its value.
+                          description: Value of the environment variable.
                           maxLength: 32768
                           type: string
                         valueFrom:
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value,
+                            as in a Pod spec.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                       required:
@@ -2085,7 +2198,8 @@ spec:
                     maxItems: 32
                     type: array
                   imagePullSecrets:
-                    description: Secrets to pull the operator's image with.
+                    description: Secrets for pulling the operator's image, which the
+                      Job runs.
                     items:
                       properties:
                         name:
@@ -2100,23 +2214,25 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels of the pod. The operator's own take precedence.
+                    description: Additional labels for the Job's Pod. The operator's
+                      own labels take precedence.
                     maxProperties: 64
                     type: object
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels of the Nodes that the pod may run on.
+                    description: Labels that a Node must have to run the Job's Pod.
                     maxProperties: 64
                     type: object
                   priorityClassName:
-                    description: PriorityClass of the pod.
+                    description: Name of the PriorityClass for the Job's Pod.
                     maxLength: 253
                     type: string
                   resources:
-                    description: Compute resources of the container. They replace
-                      the defaults as a whole (requests of 200m CPU and 128Mi, limits
-                      of 500m and 384Mi); {} leaves them to a LimitRange.
+                    description: Compute resources of the Job's container. If set,
+                      they replace all of the defaults, which are requests of 200m
+                      CPU and 128Mi memory and limits of 500m CPU and 384Mi memory.
+                      Set this field to {} to let a LimitRange supply the values.
                     properties:
                       limits:
                         additionalProperties:
@@ -2125,7 +2241,7 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                         maxProperties: 16
                         type: object
                       requests:
@@ -2135,17 +2251,17 @@ spec:
                           - type: string
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                         maxProperties: 16
                         type: object
                     type: object
                   securityContext:
-                    description: Security context of the pod. It replaces the operator's
-                      as a whole; {} leaves none.
+                    description: Security context of the Job's Pod. If set, it completely
+                      replaces the default. Set it to {} for no security context.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   tolerations:
-                    description: Taints that the pod tolerates.
+                    description: Tolerations of the Job's Pod.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -2154,48 +2270,55 @@ spec:
                 type: object
               retention:
                 default: {}
-                description: Which backups are deleted.
+                description: Retention policy for this schedule's backups. An expired
+                  RaftBackup is deleted together with its stored backup. The newest
+                  successful backup is always kept.
                 properties:
                   keepLast:
-                    description: Keep this many; all when absent.
+                    description: Number of successful backups to keep. Older backups
+                      are deleted. If unset, the number is not limited.
                     format: int32
                     maximum: 10000
                     minimum: 1
                     type: integer
                   maxAgeSeconds:
-                    description: Delete those that are older; none when absent.
+                    description: Maximum age of a backup, in seconds. Older backups
+                      are deleted. If unset, the age is not limited.
                     format: int64
                     minimum: 60
                     type: integer
                 type: object
               schedule:
-                description: 'When, as in a CronJob: minute, hour, day of the month,
-                  month, day of the week; or @hourly, @daily, @weekly, @monthly or
-                  @yearly.'
+                description: 'Schedule in the cron format of a CronJob: minute, hour,
+                  day of the month, month and day of the week. The macros @hourly,
+                  @daily, @weekly, @monthly and @yearly are also supported.'
                 maxLength: 256
                 minLength: 6
                 type: string
               serviceAccountName:
-                description: ServiceAccount of the Job's pod, for the identity that
-                  your cloud gives it, and for its image pull secrets. The Job needs
-                  no rights in Kubernetes.
+                description: Name of the ServiceAccount that the backup Jobs run as.
+                  Use it to give the Jobs a cloud identity or image pull secrets.
+                  The Jobs need no Kubernetes permissions.
                 maxLength: 253
                 minLength: 1
                 type: string
               startingDeadlineSeconds:
-                description: A backup that could not be begun for this long is left
-                  out. When absent, the last one that was missed is always made up
-                  for.
+                description: Deadline, in seconds, for starting a backup that has
+                  missed its scheduled time. After the deadline, that backup is skipped.
+                  If unset, the most recently missed backup is always started, however
+                  late it is.
                 format: int64
                 minimum: 10
                 type: integer
               suspend:
                 default: false
-                description: Make no backups, and delete none.
+                description: If true, the schedule neither creates new backups nor
+                  deletes expired backups.
                 type: boolean
               timeZone:
                 default: Etc/UTC
-                description: Time zone of the schedule.
+                description: Name of the time zone that the schedule uses, such as
+                  Europe/Berlin.
                 maxLength: 64
                 minLength: 1
                 type: string
@@ -2205,41 +2328,44 @@ spec:
             - schedule
             type: object
           status:
-            description: What was made, and what is next.
+            description: The observed state of the schedule.
             properties:
               conditions:
-                description: 'Ready: backups are made at the times of the schedule,
-                  and the last one did not fail.'
+                description: Conditions of the schedule. Ready is True if backups
+                  are taken on schedule and the last backup did not fail.
                 items:
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status
+                        to another.
                       format: date-time
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based
+                        on.
                       format: int64
                       minimum: 0
                       type: integer
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status,
+                        in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Ready.
+                      description: Type of the condition. The only type is Ready.
                       type: string
                   required:
                   - type
@@ -2255,23 +2381,24 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               effectiveSchedule:
-                description: spec.schedule as the operator evaluates it, in the syntax
-                  of Debian's cron.
+                description: The schedule that the operator evaluates, which is spec.schedule
+                  translated to the syntax of Debian's cron.
                 type: string
               lastScheduleTime:
-                description: The last time of the schedule that was kept.
+                description: Most recent scheduled time for which a backup was created.
                 format: date-time
                 type: string
               lastSuccessTime:
-                description: When the last backup that succeeded was begun.
+                description: Time when the last successful backup started.
                 format: date-time
                 type: string
               nextScheduleTime:
-                description: When the next one is due; empty while none is.
+                description: Time when the next backup is due. It is unset while the
+                  schedule is suspended or otherwise inactive.
                 format: date-time
                 type: string
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
@@ -2280,8 +2407,8 @@ spec:
         - spec
         type: object
         x-kubernetes-validations:
-        - message: metadata.name must start with a letter and hold only lower-case
-            letters, digits and dashes
+        - message: metadata.name must consist of lowercase letters, digits and dashes,
+            and must start with a letter
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: metadata.name must have at most 40 characters
           rule: size(self.metadata.name) <= 40
@@ -2306,7 +2433,7 @@ rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
     verbs: [get, list, watch]
-  # A finalizer holds one whose spec.finalBackup asks for it. Nothing else of it is written.
+  # Needed only to add and remove the finalizer for spec.finalBackup.
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
     verbs: [patch]
@@ -2319,7 +2446,7 @@ rules:
   - apiGroups: [oarlock.dev]
     resources: [raftusers/status]
     verbs: [patch]
-  # Its schedules make and delete them; a finalizer holds one until what is stored has been deleted.
+  # Schedules create and delete RaftBackups. A finalizer keeps a RaftBackup until its stored backup has been deleted.
   - apiGroups: [oarlock.dev]
     resources: [raftbackups]
     verbs: [list, watch, create, patch, delete]
@@ -2329,20 +2456,20 @@ rules:
   - apiGroups: [oarlock.dev]
     resources: [raftbackups/status, raftbackupschedules/status]
     verbs: [patch]
-  # That take backups, with the operator's image and without rights.
+  # The backup and restore Jobs, which run the operator's image and have no Kubernetes permissions.
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [list, create, delete]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
-  # The last good pod template, to roll back to.
+  # A rollback reads the last working Pod template from its ControllerRevision.
   - apiGroups: [apps]
     resources: [controllerrevisions]
     verbs: [get]
-  # Deleted only when they are not Ready; else evicted. Created as a dry run alone, which makes none: to hear whether
-  # Kubernetes would refuse new pods, before a running one is given up for them. (Who may write StatefulSets can make pods
-  # anyway.)
+  # The operator only deletes Pods that are not Ready, and evicts the others. It uses `create` only for dry runs, which
+  # check that Kubernetes would accept the new Pods before a running Pod is removed. This adds no privilege, because
+  # permission to write StatefulSets already allows creating Pods.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, create, delete]
@@ -2358,7 +2485,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create, patch, update]
-  # The authority that signs members' certificates, for applications.
+  # A ConfigMap publishes the cluster's CA certificate for applications.
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, create, patch]
@@ -2377,7 +2504,8 @@ rules:
 
 ---
 # Source: oarlock-operator/templates/rbac.yaml
-# Whether the Node of a silent member is gone for good, and its disk with it. Without this, a person must say so.
+# Lets the operator detect that an unresponsive member's Node, and the disk on it, are permanently gone. Without this
+# role, a user must report the loss with the oarlock.dev/replace annotation.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -2477,7 +2605,7 @@ metadata:
     helm.sh/chart: "oarlock-operator-0.2.0"
 spec:
   replicas: 1
-  # Two would only wait for each other's Leases.
+  # Overlapping Pods would gain nothing, because the new Pod would wait for the Leases that the old Pod holds.
   strategy:
     type: Recreate
   selector:
@@ -2512,13 +2640,13 @@ spec:
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE
               value: "oarlock/node:0.2.0"
-            # Jobs that take backups run it, too.
+            # The backup and restore Jobs run this image too.
             - name: OARLOCK_OPERATOR_IMAGE
               value: "oarlock/operator:0.2.0"
             - name: OARLOCK_OPERATOR_NAMESPACE
               valueFrom:
                 fieldRef:
-                  # As the API server has it: without this, whoever applies it next conflicts with whoever did before.
+                  # The API server adds this default. Omitting it causes a conflict when another field manager applies.
                   apiVersion: v1
                   fieldPath: metadata.namespace
             - name: OARLOCK_OPERATOR_LOG_FORMAT
@@ -2539,7 +2667,7 @@ spec:
             failureThreshold: 3
           readinessProbe:
             httpGet:
-              # As /readyz. An older image, which image.tag may name, does not have that, and answers this as /healthz.
+              # Equivalent to /readyz. If image.tag selects an older image without /readyz, it treats this as /healthz.
               path: /healthz?ready
               port: metrics
             periodSeconds: 5
@@ -2562,7 +2690,7 @@ spec:
         - name: tmp
           emptyDir: {}
       tolerations:
-        # A node that does not answer is left after 20 s: nothing heals while the operator is on it.
+        # Leave a failed Node after 20 seconds, because no cluster is repaired while the operator is stuck there.
         - key: node.kubernetes.io/unreachable
           operator: Exists
           effect: NoExecute

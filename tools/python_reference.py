@@ -115,7 +115,7 @@ def _declaration(cls: type) -> str:
         return "\n".join((f"class {cls.__name__}:", *fields))
     if issubclass(cls, Exception):
         return f"class {cls.__name__}({cls.__bases__[0].__name__})"
-    if cls in (client.Client, client.AsyncClient, embedded.Member, testing.LocalMember, typed.Table, typed.Value):
+    if cls in (client.Client, client.AsyncClient, embedded.Member, testing.LocalMember, typed.Value):
         return _signature(cls.__name__, cls.__init__).replace("def ", "class ", 1).removesuffix(" -> None")
     return f"class {cls.__name__}"
 

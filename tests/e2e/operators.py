@@ -23,7 +23,7 @@ LABEL = "app.kubernetes.io/name=oarlock-operator"
 
 
 def install(kube: Kubernetes) -> None:
-    """By `kubectl apply`, as the README has it; returns when its resource is served and it runs."""
+    """By `kubectl apply`, as the tutorial describes; returns when its resource is served and it runs."""
     kube.kubectl("apply", "-f", ROOT / "manifests/install.yaml")
     kube.kubectl("wait", "--for=condition=established", "crd/raftclusters.oarlock.dev", "--timeout=60s")
     kube.kubectl("rollout", "status", "deployment/oarlock-operator", "-n", NAMESPACE, "--timeout=60s")

@@ -1,19 +1,19 @@
-# Generated from charts/alerts.py: a rule file of Prometheus, of which the chart makes a PrometheusRule.
+# Generated from charts/alerts.py. Do not edit. The chart wraps this rule file in a PrometheusRule.
 groups:
   - name: oarlock
     rules:
       - alert: OarlockNoLeader
         expr: |-
-          # Members that answer, and hear no leader; those with an empty disk wait for none.
+          # Members are running but have no contact with a leader. Members with an empty disk (term 0) do not expect a leader.
           min by (namespace, cluster) (label_replace(label_replace((oarlock_raft_leader_contact_age_seconds and oarlock_raft_term > 0), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 5
-          # No member answers: the operator knows whether there should be any.
+          # No member is reachable. The operator exports this series only if the cluster should be running.
           or max by (namespace, cluster) (oarlock_operator_cluster_available) == 0
-          # The same without Kubernetes: targets that were members yesterday, and none of them is up.
+          # The same case outside Kubernetes: all targets that were members within the last day are down.
           or max by (namespace, cluster) (label_replace(label_replace((up{pod=""} and on (job, instance) present_over_time(oarlock_member_ready[1d])), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has had no leader for 2 minutes: it takes no writes, and answers no linearizable reads."
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has had no leader for 2 minutes and cannot serve writes or linearizable reads."
           runbook_url: docs/runbook.md#oarlocknoleader
       - alert: OarlockLeaderChanges
         expr: |-
@@ -21,7 +21,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has changed its leader {{ $value | printf \"%.0f\" }} times in 10 minutes. Each change holds up its clients for a second or two."
+          summary: "The leader of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has changed {{ $value | printf \"%.0f\" }} times in 10 minutes. Each change can delay requests by 1 to 2 seconds."
           runbook_url: docs/runbook.md#oarlockleaderchanges
       - alert: OarlockMemberDown
         expr: |-
@@ -29,7 +29,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Member {{ $labels.peer }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has not answered its leader for 10 minutes."
+          summary: "Member {{ $labels.peer }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has not responded to the leader for 10 minutes."
           runbook_url: docs/runbook.md#oarlockmemberdown
       - alert: OarlockQuorumAtRisk
         expr: |-
@@ -38,7 +38,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Of the {{ $value }} voters of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} only a bare majority answers: one more failure, and it takes no writes."
+          summary: "Only a bare majority of the {{ $value }} voters in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} is responding. If one more voter fails, the cluster cannot accept writes."
           runbook_url: docs/runbook.md#oarlockquorumatrisk
       - alert: OarlockCommitLag
         expr: |-
@@ -46,7 +46,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Writes of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} wait {{ $value | humanizeDuration }} for a majority to store them."
+          summary: "Writes to cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} are waiting {{ $value | humanizeDuration }} for a quorum to commit them."
           runbook_url: docs/runbook.md#oarlockcommitlag
       - alert: OarlockApplyLag
         expr: |-
@@ -55,7 +55,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has not applied {{ $value }} committed entries: reads there wait, or are old."
+          summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has not applied {{ $value }} committed log entries. Reads from this member are delayed or stale."
           runbook_url: docs/runbook.md#oarlockapplylag
       - alert: OarlockSlowDisk
         expr: |-
@@ -63,7 +63,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} takes {{ $value | humanizeDuration }} to store a write (99th percentile)."
+          summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} takes {{ $value | humanizeDuration }} to sync a log write (99th percentile)."
           runbook_url: docs/runbook.md#oarlockslowdisk
       - alert: OarlockDiskFillingUp
         expr: |-
@@ -71,7 +71,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} will be full within 4 hours, as it fills now. {{ $value | humanize1024 }}B are free."
+          summary: "At the current rate, the disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} will be full within 4 hours. It has {{ $value | humanize1024 }}B free."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
       - alert: OarlockDiskFillingUp
         expr: |-
@@ -79,7 +79,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has {{ $value | humanize1024 }}B left. Once a majority is as short of space, puts are refused."
+          summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has only {{ $value | humanize1024 }}B free. The cluster rejects puts when a majority of its voters is low on space."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
       - alert: OarlockSnapshotFailing
         expr: |-
@@ -87,7 +87,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has failed to take a snapshot for 15 minutes: its log grows until the disk is full."
+          summary: "Snapshots on member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} have been failing for 15 minutes. Its log can grow until the disk is full."
           runbook_url: docs/runbook.md#oarlocksnapshotfailing
       - alert: OarlockStatesDiffer
         expr: |-
@@ -95,7 +95,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, {{ $value }} of the members hold other data than their leader."
+          summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, the data of {{ $value }} of the members differs from the leader's data."
           runbook_url: docs/runbook.md#oarlockstatesdiffer
       - alert: OarlockDuplicateMember
         expr: |-
@@ -103,7 +103,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has rejected duplicates of {{ $value }} of its members: a process runs on a copy of a data directory."
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has rejected duplicates of {{ $value }} of its members. A process is running on a copy of a member's data directory."
           runbook_url: docs/runbook.md#oarlockduplicatemember
       - alert: OarlockCertificateExpires
         expr: |-
@@ -111,7 +111,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} is valid until {{ $value | humanizeTimestamp }}."
+          summary: "The certificate of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} expires at {{ $value | humanizeTimestamp }}."
           runbook_url: docs/runbook.md#oarlockcertificateexpires
       - alert: OarlockCertificateExpires
         expr: |-
@@ -119,7 +119,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The certificate of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} is valid until {{ $value | humanizeTimestamp }}."
+          summary: "The certificate of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} expires at {{ $value | humanizeTimestamp }}."
           runbook_url: docs/runbook.md#oarlockcertificateexpires
       - alert: OarlockBackupTooOld
         expr: |-
@@ -127,15 +127,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has no new backup of the schedule {{ $labels.schedule }}: one was due {{ $value | humanizeDuration }} ago."
+          summary: "A backup of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} on the schedule {{ $labels.schedule }} was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since."
           runbook_url: docs/runbook.md#oarlockbackuptooold
       - alert: OarlockOperatorBlind
         expr: |-
           time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
-          # ... of those whose members run: it is no news of a cluster that was deleted.
+          # Only clusters with running members count, so that a deleted cluster does not fire the alert.
           and on (namespace, cluster) count by (namespace, cluster) (label_replace(label_replace(oarlock_member_ready, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The operator has not seen cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} for {{ $value | humanizeDuration }}: nobody repairs, scales or updates it."
+          summary: "The operator has not observed cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} for {{ $value | humanizeDuration }}, so the cluster is not being repaired, scaled or updated."
           runbook_url: docs/runbook.md#oarlockoperatorblind

@@ -23,39 +23,39 @@ spec:
     - name: Cluster
       type: string
       jsonPath: .spec.cluster.name
-      description: The RaftCluster
+      description: Name of the RaftCluster
     - name: Succeeded
       type: string
       jsonPath: .status.conditions[?(@.type=="Succeeded")].status
-      description: Whether it is stored, and was read back
+      description: Whether the backup is stored and verified
     - name: Reason
       type: string
       jsonPath: .status.conditions[?(@.type=="Succeeded")].reason
-      description: Why it stands as it does
+      description: Reason of the Succeeded condition
     - name: Bytes
       type: integer
       jsonPath: .status.transferredBytes
-      description: Bytes sent so far
+      description: Number of bytes transferred so far
     - name: Taken
       type: date
       jsonPath: .status.startTime
-      description: When the backup started
+      description: Time when the backup started
     - name: Problem
       type: string
       jsonPath: .status.conditions[?(@.type=="Stalled")].message
-      description: Why its Job cannot run
+      description: Why the backup's Job cannot run
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
         type: object
-        description: A backup of a RaftCluster, taken once.
+        description: RaftBackup describes a single backup of a RaftCluster. The operator takes the backup once.
         required:
         - spec
         x-kubernetes-validations:
         - rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-          message: metadata.name must start with a letter and hold only lower-case letters, digits and dashes
+          message: metadata.name must consist of lowercase letters, digits and dashes, and must start with a letter
         - rule: size(self.metadata.name) <= 52
           message: metadata.name must have at most 52 characters
         properties:
@@ -70,44 +70,44 @@ spec:
               cluster:
                 properties:
                   name:
-                    description: Name of the RaftCluster, in this namespace.
+                    description: Name of the RaftCluster, which must be in the same namespace.
                     maxLength: 40
                     minLength: 1
                     type: string
                 required:
                 - name
                 type: object
-                description: The RaftCluster that is backed up.
+                description: The RaftCluster to back up.
               destination:
                 properties:
                   persistentVolumeClaim:
                     properties:
                       claimName:
-                        description: Name of the PersistentVolumeClaim, in this namespace.
+                        description: Name of the PersistentVolumeClaim, which must be in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       path:
                         default: ''
-                        description: Directory on it.
+                        description: Directory on the volume, relative to its root.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
                     required:
                     - claimName
                     type: object
-                    description: A volume.
+                    description: A directory on a PersistentVolumeClaim.
                   s3:
                     properties:
                       bucket:
-                        description: Bucket.
+                        description: Name of the bucket.
                         maxLength: 63
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
                       prefix:
                         default: ''
-                        description: What the names of the objects begin with, as a directory.
+                        description: Prefix of the object keys. It is treated as a directory in the bucket.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
@@ -115,10 +115,11 @@ spec:
                         maxLength: 512
                         pattern: ^https?://[^/?#\s]+$
                         type: string
-                        description: URL of the service, such as `https://minio.example.com`; that of Amazon when absent.
+                        description: URL of the S3-compatible service, such as `https://minio.example.com`. Defaults to Amazon
+                          S3.
                       region:
                         default: us-east-1
-                        description: Region.
+                        description: Region of the bucket.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -126,37 +127,38 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
-                        description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if need be AWS_SESSION_TOKEN,
-                          and ca.crt for a service whose certificate is signed by an authority of yours. When absent, serviceAccountName
-                          must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                        description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
+                          can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
+                          If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
                       checksums:
                         default: true
-                        description: Send a SHA-256 checksum with each upload, as a bucket with Object Lock requires. Set
-                          it to false for a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
+                          requires. Set it to false for a service that does not support checksums.
                         type: boolean
                       virtualHostedStyle:
                         default: false
-                        description: Put the bucket's name into the host name of each request, and not into the path.
+                        description: Whether to use virtual-hosted-style requests, which have the bucket name in the host
+                          name instead of the path.
                         type: boolean
                     required:
                     - bucket
                     type: object
-                    description: Storage that speaks S3.
+                    description: A location in Amazon S3 or in S3-compatible object storage.
                 type: object
-                description: Where backups are kept.
+                description: Where the backup is stored.
                 x-kubernetes-validations:
-                - message: 'name exactly one destination: persistentVolumeClaim or s3'
+                - message: exactly one of persistentVolumeClaim and s3 must be set
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
               activeDeadlineSeconds:
                 default: 3600
-                description: The backup fails if it takes longer.
+                description: Maximum duration of a backup, in seconds. A backup that takes longer fails.
                 format: int32
                 maximum: 604800
                 minimum: 60
                 type: integer
               backoffLimit:
                 default: 3
-                description: How often it is tried again after a failure.
+                description: Number of retries before a backup is marked as failed.
                 format: int32
                 maximum: 10
                 minimum: 0
@@ -165,8 +167,8 @@ spec:
                 maxLength: 253
                 minLength: 1
                 type: string
-                description: ServiceAccount of the Job's pod, for the identity that your cloud gives it, and for its image
-                  pull secrets. The Job needs no rights in Kubernetes.
+                description: Name of the ServiceAccount that the backup Jobs run as. Use it to give the Jobs a cloud identity
+                  or image pull secrets. The Jobs need no Kubernetes permissions.
               job:
                 properties:
                   resources:
@@ -180,7 +182,7 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                       limits:
                         additionalProperties:
                           anyOf:
@@ -190,43 +192,44 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                     type: object
-                    description: Compute resources of the container. They replace the defaults as a whole (requests of 200m
-                      CPU and 128Mi, limits of 500m and 384Mi); {} leaves them to a LimitRange.
+                    description: Compute resources of the Job's container. If set, they replace all of the defaults, which
+                      are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to
+                      {} to let a LimitRange supply the values.
                   labels:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: More labels of the pod. The operator's own take precedence.
+                    description: Additional labels for the Job's Pod. The operator's own labels take precedence.
                   annotations:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Annotations of the pod.
+                    description: Annotations for the Job's Pod.
                   nodeSelector:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Labels of the Nodes that the pod may run on.
+                    description: Labels that a Node must have to run the Job's Pod.
                   tolerations:
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
-                    description: Taints that the pod tolerates.
+                    description: Tolerations of the Job's Pod.
                   affinity:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Affinity of the pod.
+                    description: Affinity rules of the Job's Pod.
                   priorityClassName:
                     maxLength: 253
                     type: string
-                    description: PriorityClass of the pod.
+                    description: Name of the PriorityClass for the Job's Pod.
                   imagePullSecrets:
                     items:
                       properties:
@@ -239,47 +242,51 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
-                    description: Secrets to pull the operator's image with.
+                    description: Secrets for pulling the operator's image, which the Job runs.
                   securityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the pod. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of the Job's Pod. If set, it completely replaces the default. Set it to
+                      {} for no security context.
                   containerSecurityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the container. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of the Job's container. If set, it completely replaces the default. Set
+                      it to {} for no security context.
                   env:
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names that start with OARLOCK_ (except OARLOCK_MACHINE),
+                              are reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
                               ''POD_UID'', ''POD_IP''])'
                         value:
                           maxLength: 32768
                           type: string
-                          description: Its value.
+                          description: Value of the environment variable.
                         valueFrom:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value, as in a Pod spec.
                       required:
                       - name
                       type: object
                     maxItems: 32
                     type: array
-                    description: More environment variables, such as HTTPS_PROXY for the S3 service.
+                    description: Additional environment variables for the Job's container, such as HTTPS_PROXY for access
+                      to S3.
                 type: object
-                description: Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. A change
-                  also applies to Jobs that are waiting to start.
+                description: Pod settings for the backup Jobs. Each field that is set replaces the same field in the RaftCluster's
+                  spec.job. A change also applies to Jobs that are waiting to start.
               deletionPolicy:
                 default: Retain
-                description: What happens to the stored backup when the RaftBackup is deleted.
+                description: Whether the stored backup is kept (Retain) or deleted (Delete) when the RaftBackup is deleted.
                 enum:
                 - Retain
                 - Delete
@@ -288,7 +295,7 @@ spec:
             - cluster
             - destination
             type: object
-            description: What is backed up, and where to.
+            description: The cluster to back up and the destination of the backup. Only spec.job can be changed.
             x-kubernetes-validations:
             - rule: has(self.cluster) == has(oldSelf.cluster) && (!has(self.cluster) || self.cluster == oldSelf.cluster) &&
                 has(self.destination) == has(oldSelf.destination) && (!has(self.destination) || self.destination == oldSelf.destination)
@@ -298,47 +305,49 @@ spec:
                 == has(oldSelf.serviceAccountName) && (!has(self.serviceAccountName) || self.serviceAccountName == oldSelf.serviceAccountName)
                 && has(self.deletionPolicy) == has(oldSelf.deletionPolicy) && (!has(self.deletionPolicy) || self.deletionPolicy
                 == oldSelf.deletionPolicy)
-              message: 'a RaftBackup is a record: only spec.job can change; create another one'
+              message: only spec.job can be changed; to use different settings, create a new RaftBackup
           status:
             properties:
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
               conditions:
-                description: 'Succeeded: the backup is stored and has been read back. Removed: the stored backup is deleted
-                  with the RaftBackup; False says what prevents it. Stalled: present while a Job cannot run. Owned: False
-                  if the stored backup belongs to a RaftBackup elsewhere, and is never deleted from here.'
+                description: Conditions of the backup. Succeeded is True when the backup is stored and has been verified by
+                  reading it back. Removed reports on the deletion of the stored backup while the RaftBackup is being deleted;
+                  if it is False, its message explains what prevents the deletion. Stalled is present while a Job cannot run.
+                  Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster,
+                  in which case this RaftBackup never deletes it.
                 items:
                   properties:
                     type:
-                      description: Succeeded, Removed, Stalled or Owned.
+                      description: 'Type of the condition: Succeeded, Removed, Stalled or Owned.'
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - 'True'
                       - 'False'
                       - Unknown
                       type: string
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based on.
                       format: int64
                       minimum: 0
                       type: integer
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status to another.
                       format: date-time
                       type: string
                   required:
@@ -356,46 +365,46 @@ spec:
                 x-kubernetes-list-type: map
               startTime:
                 type: string
-                description: When the backup started.
+                description: Time when the backup started.
                 format: date-time
               completionTime:
                 type: string
-                description: When it ended.
+                description: Time when the backup finished.
                 format: date-time
               transferredBytes:
-                description: Bytes sent so far.
+                description: Number of bytes transferred to the destination so far.
                 format: int64
                 type: integer
               location:
-                description: 'Where it is: what a restore is told.'
+                description: Location of the stored backup, as a pvc:// or s3:// URL. Use it to restore the backup.
                 type: string
               sizeBytes:
-                description: Size of the snapshot.
+                description: Size of the backup's snapshot file, in bytes.
                 format: int64
                 type: integer
               sha256:
-                description: SHA-256 of the snapshot.
+                description: SHA-256 checksum of the snapshot file.
                 type: string
               index:
-                description: Index of its last log entry.
+                description: Log index of the last entry that the backup includes.
                 format: int64
                 type: integer
               term:
-                description: Term of that entry.
+                description: Raft term of the last log entry that the backup includes.
                 format: int64
                 type: integer
               revision:
-                description: The last revision in it; 0 if the member was too old to tell.
+                description: Latest revision in the backup. It is 0 if the member's version is too old to report it.
                 format: int64
                 type: integer
               clusterID:
-                description: Id of the cluster that it was taken of.
+                description: ID of the cluster that was backed up.
                 type: string
               version:
-                description: Version of the member that gave it.
+                description: Oarlock version of the member that provided the snapshot.
                 type: string
               source:
-                description: Node id of that member.
+                description: Node ID of the member that provided the snapshot.
                 type: string
             type: object
-            description: How far it is, and where it is.
+            description: The progress and the location of the backup.

@@ -23,39 +23,39 @@ spec:
     - name: Cluster
       type: string
       jsonPath: .spec.cluster.name
-      description: The RaftCluster
+      description: Name of the RaftCluster
     - name: Schedule
       type: string
       jsonPath: .spec.schedule
-      description: When
+      description: Schedule in cron format
     - name: Ready
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].status
-      description: Whether backups are made
+      description: Whether backups are taken on schedule
     - name: Reason
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
-      description: Why backups are made, or not
+      description: Reason of the Ready condition
     - name: Last success
       type: date
       jsonPath: .status.lastSuccessTime
-      description: When the last backup that succeeded was begun
+      description: Time when the last successful backup started
     - name: Next
       type: string
       jsonPath: .status.nextScheduleTime
-      description: When the next one is due
+      description: Time when the next backup is due
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
         type: object
-        description: Makes a RaftBackup at the times of a schedule.
+        description: RaftBackupSchedule creates RaftBackups on a cron schedule and deletes the backups that have expired.
         required:
         - spec
         x-kubernetes-validations:
         - rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-          message: metadata.name must start with a letter and hold only lower-case letters, digits and dashes
+          message: metadata.name must consist of lowercase letters, digits and dashes, and must start with a letter
         - rule: size(self.metadata.name) <= 40
           message: metadata.name must have at most 40 characters
         properties:
@@ -70,44 +70,44 @@ spec:
               cluster:
                 properties:
                   name:
-                    description: Name of the RaftCluster, in this namespace.
+                    description: Name of the RaftCluster, which must be in the same namespace.
                     maxLength: 40
                     minLength: 1
                     type: string
                 required:
                 - name
                 type: object
-                description: The RaftCluster that is backed up.
+                description: The RaftCluster to back up.
               destination:
                 properties:
                   persistentVolumeClaim:
                     properties:
                       claimName:
-                        description: Name of the PersistentVolumeClaim, in this namespace.
+                        description: Name of the PersistentVolumeClaim, which must be in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       path:
                         default: ''
-                        description: Directory on it.
+                        description: Directory on the volume, relative to its root.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
                     required:
                     - claimName
                     type: object
-                    description: A volume.
+                    description: A directory on a PersistentVolumeClaim.
                   s3:
                     properties:
                       bucket:
-                        description: Bucket.
+                        description: Name of the bucket.
                         maxLength: 63
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
                       prefix:
                         default: ''
-                        description: What the names of the objects begin with, as a directory.
+                        description: Prefix of the object keys. It is treated as a directory in the bucket.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
@@ -115,10 +115,11 @@ spec:
                         maxLength: 512
                         pattern: ^https?://[^/?#\s]+$
                         type: string
-                        description: URL of the service, such as `https://minio.example.com`; that of Amazon when absent.
+                        description: URL of the S3-compatible service, such as `https://minio.example.com`. Defaults to Amazon
+                          S3.
                       region:
                         default: us-east-1
-                        description: Region.
+                        description: Region of the bucket.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -126,37 +127,38 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
-                        description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if need be AWS_SESSION_TOKEN,
-                          and ca.crt for a service whose certificate is signed by an authority of yours. When absent, serviceAccountName
-                          must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                        description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
+                          can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
+                          If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
                       checksums:
                         default: true
-                        description: Send a SHA-256 checksum with each upload, as a bucket with Object Lock requires. Set
-                          it to false for a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
+                          requires. Set it to false for a service that does not support checksums.
                         type: boolean
                       virtualHostedStyle:
                         default: false
-                        description: Put the bucket's name into the host name of each request, and not into the path.
+                        description: Whether to use virtual-hosted-style requests, which have the bucket name in the host
+                          name instead of the path.
                         type: boolean
                     required:
                     - bucket
                     type: object
-                    description: Storage that speaks S3.
+                    description: A location in Amazon S3 or in S3-compatible object storage.
                 type: object
-                description: Where backups are kept.
+                description: Where the backup is stored.
                 x-kubernetes-validations:
-                - message: 'name exactly one destination: persistentVolumeClaim or s3'
+                - message: exactly one of persistentVolumeClaim and s3 must be set
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
               activeDeadlineSeconds:
                 default: 3600
-                description: The backup fails if it takes longer.
+                description: Maximum duration of a backup, in seconds. A backup that takes longer fails.
                 format: int32
                 maximum: 604800
                 minimum: 60
                 type: integer
               backoffLimit:
                 default: 3
-                description: How often it is tried again after a failure.
+                description: Number of retries before a backup is marked as failed.
                 format: int32
                 maximum: 10
                 minimum: 0
@@ -165,8 +167,8 @@ spec:
                 maxLength: 253
                 minLength: 1
                 type: string
-                description: ServiceAccount of the Job's pod, for the identity that your cloud gives it, and for its image
-                  pull secrets. The Job needs no rights in Kubernetes.
+                description: Name of the ServiceAccount that the backup Jobs run as. Use it to give the Jobs a cloud identity
+                  or image pull secrets. The Jobs need no Kubernetes permissions.
               job:
                 properties:
                   resources:
@@ -180,7 +182,7 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                       limits:
                         additionalProperties:
                           anyOf:
@@ -190,43 +192,44 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                     type: object
-                    description: Compute resources of the container. They replace the defaults as a whole (requests of 200m
-                      CPU and 128Mi, limits of 500m and 384Mi); {} leaves them to a LimitRange.
+                    description: Compute resources of the Job's container. If set, they replace all of the defaults, which
+                      are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to
+                      {} to let a LimitRange supply the values.
                   labels:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: More labels of the pod. The operator's own take precedence.
+                    description: Additional labels for the Job's Pod. The operator's own labels take precedence.
                   annotations:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Annotations of the pod.
+                    description: Annotations for the Job's Pod.
                   nodeSelector:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Labels of the Nodes that the pod may run on.
+                    description: Labels that a Node must have to run the Job's Pod.
                   tolerations:
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
-                    description: Taints that the pod tolerates.
+                    description: Tolerations of the Job's Pod.
                   affinity:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Affinity of the pod.
+                    description: Affinity rules of the Job's Pod.
                   priorityClassName:
                     maxLength: 253
                     type: string
-                    description: PriorityClass of the pod.
+                    description: Name of the PriorityClass for the Job's Pod.
                   imagePullSecrets:
                     items:
                       properties:
@@ -239,64 +242,68 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
-                    description: Secrets to pull the operator's image with.
+                    description: Secrets for pulling the operator's image, which the Job runs.
                   securityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the pod. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of the Job's Pod. If set, it completely replaces the default. Set it to
+                      {} for no security context.
                   containerSecurityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the container. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of the Job's container. If set, it completely replaces the default. Set
+                      it to {} for no security context.
                   env:
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names that start with OARLOCK_ (except OARLOCK_MACHINE),
+                              are reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
                               ''POD_UID'', ''POD_IP''])'
                         value:
                           maxLength: 32768
                           type: string
-                          description: Its value.
+                          description: Value of the environment variable.
                         valueFrom:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value, as in a Pod spec.
                       required:
                       - name
                       type: object
                     maxItems: 32
                     type: array
-                    description: More environment variables, such as HTTPS_PROXY for the S3 service.
+                    description: Additional environment variables for the Job's container, such as HTTPS_PROXY for access
+                      to S3.
                 type: object
-                description: Settings of the Jobs. Each field replaces the same field in spec.job of the RaftCluster. A change
-                  also applies to Jobs that are waiting to start.
+                description: Pod settings for the backup Jobs. Each field that is set replaces the same field in the RaftCluster's
+                  spec.job. A change also applies to Jobs that are waiting to start.
               schedule:
-                description: 'When, as in a CronJob: minute, hour, day of the month, month, day of the week; or @hourly, @daily,
-                  @weekly, @monthly or @yearly.'
+                description: 'Schedule in the cron format of a CronJob: minute, hour, day of the month, month and day of the
+                  week. The macros @hourly, @daily, @weekly, @monthly and @yearly are also supported.'
                 maxLength: 256
                 minLength: 6
                 type: string
               timeZone:
                 default: Etc/UTC
-                description: Time zone of the schedule.
+                description: Name of the time zone that the schedule uses, such as Europe/Berlin.
                 maxLength: 64
                 minLength: 1
                 type: string
               suspend:
                 default: false
-                description: Make no backups, and delete none.
+                description: If true, the schedule neither creates new backups nor deletes expired backups.
                 type: boolean
               concurrencyPolicy:
                 default: Forbid
-                description: 'When one is due while the last is under way: Forbid waits for that, Replace ends it, Allow takes
-                  both.'
+                description: What to do when a backup is due while the previous backup is still running. Forbid waits for
+                  the previous backup to finish, Replace cancels it, and Allow runs both concurrently.
                 enum:
                 - Allow
                 - Forbid
@@ -305,22 +312,25 @@ spec:
               startingDeadlineSeconds:
                 minimum: 10
                 type: integer
-                description: A backup that could not be begun for this long is left out. When absent, the last one that was
-                  missed is always made up for.
+                description: Deadline, in seconds, for starting a backup that has missed its scheduled time. After the deadline,
+                  that backup is skipped. If unset, the most recently missed backup is always started, however late it is.
                 format: int64
               retention:
-                description: Which backups are deleted.
+                description: Retention policy for this schedule's backups. An expired RaftBackup is deleted together with
+                  its stored backup. The newest successful backup is always kept.
                 properties:
                   keepLast:
                     maximum: 10000
                     minimum: 1
                     type: integer
-                    description: Keep this many; all when absent.
+                    description: Number of successful backups to keep. Older backups are deleted. If unset, the number is
+                      not limited.
                     format: int32
                   maxAgeSeconds:
                     minimum: 60
                     type: integer
-                    description: Delete those that are older; none when absent.
+                    description: Maximum age of a backup, in seconds. Older backups are deleted. If unset, the age is not
+                      limited.
                     format: int64
                 type: object
                 default: {}
@@ -329,45 +339,46 @@ spec:
             - destination
             - schedule
             type: object
-            description: What is backed up, when, and for how long backups are kept.
+            description: The cluster to back up, the schedule, the destination and the retention policy.
           status:
             properties:
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
               conditions:
-                description: 'Ready: backups are made at the times of the schedule, and the last one did not fail.'
+                description: Conditions of the schedule. Ready is True if backups are taken on schedule and the last backup
+                  did not fail.
                 items:
                   properties:
                     type:
-                      description: Ready.
+                      description: Type of the condition. The only type is Ready.
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - 'True'
                       - 'False'
                       - Unknown
                       type: string
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based on.
                       format: int64
                       minimum: 0
                       type: integer
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status to another.
                       format: date-time
                       type: string
                   required:
@@ -384,19 +395,20 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               effectiveSchedule:
-                description: spec.schedule as the operator evaluates it, in the syntax of Debian's cron.
+                description: The schedule that the operator evaluates, which is spec.schedule translated to the syntax of
+                  Debian's cron.
                 type: string
               lastScheduleTime:
                 type: string
-                description: The last time of the schedule that was kept.
+                description: Most recent scheduled time for which a backup was created.
                 format: date-time
               lastSuccessTime:
                 type: string
-                description: When the last backup that succeeded was begun.
+                description: Time when the last successful backup started.
                 format: date-time
               nextScheduleTime:
                 type: string
-                description: When the next one is due; empty while none is.
+                description: Time when the next backup is due. It is unset while the schedule is suspended or otherwise inactive.
                 format: date-time
             type: object
-            description: What was made, and what is next.
+            description: The observed state of the schedule.

@@ -27,43 +27,43 @@ spec:
     - name: Ready
       type: integer
       jsonPath: .status.readyReplicas
-      description: Members whose pod is Ready
+      description: Number of members whose Pod is Ready
     - name: Status
       type: string
       jsonPath: .status.conditions[?(@.type=="Available")].reason
-      description: Why clients are served, or not
+      description: Reason of the Available condition
     - name: Leader
       type: string
       jsonPath: .status.leader
-      description: Pod of the leader
+      description: Name of the leader's Pod
     - name: Term
       type: integer
       jsonPath: .status.term
-      description: Term of the leader
+      description: Raft term of the leader
     - name: Version
       type: string
       jsonPath: .status.version
-      description: Lowest version that a voter runs
+      description: Lowest Oarlock version among the voters
     - name: Progress
       type: string
       jsonPath: .status.conditions[?(@.type=="Progressing")].reason
-      description: What the operator does, or why it cannot
+      description: Reason of the Progressing condition
     - name: Health
       type: string
       jsonPath: .status.conditions[?(@.type=="Degraded")].reason
-      description: Why the cluster is degraded, or not
+      description: Reason of the Degraded condition
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
         type: object
-        description: 'A Raft cluster: a linearizable, durable key-value store.'
+        description: RaftCluster describes an Oarlock cluster, which is a linearizable, durable key-value store based on Raft.
         required:
         - spec
         x-kubernetes-validations:
         - rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-          message: metadata.name must start with a letter and hold only lower-case letters, digits and dashes
+          message: metadata.name must consist of lowercase letters, digits and dashes, and must start with a letter
         - rule: size(self.metadata.name) <= 40
           message: metadata.name must have at most 40 characters
         properties:
@@ -77,27 +77,29 @@ spec:
             properties:
               replicas:
                 default: 3
-                description: 'Number of voters. Odd numbers tolerate the most failures: 3 tolerate one, 5 tolerate two.'
+                description: 'Number of voting members. Use an odd number: 3 members tolerate one failure, and 5 members tolerate
+                  two.'
                 format: int32
                 maximum: 9
                 minimum: 1
                 type: integer
               hibernated:
                 default: false
-                description: Stop all members, and keep their volumes and everything else. Set it to false, and the same members
-                  resume.
+                description: If true, the operator stops all members but keeps their volumes, Secrets and Services. Set it
+                  to false to resume the cluster with the same members.
                 type: boolean
               image:
                 maxLength: 512
                 minLength: 1
                 type: string
-                description: Image of the members; the operator's default when absent.
+                description: Container image of the members. Defaults to the image that the operator is configured with. A
+                  change starts a rolling update.
               storage:
                 properties:
                   size:
                     default: 10Gi
-                    description: Size of each member's volume. It can grow; a smaller size than the volumes have is reported
-                      in the condition Degraded and otherwise ignored.
+                    description: Size of each member's volume. Increasing the size expands the existing volumes. Volumes cannot
+                      shrink, so a smaller size is reported in the Degraded condition and otherwise ignored.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -106,23 +108,24 @@ spec:
                   storageClassName:
                     maxLength: 253
                     type: string
-                    description: StorageClass of the volumes; the default class of Kubernetes when it is absent. On a running
-                      cluster, another class replaces the volumes one by one.
+                    description: Name of the StorageClass for the volumes. If unset, the default StorageClass is used. If
+                      you change it on a running cluster, the operator replaces the volumes one at a time.
                   retention:
-                    description: Whether volumes are kept after their member or their cluster is deleted.
+                    description: Whether volumes are kept after their member is removed or the RaftCluster is deleted.
                     properties:
                       whenDeleted:
                         default: Retain
-                        description: What happens to the volumes when the RaftCluster is deleted.
+                        description: Whether the members' volumes are kept (Retain) or deleted (Delete) when the RaftCluster
+                          is deleted.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       whenScaled:
                         default: Retain
-                        description: What happens to a member's volume when scaling in removes the member. When the member
-                          is added again, what a retained one holds is set aside in a quarantine directory, and deleted when
-                          the disk runs short.
+                        description: Whether a member's volume is kept (Retain) or deleted (Delete) when scaling in removes
+                          the member. If a later scale-out reuses a retained volume, the old data is moved to a quarantine
+                          directory, which the member can delete when disk space runs low.
                         enum:
                         - Retain
                         - Delete
@@ -131,10 +134,10 @@ spec:
                     default: {}
                 type: object
                 default: {}
-                description: The volume of each member.
+                description: Settings for each member's persistent volume.
               resources:
-                description: Compute resources of each member's container. When absent, a new cluster requests 100m CPU and
-                  128Mi unless a LimitRange supplies requests; {} requests nothing.
+                description: Compute resources of each member's container. If unset, a new cluster requests 100m CPU and 128Mi
+                  memory, unless a LimitRange supplies default requests. Set this field to {} to request no resources.
                 properties:
                   requests:
                     additionalProperties:
@@ -145,7 +148,7 @@ spec:
                       x-kubernetes-int-or-string: true
                     maxProperties: 16
                     type: object
-                    description: What is reserved.
+                    description: Minimum amount of compute resources required.
                   limits:
                     additionalProperties:
                       anyOf:
@@ -155,27 +158,29 @@ spec:
                       x-kubernetes-int-or-string: true
                     maxProperties: 16
                     type: object
-                    description: Upper limits.
+                    description: Maximum amount of compute resources allowed.
                 type: object
               minReadySeconds:
                 default: 30
-                description: In a rolling update, each updated member must stay Ready this long, without a restart, before
-                  the next one is updated. If the first one crashes before that, the update is rolled back.
+                description: Number of seconds for which an updated member must stay Ready, without a restart, before a rolling
+                  update continues with the next member. If the first updated member crashes during this time, the update
+                  is rolled back.
                 format: int32
                 maximum: 3600
                 minimum: 0
                 type: integer
               pod:
-                description: Settings of the members' pods.
+                description: Settings for the members' Pods. A change starts a rolling update.
                 properties:
                   labels:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: More labels of the pods.
+                    description: Additional labels for the members' Pods.
                     x-kubernetes-validations:
-                    - message: the operator sets app.kubernetes.io/name, instance and managed-by, and labels of oarlock.dev/
+                    - message: the labels app.kubernetes.io/name, app.kubernetes.io/instance and app.kubernetes.io/managed-by,
+                        and labels with the prefix oarlock.dev/, are reserved for the operator
                       rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'') || key in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'',
                         ''app.kubernetes.io/managed-by'', ''oarlock.dev/cluster'']))'
                   annotations:
@@ -183,43 +188,46 @@ spec:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: More annotations of the pods. Those of prometheus.io/ replace the operator's.
+                    description: Additional annotations for the members' Pods. They can override the prometheus.io/ annotations
+                      that the operator sets.
                     x-kubernetes-validations:
-                    - message: the operator sets annotations of oarlock.dev/
+                    - message: annotations with the prefix oarlock.dev/ are reserved for the operator
                       rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'')))'
                   nodeSelector:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Labels of the Nodes that members may run on.
+                    description: Labels that a Node must have to run a member.
                   tolerations:
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
-                    description: Taints that the pods tolerate.
+                    description: Tolerations of the members' Pods.
                   affinity:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Affinity of the pods.
+                    description: Affinity rules of the members' Pods.
                   topologySpreadConstraints:
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 16
                     type: array
-                    description: 'How members spread, for instance over zones. It replaces the operator''s own constraint:
-                      one member per Node where there are enough. Where the labelSelector is absent, it selects the members.'
+                    description: Constraints that spread the members across topology domains, such as zones. If set, they
+                      replace the default constraint, which prefers one member per Node. A constraint without a labelSelector
+                      selects the members of this cluster.
                   priorityClassName:
                     maxLength: 253
                     type: string
-                    description: PriorityClass of the pods.
+                    description: Name of the PriorityClass for the members' Pods.
                   serviceAccountName:
                     maxLength: 253
                     type: string
-                    description: ServiceAccount of the pods. Its token is not mounted.
+                    description: Name of the ServiceAccount that the members' Pods run as. The ServiceAccount's token is not
+                      mounted.
                   imagePullSecrets:
                     items:
                       properties:
@@ -232,44 +240,47 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
-                    description: Secrets to pull the image with.
+                    description: Secrets for pulling the members' image.
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
                   securityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the pod. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of the members' Pods. If set, it completely replaces the default. Set it
+                      to {} for no security context.
                   containerSecurityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the container. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of each member's container. If set, it completely replaces the default.
+                      Set it to {} for no security context.
                   env:
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names that start with OARLOCK_ (except OARLOCK_MACHINE),
+                              are reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
                               ''POD_UID'', ''POD_IP''])'
                         value:
                           maxLength: 32768
                           type: string
-                          description: Its value.
+                          description: Value of the environment variable.
                         valueFrom:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value, as in a Pod spec.
                       required:
                       - name
                       type: object
                     maxItems: 128
                     type: array
-                    description: More environment variables.
+                    description: Additional environment variables for each member's container.
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
@@ -281,7 +292,7 @@ spec:
                           maxLength: 63
                           type: string
                           x-kubernetes-validations:
-                          - message: 'the operator has volumes of these names: data, token, tmp, certificate'
+                          - message: 'these volume names are reserved for the operator: data, token, tmp, certificate'
                             rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate''])'
                       required:
                       - name
@@ -289,7 +300,7 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 32
                     type: array
-                    description: More volumes, as in a pod.
+                    description: Additional volumes for the members' Pods, as in a Pod spec.
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
@@ -297,15 +308,15 @@ spec:
                     items:
                       properties:
                         name:
-                          description: Name of the volume.
+                          description: Name of the volume to mount.
                           maxLength: 63
                           type: string
                         mountPath:
-                          description: Where it is mounted.
+                          description: Path in the container at which the volume is mounted.
                           maxLength: 512
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator mounts /data and what is below /etc/oarlock
+                          - message: the paths /data and /etc/oarlock, and all paths below them, are reserved for the operator
                             rule: '!(self.matches(''^/+(data|etc/oarlock)(/|$)''))'
                       required:
                       - name
@@ -314,17 +325,17 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 32
                     type: array
-                    description: Where the members' container mounts them, as in a pod.
+                    description: Additional volume mounts for each member's container, as in a Pod spec.
                     x-kubernetes-list-map-keys:
                     - mountPath
                     x-kubernetes-list-type: map
                 type: object
               service:
-                description: The Service for clients.
+                description: Settings for the Service that clients connect to. A change does not restart any member.
                 properties:
                   type:
                     default: ClusterIP
-                    description: Type of Service.
+                    description: Type of the Service.
                     enum:
                     - ClusterIP
                     - NodePort
@@ -335,18 +346,19 @@ spec:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Annotations, such as those for a cloud's load balancer.
+                    description: Annotations for the Service, for example to configure a cloud load balancer.
                   ipFamilyPolicy:
                     enum:
                     - SingleStack
                     - PreferDualStack
                     type: string
-                    description: PreferDualStack gives the Service an IPv4 and an IPv6 address where Kubernetes has both.
+                    description: IP family policy of the Service. PreferDualStack assigns both an IPv4 and an IPv6 address
+                      if the Kubernetes cluster supports dual-stack networking.
                   perPod:
                     properties:
                       type:
                         default: ClusterIP
-                        description: Type of Service.
+                        description: Type of the Service.
                         enum:
                         - ClusterIP
                         - NodePort
@@ -357,24 +369,27 @@ spec:
                           type: string
                         maxProperties: 64
                         type: object
-                        description: Annotations, such as those for a cloud's load balancer.
+                        description: Annotations for the Service, for example to configure a cloud load balancer.
                       ipFamilyPolicy:
                         enum:
                         - SingleStack
                         - PreferDualStack
                         type: string
-                        description: PreferDualStack gives the Service an IPv4 and an IPv6 address where Kubernetes has both.
+                        description: IP family policy of the Service. PreferDualStack assigns both an IPv4 and an IPv6 address
+                          if the Kubernetes cluster supports dual-stack networking.
                     type: object
-                    description: One more Service for each member, with the name of its pod, so that clients outside Kubernetes
-                      can address each. There are none when it is absent.
+                    description: If set, the operator creates an additional Service for each member, named after the member's
+                      Pod. These Services let clients outside Kubernetes connect to individual members.
                 type: object
               tls:
-                description: Encrypted connections; plain HTTP when absent.
+                description: TLS settings. If unset, the cluster uses plaintext HTTP. You can enable or disable TLS on a running
+                  cluster without an outage.
                 properties:
                   mode:
                     default: Required
-                    description: 'Required: clients must speak TLS. Permissive: port 2379 answers plain HTTP too, while clients
-                      change over. Members speak TLS with each other in both.'
+                    description: TLS mode of the client port (2379). Required accepts only TLS. Permissive also accepts plaintext
+                      HTTP, so that clients can migrate. In both modes, the members use TLS with each other. Off disables
+                      TLS.
                     enum:
                     - 'Off'
                     - Permissive
@@ -383,11 +398,12 @@ spec:
                   secretName:
                     maxLength: 253
                     type: string
-                    description: Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. When it is absent, the
-                      operator keeps an authority of its own, and renews the certificate.
+                    description: Name of a Secret with the keys tls.crt, tls.key and ca.crt, such as a Secret that cert-manager
+                      creates. If unset, the operator creates its own CA, and issues and renews the certificate.
                   alternativeNames:
                     default: []
-                    description: Further names and IP addresses for the operator's certificate, such as a load balancer's.
+                    description: Additional DNS names and IP addresses for the certificate that the operator issues, such
+                      as the address of a load balancer.
                     items:
                       pattern: ^[A-Za-z0-9*:.-]{1,253}$
                       type: string
@@ -395,36 +411,39 @@ spec:
                     type: array
                   opsPort:
                     default: false
-                    description: 'Encrypt port 2381 as well: metrics and probes.'
+                    description: Whether the metrics port (2381), which also serves the probes, uses TLS.
                     type: boolean
                 type: object
               snapshots:
-                description: Additional snapshots. Each member also takes one by itself when its log has grown.
+                description: Triggers for additional snapshots. Regardless of this field, each member takes snapshots automatically
+                  as its log grows.
                 properties:
                   entries:
                     minimum: 100
                     type: integer
-                    description: A member takes a snapshot once it has applied this many entries since its last one, though
-                      not more often than every 30 s.
+                    description: Number of applied log entries after which a member takes another snapshot. This setting triggers
+                      at most one snapshot every 30 seconds on each member.
                     format: int64
                   intervalSeconds:
                     minimum: 30
                     type: integer
-                    description: Take a snapshot when the last one is this old, if there are new log entries.
+                    description: Age of a member's last snapshot, in seconds, at which the member takes another snapshot if
+                      there are new log entries.
                     format: int32
                 type: object
               auth:
-                description: Access rights of clients. When absent, the operator changes nothing about them.
+                description: Client authentication settings. If unset, the operator neither enables nor disables authentication,
+                  and issues no tokens.
                 properties:
                   enabled:
                     default: true
-                    description: Whether clients need a token. While it is false, RaftUsers get theirs all the same, so that
-                      applications can have them before they need them.
+                    description: Whether clients must present a token. The operator issues tokens for RaftUsers even while
+                      this is false, so you can distribute the tokens before you enable authentication.
                     type: boolean
                   userNamespaces:
                     default: []
-                    description: Namespaces whose RaftUsers are accepted, besides the cluster's own. Whoever may make a RaftUser
-                      there chooses the keys that it may read and write.
+                    description: Namespaces whose RaftUsers may access this cluster, in addition to the cluster's own namespace.
+                      Anyone who can create a RaftUser in one of these namespaces can grant it access to any key.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -433,40 +452,41 @@ spec:
                     type: array
                 type: object
               bootstrap:
-                description: How the cluster begins; empty when absent. Not read once it exists.
+                description: Initial data of the cluster. If unset, the cluster starts empty. This field is ignored after
+                  the cluster has been bootstrapped.
                 properties:
                   restore:
-                    description: 'Begin with this backup: path or prefix are its own directory, as status.location of the
-                      RaftBackup has it. Empty volumes are needed.'
+                    description: The stored backup to restore into the new cluster. The path or prefix must be the backup's
+                      own directory, as shown in the RaftBackup's status.location. The members' volumes must be empty.
                     properties:
                       persistentVolumeClaim:
                         properties:
                           claimName:
-                            description: Name of the PersistentVolumeClaim, in this namespace.
+                            description: Name of the PersistentVolumeClaim, which must be in the same namespace.
                             maxLength: 253
                             minLength: 1
                             type: string
                           path:
                             default: ''
-                            description: Directory on it.
+                            description: Directory on the volume, relative to its root.
                             maxLength: 512
                             pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                             type: string
                         required:
                         - claimName
                         type: object
-                        description: A volume.
+                        description: A directory on a PersistentVolumeClaim.
                       s3:
                         properties:
                           bucket:
-                            description: Bucket.
+                            description: Name of the bucket.
                             maxLength: 63
                             minLength: 3
                             pattern: ^[a-z0-9][a-z0-9.-]*$
                             type: string
                           prefix:
                             default: ''
-                            description: What the names of the objects begin with, as a directory.
+                            description: Prefix of the object keys. It is treated as a directory in the bucket.
                             maxLength: 512
                             pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                             type: string
@@ -474,10 +494,11 @@ spec:
                             maxLength: 512
                             pattern: ^https?://[^/?#\s]+$
                             type: string
-                            description: URL of the service, such as `https://minio.example.com`; that of Amazon when absent.
+                            description: URL of the S3-compatible service, such as `https://minio.example.com`. Defaults to
+                              Amazon S3.
                           region:
                             default: us-east-1
-                            description: Region.
+                            description: Region of the bucket.
                             maxLength: 64
                             minLength: 1
                             type: string
@@ -485,39 +506,42 @@ spec:
                             maxLength: 253
                             minLength: 1
                             type: string
-                            description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if need be AWS_SESSION_TOKEN,
-                              and ca.crt for a service whose certificate is signed by an authority of yours. When absent,
-                              serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                            description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
+                              can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
+                              If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
                           checksums:
                             default: true
-                            description: Send a SHA-256 checksum with each upload, as a bucket with Object Lock requires.
-                              Set it to false for a service that does not support checksums.
+                            description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
+                              requires. Set it to false for a service that does not support checksums.
                             type: boolean
                           virtualHostedStyle:
                             default: false
-                            description: Put the bucket's name into the host name of each request, and not into the path.
+                            description: Whether to use virtual-hosted-style requests, which have the bucket name in the host
+                              name instead of the path.
                             type: boolean
                         required:
                         - bucket
                         type: object
-                        description: Storage that speaks S3.
+                        description: A location in Amazon S3 or in S3-compatible object storage.
                       keyPrefix:
                         default: ''
-                        description: Restore only keys that begin with this; all when it is empty.
+                        description: If set, only keys with this prefix are restored. By default, all keys are restored.
                         maxLength: 1536
                         type: string
                       keepTokens:
                         default: false
-                        description: Tokens of clients that are in the backup stay valid. RaftUsers get theirs anew.
+                        description: Whether the client tokens in the backup remain valid after the restore. The operator
+                          issues tokens for RaftUsers in either case.
                         type: boolean
                       serviceAccountName:
                         maxLength: 253
                         minLength: 1
                         type: string
-                        description: 'As in a RaftBackup: for the identity that your cloud gives it.'
+                        description: Name of the ServiceAccount that the restore Job runs as. Use it to give the Job a cloud
+                          identity.
                     type: object
                     x-kubernetes-validations:
-                    - message: 'name exactly one destination: persistentVolumeClaim or s3'
+                    - message: exactly one of persistentVolumeClaim and s3 must be set
                       rule: has(self.persistentVolumeClaim) != has(self.s3)
                 type: object
               job:
@@ -533,7 +557,7 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                       limits:
                         additionalProperties:
                           anyOf:
@@ -543,43 +567,44 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                     type: object
-                    description: Compute resources of the container. They replace the defaults as a whole (requests of 200m
-                      CPU and 128Mi, limits of 500m and 384Mi); {} leaves them to a LimitRange.
+                    description: Compute resources of the Job's container. If set, they replace all of the defaults, which
+                      are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to
+                      {} to let a LimitRange supply the values.
                   labels:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: More labels of the pod. The operator's own take precedence.
+                    description: Additional labels for the Job's Pod. The operator's own labels take precedence.
                   annotations:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Annotations of the pod.
+                    description: Annotations for the Job's Pod.
                   nodeSelector:
                     additionalProperties:
                       type: string
                     maxProperties: 64
                     type: object
-                    description: Labels of the Nodes that the pod may run on.
+                    description: Labels that a Node must have to run the Job's Pod.
                   tolerations:
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
-                    description: Taints that the pod tolerates.
+                    description: Tolerations of the Job's Pod.
                   affinity:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Affinity of the pod.
+                    description: Affinity rules of the Job's Pod.
                   priorityClassName:
                     maxLength: 253
                     type: string
-                    description: PriorityClass of the pod.
+                    description: Name of the PriorityClass for the Job's Pod.
                   imagePullSecrets:
                     items:
                       properties:
@@ -592,83 +617,88 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
-                    description: Secrets to pull the operator's image with.
+                    description: Secrets for pulling the operator's image, which the Job runs.
                   securityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the pod. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of the Job's Pod. If set, it completely replaces the default. Set it to
+                      {} for no security context.
                   containerSecurityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Security context of the container. It replaces the operator's as a whole; {} leaves none.
+                    description: Security context of the Job's container. If set, it completely replaces the default. Set
+                      it to {} for no security context.
                   env:
                     items:
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 253
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: the operator sets POD_NAME, POD_UID, POD_IP and all OARLOCK_ variables but OARLOCK_MACHINE
+                          - message: the names POD_NAME, POD_UID and POD_IP, and names that start with OARLOCK_ (except OARLOCK_MACHINE),
+                              are reserved for the operator
                             rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
                               ''POD_UID'', ''POD_IP''])'
                         value:
                           maxLength: 32768
                           type: string
-                          description: Its value.
+                          description: Value of the environment variable.
                         valueFrom:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
-                          description: Where its value comes from, as in a pod.
+                          description: Source of the environment variable's value, as in a Pod spec.
                       required:
                       - name
                       type: object
                     maxItems: 32
                     type: array
-                    description: More environment variables, such as HTTPS_PROXY for the S3 service.
+                    description: Additional environment variables for the Job's container, such as HTTPS_PROXY for access
+                      to S3.
                 type: object
-                description: Settings of the Jobs that back up and restore this cluster, including the final backup. Each
-                  field replaces what the Jobs would take from spec.pod.
+                description: Pod settings for the Jobs that back up and restore this cluster, including the final backup.
+                  Each field that is set replaces the value that the Jobs would otherwise inherit from spec.pod.
               finalBackup:
                 default: None
-                description: 'Required: when the RaftCluster is deleted, it stays until a last backup has been stored and
-                  read back. None lets it go at once, also while it waits.'
+                description: Whether to back up the cluster before it is deleted. With Required, the deletion of the RaftCluster
+                  waits until a final backup has been stored and verified. With None, the deletion proceeds immediately. Changing
+                  the value to None also unblocks a deletion that is already waiting.
                 enum:
                 - None
                 - Required
                 type: string
               finalBackupDestination:
-                description: Where the last backup goes.
+                description: Where the final backup is stored. This field must be set if finalBackup is Required.
                 properties:
                   persistentVolumeClaim:
                     properties:
                       claimName:
-                        description: Name of the PersistentVolumeClaim, in this namespace.
+                        description: Name of the PersistentVolumeClaim, which must be in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       path:
                         default: ''
-                        description: Directory on it.
+                        description: Directory on the volume, relative to its root.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
                     required:
                     - claimName
                     type: object
-                    description: A volume.
+                    description: A directory on a PersistentVolumeClaim.
                   s3:
                     properties:
                       bucket:
-                        description: Bucket.
+                        description: Name of the bucket.
                         maxLength: 63
                         minLength: 3
                         pattern: ^[a-z0-9][a-z0-9.-]*$
                         type: string
                       prefix:
                         default: ''
-                        description: What the names of the objects begin with, as a directory.
+                        description: Prefix of the object keys. It is treated as a directory in the bucket.
                         maxLength: 512
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
                         type: string
@@ -676,10 +706,11 @@ spec:
                         maxLength: 512
                         pattern: ^https?://[^/?#\s]+$
                         type: string
-                        description: URL of the service, such as `https://minio.example.com`; that of Amazon when absent.
+                        description: URL of the S3-compatible service, such as `https://minio.example.com`. Defaults to Amazon
+                          S3.
                       region:
                         default: us-east-1
-                        description: Region.
+                        description: Region of the bucket.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -687,103 +718,108 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
-                        description: Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if need be AWS_SESSION_TOKEN,
-                          and ca.crt for a service whose certificate is signed by an authority of yours. When absent, serviceAccountName
-                          must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                        description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
+                          can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
+                          If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
                       checksums:
                         default: true
-                        description: Send a SHA-256 checksum with each upload, as a bucket with Object Lock requires. Set
-                          it to false for a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
+                          requires. Set it to false for a service that does not support checksums.
                         type: boolean
                       virtualHostedStyle:
                         default: false
-                        description: Put the bucket's name into the host name of each request, and not into the path.
+                        description: Whether to use virtual-hosted-style requests, which have the bucket name in the host
+                          name instead of the path.
                         type: boolean
                     required:
                     - bucket
                     type: object
-                    description: Storage that speaks S3.
+                    description: A location in Amazon S3 or in S3-compatible object storage.
                   serviceAccountName:
                     maxLength: 253
                     minLength: 1
                     type: string
-                    description: 'As in a RaftBackup: for the identity that your cloud gives it.'
+                    description: Name of the ServiceAccount that the Job for the final backup runs as. Use it to give the
+                      Job a cloud identity.
                 type: object
                 x-kubernetes-validations:
-                - message: 'name exactly one destination: persistentVolumeClaim or s3'
+                - message: exactly one of persistentVolumeClaim and s3 must be set
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
             type: object
             description: The desired state of the cluster.
             x-kubernetes-validations:
             - rule: '!has(self.finalBackup) || self.finalBackup != ''Required'' || has(self.finalBackupDestination)'
-              message: 'finalBackup: Required needs a finalBackupDestination'
+              message: finalBackupDestination must be set when finalBackup is Required
             default: {}
           status:
             properties:
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
               selector:
-                description: Label selector of the members' pods, for the scale subresource.
+                description: Label selector for the members' Pods. The scale subresource uses it.
                 type: string
               replicas:
-                description: Voters in the committed configuration.
+                description: Number of voters in the committed Raft configuration.
                 type: integer
               readyReplicas:
-                description: Members whose pod is Ready.
+                description: Number of members whose Pod is Ready.
                 type: integer
               version:
-                description: The lowest version that a voter runs.
+                description: Lowest Oarlock version among the voters.
                 type: string
               clusterID:
-                description: Effective cluster id.
+                description: Current cluster ID.
                 type: string
               leader:
-                description: Pod of the leader.
+                description: Name of the leader's Pod. It is empty if the operator has found no leader.
                 type: string
               term:
-                description: Term of the leader.
+                description: Raft term of the leader.
                 format: int64
                 type: integer
               bootstrap:
                 properties:
                   seed:
-                    description: Pod that bootstraps the cluster.
+                    description: Name of the seed Pod, whose member bootstraps the cluster.
                     type: string
                   nodeID:
-                    description: Id of the seed's disk when it was chosen.
+                    description: Node ID of the seed member at the time when it was chosen.
                     type: string
                   requestID:
                     default: ''
-                    description: Id of the bootstrap request, so that a repeat does not bootstrap twice.
+                    description: ID of the bootstrap request. It ensures that a retried request does not bootstrap a second
+                      cluster.
                     type: string
                   requestedClusterID:
                     default: ''
-                    description: Requested cluster id.
+                    description: Cluster ID that the operator requested.
                     type: string
                   minVoters:
                     default: 1
-                    description: Writes are refused until the configuration has had this many voters.
+                    description: Number of voters that the new cluster must reach before it starts to accept writes.
                     type: integer
                   clusterID:
                     default: ''
-                    description: Actual cluster id; empty until the seed leads.
+                    description: Cluster ID of the bootstrapped cluster. It is empty until the seed member has become the
+                      leader.
                     type: string
                   adopted:
                     default: false
-                    description: True when the cluster existed before this object.
+                    description: True if this RaftCluster adopted an existing cluster from its volumes instead of bootstrapping
+                      a new cluster.
                     type: boolean
                   recoveredFrom:
                     default: ''
-                    description: Id of the cluster that lost its quorum, if this one goes on with its data.
+                    description: After a quorum recovery, the ID of the previous cluster from which the data was recovered.
                     type: string
                 required:
                 - seed
                 - nodeID
                 type: object
-                description: How the cluster was bootstrapped.
+                description: Record of how the cluster was bootstrapped.
               operation:
                 properties:
                   type:
@@ -800,14 +836,14 @@ spec:
                     - ChangeStorageClass
                     type: string
                   target:
-                    description: 'Its goal: a number of voters, a node id, a volume claim, a storage class, or the hash of
-                      a pod template.'
+                    description: Target of the operation. Depending on the type, it is a number of voters, a node ID, the
+                      name of a PersistentVolumeClaim or StorageClass, or the hash of a Pod template.
                     type: string
                   step:
-                    description: Its first action.
+                    description: Description of the operation's first step. It is not updated as the operation proceeds.
                     type: string
                   startedTime:
-                    description: When it began.
+                    description: Time when the operation started.
                     format: date-time
                     type: string
                 required:
@@ -816,51 +852,54 @@ spec:
                 - step
                 - startedTime
                 type: object
-                description: The operation in progress, if it takes several steps or deletes something.
+                description: The operation in progress. Only operations that have several steps or that delete something are
+                  recorded.
               restore:
                 properties:
                   reason:
-                    description: How far it is, as one word.
+                    description: Machine-readable state of the restore, in CamelCase.
                     type: string
                   message:
                     default: ''
-                    description: The same as a sentence.
+                    description: Human-readable description of the state of the restore.
                     type: string
                   location:
                     default: ''
-                    description: Where the backup was read.
+                    description: Location of the restored backup.
                     type: string
                   keys:
                     default: 0
-                    description: Keys that were restored.
+                    description: Number of restored keys.
                     format: int64
                     type: integer
                   revision:
                     default: 0
-                    description: Revision of the new cluster, above all of the old one.
+                    description: Revision of the new cluster after the restore. It is higher than every revision of the original
+                      cluster.
                     format: int64
                     type: integer
                   contentHash:
                     default: ''
-                    description: Hash of the restored keys; it was compared with that of the backup.
+                    description: Hash of the restored keys. The restore verifies it against the content of the backup.
                     type: string
                 required:
                 - reason
                 type: object
-                description: What became of spec.bootstrap.restore.
+                description: Progress and result of the restore that spec.bootstrap.restore requests.
               rollout:
-                description: The last good pod template, and the last one that failed.
+                description: 'Rollback information for rolling updates: the last working Pod template and the last template
+                  that failed.'
                 properties:
                   revision:
                     default: ''
-                    description: Revision of the StatefulSet with the last good template.
+                    description: StatefulSet revision that contains the last working Pod template.
                     type: string
                   goodImage:
                     default: ''
-                    description: Image in the last good template.
+                    description: Container image in the last working Pod template.
                     type: string
                   goodResources:
-                    description: Compute resources in the last good template.
+                    description: Compute resources in the last working Pod template.
                     properties:
                       requests:
                         additionalProperties:
@@ -871,7 +910,7 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: What is reserved.
+                        description: Minimum amount of compute resources required.
                       limits:
                         additionalProperties:
                           anyOf:
@@ -881,43 +920,45 @@ spec:
                           x-kubernetes-int-or-string: true
                         maxProperties: 16
                         type: object
-                        description: Upper limits.
+                        description: Maximum amount of compute resources allowed.
                     type: object
                   goodHash:
                     default: ''
-                    description: Hash of the last good template.
+                    description: Hash of the last working Pod template.
                     type: string
                   failedHash:
                     default: ''
-                    description: Hash of a template with which the first updated member did not start.
+                    description: Hash of the Pod template that was rolled back because the first updated member failed.
                     type: string
                   failedReason:
                     default: ''
-                    description: Why that member did not start.
+                    description: Why the first updated member failed.
                     type: string
                 type: object
               recovery:
-                description: The recovery that the annotation oarlock.dev/recover asks for.
+                description: Progress and result of the quorum recovery that the oarlock.dev/recover annotation requests.
                 properties:
                   requestID:
-                    description: What the ids of its requests to members begin with.
+                    description: Prefix of the request IDs that the operator uses for this recovery.
                     type: string
                   clusterID:
-                    description: Id of the cluster that lost its quorum.
+                    description: ID of the cluster that lost its quorum.
                     type: string
                   lost:
                     default: []
-                    description: Members whose disks are lost. Writes that only they had are lost.
+                    description: Node IDs of the members whose disks are lost. Writes that only these members stored cannot
+                      be recovered.
                     items:
                       type: string
                     type: array
                   startedTime:
-                    description: When it began.
+                    description: Time when the recovery started.
                     format: date-time
                     type: string
                   outcome:
                     default: ''
-                    description: Recovered, or NotNeeded if there was a quorum. Empty while it is under way.
+                    description: 'Result of the recovery: Recovered, or NotNeeded if the cluster still had a quorum. It is
+                      empty while the recovery is in progress.'
                     type: string
                 required:
                 - requestID
@@ -927,31 +968,31 @@ spec:
               finalBackup:
                 properties:
                   reason:
-                    description: How far it is, as one word.
+                    description: Machine-readable state of the final backup, in CamelCase.
                     type: string
                   message:
                     default: ''
-                    description: The same as a sentence.
+                    description: Human-readable description of the state of the final backup.
                     type: string
                   name:
                     default: ''
-                    description: The RaftBackup.
+                    description: Name of the RaftBackup for the final backup.
                     type: string
                 required:
                 - reason
                 type: object
-                description: The last backup of a RaftCluster that is being deleted.
+                description: Progress of the final backup while the RaftCluster is being deleted.
               lastBackup:
                 properties:
                   name:
                     description: Name of the RaftBackup.
                     type: string
                   time:
-                    description: When the backup started.
+                    description: Time when the backup started.
                     format: date-time
                     type: string
                   location:
-                    description: Where it is stored.
+                    description: Location of the stored backup.
                     type: string
                 required:
                 - name
@@ -960,53 +1001,58 @@ spec:
                 type: object
                 description: The newest successful backup of this cluster's data.
               snapshotNow:
-                description: Last value of the annotation oarlock.dev/snapshot-now for which every participating member has
+                description: Last value of the oarlock.dev/snapshot-now annotation for which every participating member has
                   taken a snapshot.
                 type: string
               rotateToken:
-                description: Last value of the annotation oarlock.dev/rotate-token for which the token was replaced.
+                description: Last value of the oarlock.dev/rotate-token annotation for which the admin token was rotated.
                 type: string
               tls:
                 properties:
                   mode:
                     default: 'Off'
-                    description: 'What every pod does by now: Off, Permissive, Required; Changing in between.'
+                    description: 'TLS mode that all Pods currently use: Off, Permissive or Required. It is Changing during
+                      a transition between modes.'
                     type: string
                   expiresTime:
-                    description: Until when the members' certificate is valid.
+                    description: Time when the members' certificate expires.
                     format: date-time
                     type: string
                   authority:
                     default: ''
-                    description: Id of the certificate authority that has signed it.
+                    description: ID of the CA that signed the members' certificate.
                     type: string
                   nextAuthority:
                     default: ''
-                    description: Id of a new certificate authority that is published, and signs once applications have had
-                      a day to trust it. Sooner if the annotation oarlock.dev/ca-trusted has this value.
+                    description: During a CA rotation, the ID of the new CA. The operator publishes the new CA and starts
+                      to sign with it one day later, so that applications have time to trust it. To skip the wait, set the
+                      oarlock.dev/ca-trusted annotation to this ID.
                     type: string
                 required:
                 - expiresTime
                 type: object
-                description: The members' certificate, where they have one.
+                description: State of TLS and of the members' certificate. It is unset if the cluster has no certificate.
               members:
-                description: Who participates.
+                description: Members of the cluster, including learners.
                 items:
                   properties:
                     nodeID:
-                      description: 'Id of the member: its name, and a part that changes with each new disk.'
+                      description: Node ID of the member. It consists of the member's name and a suffix that changes with
+                        each new data directory.
                       type: string
                     pod:
-                      description: Name of its pod, as the member recorded it.
+                      description: Name of the member's Pod.
                       type: string
                     suffrage:
-                      description: Voter, Learner, or Outgoing (being removed).
+                      description: 'Voting status of the member: Voter, Learner, or Outgoing for a voter that is being removed.'
                       type: string
                     role:
-                      description: leader, follower, candidate or pre-candidate; empty if the member does not answer.
+                      description: 'Raft role of the member: leader, follower, candidate or pre-candidate. It is empty if
+                        the member does not respond.'
                       type: string
                     state:
-                      description: State that the member reports; or Unreachable, Lost or Hibernated.
+                      description: State that the member reports, such as Participating. The operator can also set it to Unreachable,
+                        Lost or Hibernated.
                       type: string
                     catchUp:
                       enum:
@@ -1016,46 +1062,49 @@ spec:
                       - Unknown
                       type: string
                       default: Unknown
-                      description: How far it has copied the log, according to the leader.
+                      description: Replication progress of the member, as reported by the leader.
                     version:
                       default: ''
-                      description: Version that it runs.
+                      description: Oarlock version that the member runs.
                       type: string
                     lastSnapshot:
                       properties:
                         index:
                           default: 0
-                          description: Index of its last log entry; 0 if there is no snapshot yet.
+                          description: Log index of the last entry in the snapshot. It is 0 if the member has no snapshot
+                            yet.
                           format: int64
                           type: integer
                         time:
-                          description: When the operator saw the snapshot, or the failure.
+                          description: Time when the operator observed the snapshot or the failed attempt.
                           format: date-time
                           type: string
                         failure:
                           default: ''
-                          description: Why the last attempt failed; empty if it succeeded.
+                          description: Error message of the last snapshot attempt. It is empty if the attempt succeeded.
                           type: string
                         request:
                           default: ''
-                          description: Last value of oarlock.dev/snapshot-now for which the member was asked to take a snapshot.
+                          description: Last value of the oarlock.dev/snapshot-now annotation for which the operator requested
+                            a snapshot from this member.
                           type: string
                       required:
                       - time
                       type: object
-                      description: Its last snapshot.
+                      description: The member's most recent snapshot.
                     updated:
                       default: false
-                      description: Whether its pod has the current template.
+                      description: Whether the member's Pod uses the current Pod template.
                       type: boolean
                     restarts:
                       default: 0
-                      description: How often the container of its current pod was restarted.
+                      description: Number of times that the container in the member's current Pod has restarted.
                       format: int32
                       type: integer
                     lastRestart:
                       default: ''
-                      description: How and when it last ended; empty if it never did.
+                      description: Cause and time of the container's last termination. It is empty if the container has not
+                        restarted.
                       type: string
                   required:
                   - nodeID
@@ -1070,36 +1119,38 @@ spec:
                 - nodeID
                 x-kubernetes-list-type: map
               conditions:
-                description: Available, Progressing, Degraded.
+                description: Conditions of the cluster. Available is True when the cluster serves clients. Progressing is
+                  True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer failures
+                  than it should or otherwise falls short of its spec.
                 items:
                   properties:
                     type:
-                      description: Available, Progressing or Degraded.
+                      description: 'Type of the condition: Available, Progressing or Degraded.'
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - 'True'
                       - 'False'
                       - Unknown
                       type: string
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based on.
                       format: int64
                       minimum: 0
                       type: integer
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status to another.
                       format: date-time
                       type: string
                   required:

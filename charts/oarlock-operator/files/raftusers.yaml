@@ -21,27 +21,28 @@ spec:
     - name: Cluster
       type: string
       jsonPath: .spec.cluster.name
-      description: The RaftCluster
+      description: Name of the RaftCluster
     - name: Ready
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].status
-      description: Whether its Secret holds a token
+      description: Whether the Secret has a valid token
     - name: Reason
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
-      description: Why it is ready, or not
+      description: Reason of the Ready condition
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
         type: object
-        description: 'A user of a RaftCluster: gets a Secret with a token for its own keys.'
+        description: RaftUser describes a client of a RaftCluster and its permissions. The operator issues a token for the
+          client and stores it in a Secret that has the same name as the RaftUser.
         required:
         - spec
         x-kubernetes-validations:
         - rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-          message: metadata.name must start with a letter and hold only lower-case letters, digits and dashes
+          message: metadata.name must consist of lowercase letters, digits and dashes, and must start with a letter
         - rule: size(self.metadata.name) <= 50
           message: metadata.name must have at most 50 characters
         properties:
@@ -64,14 +65,15 @@ spec:
                     maxLength: 63
                     minLength: 1
                     type: string
-                    description: Its namespace; that of the RaftUser when absent.
+                    description: Namespace of the RaftCluster. Defaults to the RaftUser's namespace. A RaftCluster in a different
+                      namespace must list the RaftUser's namespace in spec.auth.userNamespaces.
                 required:
                 - name
                 type: object
-                description: The RaftCluster that the user gets a token for.
+                description: The RaftCluster for which the operator issues the user's token.
               read:
                 default: []
-                description: Keys that begin so may be read, listed and watched; `''` is all keys.
+                description: Key prefixes that the user may read, list and watch. An empty prefix matches all keys.
                 items:
                   maxLength: 1536
                   type: string
@@ -79,7 +81,7 @@ spec:
                 type: array
               write:
                 default: []
-                description: Keys that begin so may be written, deleted, and locked.
+                description: Key prefixes that the user may write, delete and lock. An empty prefix matches all keys.
                 items:
                   maxLength: 1536
                   type: string
@@ -87,7 +89,7 @@ spec:
                 type: array
               lock:
                 default: []
-                description: Locks and elections whose names begin so may be taken.
+                description: Name prefixes of the locks that the user may acquire and of the elections that the user may lead.
                 items:
                   maxLength: 1536
                   type: string
@@ -95,7 +97,8 @@ spec:
                 type: array
               call:
                 default: []
-                description: Commands and queries of a state machine of your own; `*` is all.
+                description: Names of the commands and queries of a custom state machine that the user may call. `*` allows
+                  all of them.
                 items:
                   maxLength: 128
                   minLength: 1
@@ -105,45 +108,46 @@ spec:
             required:
             - cluster
             type: object
-            description: The cluster, and what may be done there.
+            description: The cluster that the user accesses, and the user's permissions in that cluster.
           status:
             properties:
               observedGeneration:
-                description: Generation of the spec that this status describes.
+                description: The metadata.generation that this status is based on.
                 format: int64
                 minimum: 0
                 type: integer
               conditions:
-                description: 'Ready: its Secret holds a token with these rights.'
+                description: Conditions of the user. Ready is True when the user's Secret contains a token that has the permissions
+                  in the spec.
                 items:
                   properties:
                     type:
-                      description: Ready.
+                      description: Type of the condition. The only type is Ready.
                       type: string
                     status:
-                      description: Whether it holds.
+                      description: Status of the condition.
                       enum:
                       - 'True'
                       - 'False'
                       - Unknown
                       type: string
                     reason:
-                      description: Reason as one word, for programs.
+                      description: Machine-readable reason for the condition's status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     message:
-                      description: Reason as a sentence.
+                      description: Human-readable explanation of the condition's status.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: Generation of the spec that it describes.
+                      description: The metadata.generation that the condition is based on.
                       format: int64
                       minimum: 0
                       type: integer
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: Time when the condition last changed from one status to another.
                       format: date-time
                       type: string
                   required:
@@ -160,4 +164,4 @@ spec:
                 - type
                 x-kubernetes-list-type: map
             type: object
-            description: Whether it has its token.
+            description: The observed state of the user's token.
