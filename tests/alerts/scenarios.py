@@ -28,7 +28,7 @@ pytestmark = pytest.mark.timeout(1200)
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SUPPORT = ROOT / "tests/integration/support"
 UNHURRIED = 10  # times faster, where members come back: by sixty, their ten seconds would be ten minutes
-EXPIRES = "tests/charts/test_alerts.py::test_it_fires_for_a_real_member_until_that_has_a_new_certificate"
+EXPIRES = "tests/charts/test_alerts.py::test_certificate_alert_fires_for_a_real_member_until_renewal"
 ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
     "OarlockCertificateExpires warning": EXPIRES,
     "OarlockCertificateExpires critical": EXPIRES,
@@ -52,7 +52,7 @@ async def restarted(now: Watched, *options: str) -> None:
         await now.cluster.participating(*NAMES)
 
 
-async def test_leader_changes(tmp_path: pathlib.Path) -> None:
+async def test_repeated_elections_fire_the_leader_changes_alert(tmp_path: pathlib.Path) -> None:
     """Machines that stand still while they lead. Remedy: end what holds them up."""
     async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
         for _ in range(5):
@@ -65,7 +65,7 @@ async def test_leader_changes(tmp_path: pathlib.Path) -> None:
         await now.calms(660)
 
 
-async def test_a_duplicate_member(tmp_path: pathlib.Path) -> None:
+async def test_process_on_a_copied_directory_fires_the_duplicate_member_alert(tmp_path: pathlib.Path) -> None:
     """A process is started on a copy of a member's directory. Remedy: stop it."""
     async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
         original = now.cluster.members[(await followers(now))[0]]
@@ -80,7 +80,7 @@ async def test_a_duplicate_member(tmp_path: pathlib.Path) -> None:
         await now.calms(360)
 
 
-async def test_snapshots_fail(tmp_path: pathlib.Path) -> None:
+async def test_unwritable_directory_fires_the_snapshot_failing_alert(tmp_path: pathlib.Path) -> None:
     """Somebody has taken the directory's rights away. Remedy: give them back."""
     async with watched(tmp_path, "--snapshot-entries", "50") as now, now.writing():
         snapshots = now.cluster.members["db-1"].directory / "snapshots"
@@ -119,7 +119,9 @@ def operator(root: pathlib.Path, port: int, server: ApiServer) -> Iterator[None]
         running.wait()
 
 
-async def test_the_operator_sees_nothing(tmp_path: pathlib.Path, server: ApiServer) -> None:
+async def test_unresponsive_api_server_fires_the_operator_blind_alert(
+    tmp_path: pathlib.Path, server: ApiServer
+) -> None:
     """The API server is away. Remedy: start it. The members know nothing of all that."""
     for definition in crd.DEFINITIONS.values():
         server.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition())
@@ -136,7 +138,7 @@ async def test_the_operator_sees_nothing(tmp_path: pathlib.Path, server: ApiServ
             await now.calms(120)
 
 
-async def test_a_slow_disk(tmp_path: pathlib.Path) -> None:
+async def test_slow_disk_fires_the_slow_disk_alert(tmp_path: pathlib.Path) -> None:
     """Remedy: a disk that is not."""
     async with watched(tmp_path) as now:
         slow = (await followers(now))[0]
@@ -146,7 +148,7 @@ async def test_a_slow_disk(tmp_path: pathlib.Path) -> None:
             await now.calms(360)
 
 
-async def test_a_slow_majority(tmp_path: pathlib.Path) -> None:
+async def test_slow_followers_fire_the_commit_lag_and_slow_disk_alerts(tmp_path: pathlib.Path) -> None:
     """Remedy: faster disks below the followers."""
     async with watched(tmp_path) as now, now.writing():
         async with contextlib.AsyncExitStack() as slow:
@@ -157,7 +159,7 @@ async def test_a_slow_majority(tmp_path: pathlib.Path) -> None:
         await now.calms(360)
 
 
-async def test_a_full_disk(tmp_path: pathlib.Path) -> None:
+async def test_full_disk_fires_the_disk_filling_up_and_apply_lag_alerts(tmp_path: pathlib.Path) -> None:
     """Of one member, which then can neither store nor apply. Remedy: a larger volume."""
     async with watched(tmp_path, small=["db-1"]) as now, now.writing(size=4000):
         disk = now.cluster.disks["db-1"]
@@ -168,7 +170,7 @@ async def test_a_full_disk(tmp_path: pathlib.Path) -> None:
         await now.calms()
 
 
-async def test_no_leader(tmp_path: pathlib.Path) -> None:
+async def test_loss_of_two_members_fires_the_no_leader_alert(tmp_path: pathlib.Path) -> None:
     """Two machines are off. Remedy: start them."""
     async with watched(tmp_path, faster=UNHURRIED) as now, now.writing():
         for name in NAMES[1:]:
@@ -179,7 +181,7 @@ async def test_no_leader(tmp_path: pathlib.Path) -> None:
         await now.calms()
 
 
-async def test_a_member_is_down(tmp_path: pathlib.Path) -> None:
+async def test_killed_follower_fires_the_member_down_and_quorum_at_risk_alerts(tmp_path: pathlib.Path) -> None:
     """Of three, so that the quorum is at risk. Remedy: start it."""
     async with watched(tmp_path) as now, now.writing():
         down = (await followers(now))[0]
@@ -189,7 +191,7 @@ async def test_a_member_is_down(tmp_path: pathlib.Path) -> None:
         await now.calms()
 
 
-async def test_states_differ(tmp_path: pathlib.Path) -> None:
+async def test_nondeterministic_command_fires_the_states_differ_alert(tmp_path: pathlib.Path) -> None:
     """A command that comes to another result on each member. Remedy: the corrected class, on one after the other."""
     options = "--machine", f"{SUPPORT / 'buggy_machines.py'}:Drift"
     async with watched(tmp_path, *options, faster=UNHURRIED) as now:

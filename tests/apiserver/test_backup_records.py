@@ -55,7 +55,7 @@ async def read(real: Port, kind: str, name: str) -> Manifest:
 
 
 @pytest.mark.parametrize("namespace_ends", [False, True])
-async def test_a_finalizer_of_another_field_manager_is_removed(
+async def test_operators_finalizer_is_removed_even_if_another_field_manager_owns_it(
     real: Port, server: ApiServer, namespace_ends: bool
 ) -> None:
     made, operator = await restored(real, server, "example.com/other"), Operator(real)
@@ -69,7 +69,9 @@ async def test_a_finalizer_of_another_field_manager_is_removed(
     assert (await read(real, names.BACKUP_KIND, "one"))["metadata"]["finalizers"] == ["example.com/other"]
 
 
-async def test_a_restored_backup_shows_its_result_and_its_cluster_names_it(real: Port, server: ApiServer) -> None:
+async def test_recreated_backup_reports_its_result_and_appears_in_the_cluster_status(
+    real: Port, server: ApiServer
+) -> None:
     await real.kube.apply(cluster(real))
     await available(real)
     made, operator = await restored(real, server), Operator(real)
@@ -100,7 +102,7 @@ async def test_the_default_resources_fit_a_limit_range(
     assert job["spec"]["template"]["spec"]["containers"][0]["resources"] == resources
 
 
-async def test_the_event_of_a_refused_pod_reaches_kubectl_get(real: Port, server: ApiServer) -> None:
+async def test_event_of_a_rejected_pod_is_shown_by_kubectl_get(real: Port, server: ApiServer) -> None:
     await real.kube.create(backup(real))
     operator = Operator(real)
     await operator.run()

@@ -56,7 +56,7 @@ async def available(real: Port, name: str = "demo", cluster_id: str = "c") -> No
     await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, name, status=status), subresource="status")
 
 
-async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(real: Port) -> None:
+async def test_scheduled_backup_is_created_and_its_result_is_recorded(real: Port) -> None:
     now = datetime.now(UTC)
 
     async def ask(ip: str) -> JobProgress | None:
@@ -98,7 +98,7 @@ async def test_a_backup_is_made_by_the_clock_and_deleted_with_what_is_stored(rea
     assert (await one())["metadata"]["resourceVersion"] == version, "a quiet backup causes writes"
 
 
-async def test_what_is_stored_holds_the_object(real: Port) -> None:
+async def test_finalizer_keeps_a_backup_until_its_stored_data_is_deleted(real: Port) -> None:
     async def ask(ip: str) -> JobProgress | None:
         return None
 
@@ -122,7 +122,7 @@ async def test_what_is_stored_holds_the_object(real: Port) -> None:
     assert await real.kube.get(names.API_VERSION, names.BACKUP_KIND, real.namespace, "one") is None
 
 
-async def test_the_last_backup_holds_a_cluster(real: Port) -> None:
+async def test_required_final_backup_blocks_cluster_deletion_until_it_is_turned_off(real: Port) -> None:
     """Until nobody asks for it any more."""
 
     async def ask(ip: str) -> JobProgress | None:
@@ -160,7 +160,7 @@ async def test_the_last_backup_holds_a_cluster(real: Port) -> None:
     assert await one() is None
 
 
-async def test_what_the_schema_refuses(real: Port) -> None:
+async def test_schema_rejects_invalid_resources(real: Port) -> None:
     await refused(real.kube.create(backup(real, destination={})), 422)
     claim = {"persistentVolumeClaim": {"claimName": "a"}}
     await refused(real.kube.create(backup(real, destination={**claim, "s3": S3})), 422)

@@ -18,13 +18,15 @@ from oarlock_operator.k8s.client import _PATHS, KubeClient, KubeError
 
 
 @pytest.mark.parametrize(("api", "kind"), _PATHS)
-async def test_every_kind_is_served_where_the_client_looks(real: Port, api: str, kind: str) -> None:
+async def test_every_kind_can_be_listed_and_read_at_the_path_that_the_client_uses(
+    real: Port, api: str, kind: str
+) -> None:
     listed = await real.kube.list(api, kind, "")
     assert all((item["apiVersion"], item["kind"]) == (api, kind) for item in listed)
     assert await real.kube.get(api, kind, "" if kind in ("Node", "PersistentVolume") else "default", "nobody") is None
 
 
-async def test_a_list_is_of_one_namespace_and_has_everything(real: Port) -> None:
+async def test_list_returns_all_501_objects_of_one_namespace_only(real: Port) -> None:
     """More than the 500 that kubectl takes at once."""
     names_ = [f"demo-{number}" for number in range(501)]
     for some in range(0, len(names_), 50):
@@ -35,12 +37,14 @@ async def test_a_list_is_of_one_namespace_and_has_everything(real: Port) -> None
     assert await real.kube.list("coordination.k8s.io/v1", "Lease", "default") == []
 
 
-async def test_a_resource_that_is_not_there_yet_is_waited_for(real: Port, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_custom_resource_without_a_crd_is_reported_as_not_served(
+    real: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(names, "API_VERSION", "nobody.example/v1")
     assert not await real.kube.served()
 
 
-async def test_a_refusal_has_the_words_of_the_api_server(real: Port) -> None:
+async def test_kube_error_carries_the_message_and_status_of_the_api_server(real: Port) -> None:
     with pytest.raises(
         KubeError, match=r"spec\.replicas: Invalid value: 0: .*should be greater than or equal to 1"
     ) as e:
@@ -48,7 +52,7 @@ async def test_a_refusal_has_the_words_of_the_api_server(real: Port) -> None:
     assert e.value.status == 422
 
 
-async def test_an_eviction_that_two_budgets_forbid_is_refused(real: Port) -> None:
+async def test_eviction_of_a_pod_with_two_disruption_budgets_fails_with_500(real: Port) -> None:
     """Not with 429, as where one budget allows none at the moment: it stays so until somebody deletes a budget."""
     budget = {"minAvailable": 0, "selector": {"matchLabels": {"a": "b"}}}
     for name in ("one", "two"):
@@ -60,7 +64,9 @@ async def test_an_eviction_that_two_budgets_forbid_is_refused(real: Port) -> Non
     assert await live(real, evicted) is not None
 
 
-async def test_a_server_that_is_not_there_is_an_answer_too(server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unreachable_api_server_fails_quickly_with_status_0(
+    server: ApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (port,) = free_ports(1)
     elsewhere = server.state / "elsewhere.kubeconfig"
     elsewhere.write_text(server.kubeconfig.read_text().replace(server.url, f"https://127.0.0.1:{port}"))
@@ -74,7 +80,7 @@ async def test_a_server_that_is_not_there_is_an_answer_too(server: ApiServer, mo
     assert time.monotonic() - began < 5
 
 
-async def test_what_a_deleted_statefulset_owned_may_stay(real: Port) -> None:
+async def test_orphan_deletion_of_a_statefulset_sets_the_orphan_finalizer(real: Port) -> None:
     """The garbage collector reads the finalizer, and takes the owner from what it owned."""
     labels = {"a": "b"}
     template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "oarlock", "image": "a:1"}]}}
@@ -98,7 +104,7 @@ async def test_a_cluster_is_scaled_by_its_scale_subresource(real: Port, server: 
     assert now["spec"]["replicas"] == 5
 
 
-async def test_an_event_is_taken(real: Port) -> None:
+async def test_api_server_accepts_the_events_of_the_operator(real: Port) -> None:
     made = await real.kube.create(cluster(real))
     happening = events.StatusChange("Tested", "Somebody looked.")
     await events.post(real.kube, observe.cluster(made), [happening], datetime.now(UTC))

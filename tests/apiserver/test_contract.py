@@ -64,11 +64,11 @@ async def refused(call: Any, *statuses: int) -> None:
 # ---- reads
 
 
-async def test_what_is_not_there_is_none(port: Port) -> None:
+async def test_get_of_a_missing_object_returns_none(port: Port) -> None:
     assert await live(port, service(port)) is None
 
 
-async def test_a_list_takes_a_selector_and_says_what_its_items_are(port: Port) -> None:
+async def test_list_filters_by_label_and_sets_the_kind_of_its_items(port: Port) -> None:
     for name, label in (("one", "x"), ("two", "y")):
         await port.kube.create(
             manifest(port, "v1", "PersistentVolumeClaim", name, metadata={"labels": {"of": label}}, spec=CLAIM_SPEC)
@@ -80,7 +80,7 @@ async def test_a_list_takes_a_selector_and_says_what_its_items_are(port: Port) -
     assert await port.kube.list("v1", "Pod", port.namespace) == []
 
 
-async def test_a_list_takes_a_selector_of_fields(port: Port) -> None:
+async def test_list_filters_by_field_selector(port: Port) -> None:
     for name in ("one", "two"):
         involved = {"kind": "Pod", "namespace": port.namespace, "name": name}
         await port.kube.create(manifest(port, "v1", "Event", name, involvedObject=involved, reason="Tested"))
@@ -96,7 +96,7 @@ async def test_the_custom_resource_is_served(port: Port) -> None:
 # ---- server-side apply
 
 
-async def test_apply_makes_changes_and_leaves_alone_what_is_as_wanted(port: Port) -> None:
+async def test_apply_changes_the_resource_version_only_if_the_object_differs(port: Port) -> None:
     made = await port.kube.apply(service(port))
     assert made["metadata"]["uid"]
     again = await port.kube.apply(service(port))
@@ -106,7 +106,7 @@ async def test_apply_makes_changes_and_leaves_alone_what_is_as_wanted(port: Port
     assert changed["metadata"]["uid"] == made["metadata"]["uid"]
 
 
-async def test_apply_takes_away_what_this_manager_wants_no_more_and_nothing_else(port: Port) -> None:
+async def test_apply_removes_only_the_fields_that_its_manager_dropped(port: Port) -> None:
     annotated = {"annotations": {"ours": "1", "kept": "1"}}
     await port.kube.apply({**service(port), "metadata": service(port)["metadata"] | annotated})
     theirs = manifest(port, "v1", "Service", metadata={"annotations": {"theirs": "1"}})
@@ -117,7 +117,9 @@ async def test_apply_takes_away_what_this_manager_wants_no_more_and_nothing_else
 
 
 @pytest.mark.parametrize(("precondition", "status"), [("uid", 422), ("resourceVersion", 409)])
-async def test_apply_refuses_another_object_than_was_seen(port: Port, precondition: str, status: int) -> None:
+async def test_apply_with_a_stale_uid_or_resource_version_is_rejected(
+    port: Port, precondition: str, status: int
+) -> None:
     before = await port.kube.apply(service(port))
     await port.kube.apply(service(port, publishNotReadyAddresses=True))
     stale = {"uid": ANOTHER, "resourceVersion": before["metadata"]["resourceVersion"]}
@@ -126,7 +128,7 @@ async def test_apply_refuses_another_object_than_was_seen(port: Port, preconditi
     await refused(port.kube.apply(wanted), status)
 
 
-async def test_apply_with_the_uid_of_what_is_gone_makes_nothing(port: Port) -> None:
+async def test_apply_with_the_uid_of_a_deleted_object_does_not_recreate_it(port: Port) -> None:
     gone = await port.kube.apply(service(port))
     await port.kube.delete(reference(gone), unchanged=False)
     wanted = service(port)
@@ -135,7 +137,7 @@ async def test_apply_with_the_uid_of_what_is_gone_makes_nothing(port: Port) -> N
     assert await live(port, wanted) is None
 
 
-async def test_apply_without_force_takes_nothing_from_another_manager(port: Port) -> None:
+async def test_apply_without_force_conflicts_with_another_field_manager(port: Port) -> None:
     """So is a child made that was not there: should somebody have made it meanwhile, it is theirs."""
     await port.kube.apply(service(port, selector={"app": "theirs"}), manager="somebody")
     await refused(port.kube.apply(service(port), force=False), 409)
@@ -161,7 +163,7 @@ async def test_the_volume_claims_of_a_statefulset_cannot_be_changed(port: Port) 
 # ---- the status
 
 
-async def test_spec_and_status_are_written_apart(port: Port) -> None:
+async def test_spec_and_status_are_written_independently(port: Port) -> None:
     made = await port.kube.create(cluster(port, 3))
     said = {**cluster(port, 5), "status": {"leader": "demo-0"}}
     told = await port.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
@@ -172,7 +174,7 @@ async def test_spec_and_status_are_written_apart(port: Port) -> None:
     assert asked["metadata"]["generation"] > made["metadata"]["generation"]
 
 
-async def test_parts_of_the_status_have_managers_of_their_own(port: Port) -> None:
+async def test_operation_status_is_removed_only_by_its_own_field_manager(port: Port) -> None:
     """A status without the latch does not take the latch away; its own manager does."""
     await port.kube.create(cluster(port))
     latch = {"operation": {"type": "ScaleOut", "target": "5", "step": "a", "startedTime": "2026-01-01T00:00:00Z"}}
@@ -184,7 +186,7 @@ async def test_parts_of_the_status_have_managers_of_their_own(port: Port) -> Non
     assert cleared["status"] == {"leader": "demo-0"}
 
 
-async def test_a_latch_is_written_only_on_what_was_seen(port: Port) -> None:
+async def test_status_write_with_a_stale_resource_version_is_rejected_with_409(port: Port) -> None:
     made = await port.kube.create(cluster(port))
     await port.kube.apply(cluster(port, 5))
     late = cluster(port, status={"leader": "demo-0"})
@@ -195,7 +197,7 @@ async def test_a_latch_is_written_only_on_what_was_seen(port: Port) -> None:
 # ---- create and replace
 
 
-async def test_nothing_is_created_twice(port: Port) -> None:
+async def test_create_of_an_existing_object_is_rejected_with_409(port: Port) -> None:
     secret = manifest(port, "v1", "Secret", data={"token": "YQ=="})
     await port.kube.create(secret)
     await refused(port.kube.create(manifest(port, "v1", "Secret", data={"token": "Yg=="})), 409)
@@ -209,7 +211,7 @@ def lease(port: Port, holder: str, **meta: str) -> Manifest:
     return manifest(port, "coordination.k8s.io/v1", "Lease", metadata=meta, spec=spec)
 
 
-async def test_a_lease_is_replaced_only_as_it_was_read(port: Port) -> None:
+async def test_lease_replace_with_a_stale_resource_version_is_rejected_with_409(port: Port) -> None:
     first = await port.kube.create(lease(port, "a"))
     version = first["metadata"]["resourceVersion"]
     second = await port.kube.replace(lease(port, "b", resourceVersion=version))
@@ -220,7 +222,7 @@ async def test_a_lease_is_replaced_only_as_it_was_read(port: Port) -> None:
     assert found["spec"]["holderIdentity"] == "b"
 
 
-async def test_a_lease_that_is_gone_is_made_by_the_first_to_replace_it(port: Port) -> None:
+async def test_deleted_lease_is_recreated_by_the_first_replace_only(port: Port) -> None:
     gone = await port.kube.create(lease(port, "a"))
     version = gone["metadata"]["resourceVersion"]
     await port.kube.delete(reference(gone), unchanged=False)
@@ -246,14 +248,14 @@ async def test_a_pod_that_has_become_ready_is_not_deleted(port: Port) -> None:
     assert "deletionTimestamp" in ending["metadata"], "it ends when its kubelet says so"
 
 
-async def test_another_object_of_the_same_name_is_not_deleted(port: Port) -> None:
+async def test_delete_with_a_different_uid_is_rejected_with_409(port: Port) -> None:
     made = await port.kube.apply(service(port))
     earlier = reference(made, uid=ANOTHER)
     await refused(port.kube.delete(earlier, unchanged=False), 409)
     assert await live(port, made) is not None
 
 
-async def test_a_child_is_deleted_whatever_has_changed_in_it(port: Port) -> None:
+async def test_delete_by_uid_succeeds_even_if_the_object_has_changed(port: Port) -> None:
     made = await port.kube.apply(service(port))
     await port.kube.apply(service(port, publishNotReadyAddresses=True))
     await port.kube.delete(reference(made), unchanged=False)
@@ -261,7 +263,7 @@ async def test_a_child_is_deleted_whatever_has_changed_in_it(port: Port) -> None
     await port.kube.delete(reference(made), unchanged=True)  # gone: no error
 
 
-async def test_a_claim_that_somebody_holds_ends_later(port: Port) -> None:
+async def test_deleted_pvc_with_a_finalizer_stays_terminating(port: Port) -> None:
     held = {"finalizers": ["example.com/hold"]}
     claim = await port.kube.create(manifest(port, "v1", "PersistentVolumeClaim", metadata=held, spec=CLAIM_SPEC))
     await port.kube.delete(reference(claim), unchanged=True)
@@ -298,7 +300,7 @@ async def test_a_ready_pod_is_evicted_only_as_the_budget_allows(port: Port) -> N
 
 
 @pytest.mark.parametrize(("minimum", "allowed"), [(1, True), (2, False)])
-async def test_a_pod_that_is_not_ready_is_evicted_while_enough_others_are(
+async def test_unready_pod_is_evicted_only_while_enough_other_pods_are_ready(
     port: Port, minimum: int, allowed: bool
 ) -> None:
     await pod(port, "demo-0")
@@ -313,7 +315,7 @@ async def test_a_pod_that_is_not_ready_is_evicted_while_enough_others_are(
     assert ("deletionTimestamp" in now["metadata"]) is allowed
 
 
-async def test_another_pod_of_the_same_name_is_not_evicted(port: Port) -> None:
+async def test_eviction_with_a_different_uid_is_rejected_with_409(port: Port) -> None:
     made = await pod(port)
     await refused(port.kube.evict(reference(made, uid=ANOTHER)), 409)
     now = await live(port, made)
@@ -321,6 +323,6 @@ async def test_another_pod_of_the_same_name_is_not_evicted(port: Port) -> None:
     assert "deletionTimestamp" not in now["metadata"]
 
 
-async def test_to_evict_a_pod_that_is_gone_is_no_error(port: Port) -> None:
+async def test_eviction_of_a_missing_pod_is_not_an_error(port: Port) -> None:
     meta = {"name": "demo-9", "namespace": port.namespace, "uid": ANOTHER}
     await port.kube.evict({"apiVersion": "v1", "kind": "Pod", "metadata": meta})

@@ -45,7 +45,7 @@ def test_the_api_server_knows_every_field_that_the_manual_changes(shell: Shell, 
         assert (done.returncode, done.stderr) == (0, ""), change
 
 
-def test_pause_and_resume_leave_an_annotation_or_none(shell: Shell, server: ApiServer, namespace: str) -> None:
+def test_pause_sets_the_annotation_and_resume_removes_it(shell: Shell, server: ApiServer, namespace: str) -> None:
     path = f"/apis/{names.API_VERSION}/namespaces/{namespace}/{names.PLURAL}/three"
     for verb, value in (("pause", "true"), ("resume", None)):
         shell.check(f"kubectl raft {verb} -n {namespace}")
@@ -53,7 +53,7 @@ def test_pause_and_resume_leave_an_annotation_or_none(shell: Shell, server: ApiS
         assert annotations.get(names.PAUSED_ANNOTATION) == value
 
 
-def test_a_cluster_that_is_not_there_is_no_traceback(shell: Shell, namespace: str) -> None:
+def test_status_of_a_missing_cluster_fails_with_not_found(shell: Shell, namespace: str) -> None:
     for arguments, words in (("status two", "there is no RaftCluster two"), ("status -n nowhere", "no RaftCluster")):
         done = shell.run(f"kubectl raft {arguments} -o json" + (f" -n {namespace}" if "-n" not in arguments else ""))
         assert done.returncode == 1
@@ -83,7 +83,7 @@ def test_the_doctor_reads_backups_schedules_and_users(shell: Shell, server: ApiS
     assert "does not exist: RaftUser x" in shell.run(f"kubectl raft doctor gone -n {namespace}").stderr
 
 
-def test_backup_waits_for_what_it_has_ordered(shell: Shell, server: ApiServer, namespace: str) -> None:
+def test_backup_command_waits_for_the_result_of_its_raftbackup(shell: Shell, server: ApiServer, namespace: str) -> None:
     """Where the schedule keeps its backups; here the test is the operator that says how it ended."""
     path = f"/apis/{names.API_VERSION}/namespaces/{namespace}"
     place = {"persistentVolumeClaim": {"claimName": "backups", "path": ""}}

@@ -60,7 +60,7 @@ async def test_members_of_a_new_cluster_get_the_user_that_the_namespace_assigns(
     assert requests(pod) == DEFAULT
 
 
-async def test_members_name_their_user_elsewhere(real: Port) -> None:
+async def test_members_get_the_default_fs_group_where_no_user_is_assigned(real: Port) -> None:
     assert (await first_pod(real))["spec"]["securityContext"]["fsGroup"] == 65532
 
 

@@ -74,11 +74,11 @@ def asking(port: Port, **spec: Any) -> Manifest:
     ],
     ids=str,
 )
-async def test_what_is_the_operators_cannot_be_asked_for(real: Port, pod: Manifest) -> None:
+async def test_pod_settings_that_the_operator_owns_are_rejected_with_422(real: Port, pod: Manifest) -> None:
     await refused(real.kube.create(asking(real, pod=pod)), 422)
 
 
-async def test_what_kubernetes_knows_is_kept_where_we_do_not(real: Port) -> None:
+async def test_pod_and_service_settings_are_stored_without_pruning(real: Port) -> None:
     made = await real.kube.create(asking(real, pod=WHOLE, service={"perPod": {"type": "NodePort"}}))
     assert made["spec"]["pod"] == WHOLE
     assert made["spec"]["service"] == {"type": "ClusterIP", "perPod": {"type": "NodePort"}}
@@ -102,7 +102,7 @@ def serve(server: ApiServer, namespace: str, definition: Manifest, mark: str) ->
 
 
 @pytest.mark.parametrize("release", RELEASED)
-async def test_what_a_release_has_stored_can_be_changed_and_deleted(
+async def test_cluster_stored_by_an_earlier_release_can_be_changed_and_deleted(
     server: ApiServer, real: Port, tmp_path: pathlib.Path, release: str
 ) -> None:
     extract(release, tmp_path, FILE)
@@ -149,13 +149,15 @@ async def world(port: Port, before: Manifest | None = None, **after: Any) -> Obs
     ],
     ids=str,
 )
-async def test_pods_that_would_be_refused_are_known_before(real: Port, spec: Manifest, why: str) -> None:
+async def test_dry_run_detects_a_rejected_pod_template_without_creating_a_pod(
+    real: Port, spec: Manifest, why: str
+) -> None:
     told = await template_rejection(real.kube, await world(real, **spec))
     assert why in told if why else not told, told
     assert await real.kube.list("v1", "Pod", real.namespace) == [], "it only asked"
 
 
-async def test_pod_security_and_a_full_quota(server: ApiServer, real: Port) -> None:
+async def test_dry_run_detects_pod_security_violations_and_exceeded_quotas(server: ApiServer, real: Port) -> None:
     """Of the first it only warns in a StatefulSet. The second has room for a pod in the place of another."""
     label = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}
     merge = {"content-type": "application/merge-patch+json"}
@@ -174,7 +176,7 @@ async def test_pod_security_and_a_full_quota(server: ApiServer, real: Port) -> N
     assert "exceeded quota: full" in await template_rejection(real.kube, await world(real, before=one, **two))
 
 
-async def test_a_service_account_can_be_taken_away_again(real: Port) -> None:
+async def test_service_account_can_be_removed_from_the_pod_template(real: Port) -> None:
     """The API server keeps a copy of the field under its old name, and would restore it from there."""
     seen = await world(real, before={"pod": WHOLE})
     assert seen.statefulset is not None

@@ -38,7 +38,7 @@ async def write(port: Port, **tokens: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("by", ["the operator", "a person"])
-async def test_the_old_token_ends(real: Port, by: str) -> None:
+async def test_previous_admin_token_is_removed_from_the_secret(real: Port, by: str) -> None:
     meta = {"name": "demo", "namespace": real.namespace}
     kube = real.kube
     await kube.create({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": {"replicas": 3}})
@@ -56,7 +56,7 @@ async def test_the_old_token_ends(real: Port, by: str) -> None:
     assert await write(real, token="new") == {"token": "new"}
 
 
-async def test_the_owner_is_taken_away_though_the_volume_cannot_grow(real: Port, server: ApiServer) -> None:
+async def test_pvc_owner_is_removed_even_if_the_volume_cannot_be_expanded(real: Port, server: ApiServer) -> None:
     """`whenDeleted` was Delete and is Retain now; a larger size was asked for, which the class refuses."""
     kube, meta = real.kube, {"namespace": real.namespace}
     kind = {"metadata": {"name": f"fixed-{real.namespace}"}, "provisioner": "example.com/none"}

@@ -24,7 +24,9 @@ async def held(port: Port) -> None:
             await asyncio.sleep(0.1)
 
 
-async def test_leases_are_given_back(real: Port, server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_operator_releases_its_leases_on_sigterm(
+    real: Port, server: ApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("OARLOCK_OPERATOR_WATCH_NAMESPACE", real.namespace)
     await real.kube.create(cluster(real))
     async with operator(server.kubeconfig) as process:
@@ -33,7 +35,7 @@ async def test_leases_are_given_back(real: Port, server: ApiServer, monkeypatch:
     assert await holder(real) == ""
 
 
-async def test_an_api_server_that_hangs_is_not_waited_for(
+async def test_shutdown_does_not_wait_for_an_unresponsive_api_server(
     real: Port, server: ApiServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Longer than its pod has: it would be killed in the middle."""

@@ -25,7 +25,9 @@ def row(server: ApiServer, real: Port, plural: str, name: str) -> dict[str, obje
     return dict(zip((one["name"] for one in table["columnDefinitions"]), table["rows"][0]["cells"], strict=True))
 
 
-async def test_a_failure_leaves_the_rest_of_the_status_and_is_overwritten(real: Port, server: ApiServer) -> None:
+async def test_reconcile_error_keeps_the_other_status_fields_and_is_later_overwritten(
+    real: Port, server: ApiServer
+) -> None:
     made, now = await real.kube.create(cluster(real)), datetime.now(UTC)
     good = [{**one, "status": "True", "reason": "Fine"} for one in reconcile_errors.conditions(made, ValueError(), now)]
     status = manifest(real, names.API_VERSION, names.KIND, "demo", status={"leader": "demo-0", "conditions": good})

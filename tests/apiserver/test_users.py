@@ -46,7 +46,7 @@ def raftuser(real: Port, name: str = "web", **rights: list[str]) -> Manifest:
     return manifest(real, names.API_VERSION, names.USER_KIND, name, spec={"cluster": {"name": NAME}, **rights})
 
 
-async def test_a_user_gets_its_secret_and_is_told(real: Port) -> None:
+async def test_raftuser_gets_a_secret_and_a_status(real: Port) -> None:
     members = Members()
     logins = AuthReconciler(real.kube, members, "", lambda: 0.0)  # type: ignore[arg-type]  # it has the calls
     says = {n: answer(n, configuration(range(3)), 0, cluster_version=2, access_rights=True) for n in range(3)}
@@ -88,7 +88,7 @@ async def test_a_user_gets_its_secret_and_is_told(real: Port) -> None:
     assert right["data"] == secret["data"]
 
 
-async def test_what_the_schema_refuses(real: Port) -> None:
+async def test_schema_rejects_invalid_resources(real: Port) -> None:
     await refused(real.kube.create(raftuser(real, "9lives")), 422)
     await refused(real.kube.create(raftuser(real, "x" * 51)), 422)
     await refused(real.kube.create(raftuser(real, read=["a"] * 33)), 422)

@@ -36,7 +36,7 @@ async def until(true: Callable[[], bool]) -> None:
             await asyncio.sleep(0.05)
 
 
-async def test_what_changes_while_the_server_is_away_wakes_a_loop(real: Port, server: ApiServer) -> None:
+async def test_changes_during_an_api_server_outage_wake_the_reconcile_loop(real: Port, server: ApiServer) -> None:
     """All but a deletion, which a pass finds out by itself."""
     found: dict[str, Passes] = {}
     loops = Loops(lambda _, name, __: found.setdefault(name, Passes()), monotonic=lambda: 0.0, rng=random.Random())

@@ -108,7 +108,7 @@ async def refused(t: Trial, name: str, port: str, url: str, sent: list[Message],
         seen.measured(f"{kind} at {port} of {name}, {sample}", grown[sample], count)
 
 
-async def test_garbage_on_every_port(tmp_path: pathlib.Path) -> None:
+async def test_garbage_on_every_port_is_rejected_without_disturbing_clients(tmp_path: pathlib.Path) -> None:
     """It is refused and counted, kind by kind; nothing of it is written, no term passes, and clients see nothing."""
     choice = random.Random(4)
     async with trial(tmp_path, *THREE) as t:

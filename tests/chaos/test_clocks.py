@@ -33,7 +33,7 @@ def hours_ahead(member: ChaosMember) -> float:
 
 
 @pytest.mark.long
-async def test_monotonic_clocks_differ_after_restarts(tmp_path: pathlib.Path) -> None:
+async def test_cluster_tolerates_different_monotonic_clocks_after_restarts(tmp_path: pathlib.Path) -> None:
     """As on machines that were started at other times: a member's own deadlines are all that its clock is for."""
     behind = -int(min(1000.0, time.monotonic() / 2))
     async with trial(tmp_path, *THREE) as t:
@@ -48,7 +48,7 @@ async def test_monotonic_clocks_differ_after_restarts(tmp_path: pathlib.Path) ->
 
 
 @pytest.mark.long
-async def test_wall_clocks_jump(tmp_path: pathlib.Path) -> None:
+async def test_cluster_tolerates_wall_clock_jumps(tmp_path: pathlib.Path) -> None:
     """The leader's an hour ahead, a follower's an hour back, which then leads."""
     clocks = {name: MovableClock(tmp_path, name) for name in THREE}
     async with trial(tmp_path, *THREE, wrappers={name: clock.wrapper for name, clock in clocks.items()}) as t:
@@ -72,7 +72,7 @@ async def test_wall_clocks_jump(tmp_path: pathlib.Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
-async def test_all_clocks_of_a_member_jump(tmp_path: pathlib.Path, role: str) -> None:
+async def test_cluster_tolerates_a_jump_of_all_clocks_of_one_member(tmp_path: pathlib.Path, role: str) -> None:
     """As after the pause of a virtual machine that nobody told it of: every deadline has passed at once."""
     clocks = {name: MovableClock(tmp_path, name) for name in THREE}
     async with trial(tmp_path, *THREE, wrappers={name: clock.wrapper for name, clock in clocks.items()}) as t:

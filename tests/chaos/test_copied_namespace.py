@@ -119,7 +119,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
 
 
 @pytest.mark.parametrize("tls", [False, True], ids=["http", "https"])
-async def test_a_copy_of_a_released_cluster_is_detached_without_touching_it(
+async def test_copy_of_a_released_cluster_is_detached_without_affecting_the_original(
     tmp_path: pathlib.Path, released: list[str], tls: bool
 ) -> None:
     async with production(tmp_path, released, tls=tls) as site:

@@ -53,7 +53,7 @@ def power_returns(disk: Disk, member: ChaosMember) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
-async def test_power_loss_of_one(tmp_path: pathlib.Path, role: str) -> None:
+async def test_cluster_survives_a_power_loss_of_one_member(tmp_path: pathlib.Path, role: str) -> None:
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
             leader = await t.leader()
@@ -69,7 +69,7 @@ async def test_power_loss_of_one(tmp_path: pathlib.Path, role: str) -> None:
                 await t.whole()
 
 
-async def test_power_loss_of_all_at_once(tmp_path: pathlib.Path) -> None:
+async def test_cluster_survives_a_simultaneous_power_loss_of_all_members(tmp_path: pathlib.Path) -> None:
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t, t.fault("power loss of all at once") as seen:
             t.caused += LAST_WORDS
@@ -84,7 +84,7 @@ async def test_power_loss_of_all_at_once(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=pytest.mark.long)])
-async def test_failed_sync_ends_the_member(tmp_path: pathlib.Path, role: str) -> None:
+async def test_member_exits_after_a_failed_log_sync(tmp_path: pathlib.Path, role: str) -> None:
     """A failed write of the log is never tried again: who knows what the kernel has dropped (rule 5)."""
     async with trial(tmp_path, *THREE) as t:
         leader = await t.leader()
@@ -159,7 +159,7 @@ def said_next(member: ChaosMember, term: int) -> tuple[str, int]:
 
 
 @pytest.mark.long
-async def test_slow_disk_of_a_follower(tmp_path: pathlib.Path) -> None:
+async def test_slow_follower_disk_does_not_affect_clients(tmp_path: pathlib.Path) -> None:
     """Two of three are fast enough: clients see nothing of it."""
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
@@ -174,7 +174,7 @@ async def test_slow_disk_of_a_follower(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-async def test_slow_disk_of_the_leader(tmp_path: pathlib.Path) -> None:
+async def test_slow_leader_disk_causes_no_election(tmp_path: pathlib.Path) -> None:
     """Slow is not hung: heartbeats do not wait for the disk, and no election is held."""
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
@@ -187,7 +187,7 @@ async def test_slow_disk_of_the_leader(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.skipif(not can_throttle(), reason="needs cgroup v1's blkio: strace delays calls, however much they write")
-async def test_flood_of_large_writes_on_the_leaders_slow_disk(tmp_path: pathlib.Path) -> None:
+async def test_leader_with_a_slow_disk_stays_leader_and_bounds_memory_in_a_write_flood(tmp_path: pathlib.Path) -> None:
     """The others commit in no time what the leader has still to write. It leads on, since its disk answers, and takes
     no more than it may hold (rules 6 and 33)."""
     with disks(tmp_path, *THREE, mebibytes=1024) as on:
@@ -262,7 +262,9 @@ STILL_FREE = 16 << 20  # below the bound at which puts are refused
         pytest.param("ext4", 0, marks=pytest.mark.long),
     ],
 )
-async def test_full_disks(tmp_path: pathlib.Path, kind: str, leave_bytes: int) -> None:
+async def test_full_disks_reject_puts_but_allow_reads_and_deletes_until_space_is_freed(
+    tmp_path: pathlib.Path, kind: str, leave_bytes: int
+) -> None:
     """Of a majority: puts are refused, reads and deletes go on, and it clears by itself when there is space again."""
     with disks(tmp_path, *THREE, kind=kind) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
@@ -291,7 +293,7 @@ async def test_full_disks(tmp_path: pathlib.Path, kind: str, leave_bytes: int) -
 
 
 @pytest.mark.long
-async def test_full_disks_that_grow(tmp_path: pathlib.Path) -> None:
+async def test_writes_resume_without_a_restart_when_full_disks_are_expanded(tmp_path: pathlib.Path) -> None:
     """Their members take the room into use, without a restart."""
     with disks(tmp_path, *THREE, kind="xfs") as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
@@ -307,7 +309,7 @@ async def test_full_disks_that_grow(tmp_path: pathlib.Path) -> None:
             assert [t.member(name).pid for name in THREE] == processes
 
 
-async def test_a_disk_that_old_revisions_filled_clears_by_itself(tmp_path: pathlib.Path) -> None:
+async def test_disk_filled_by_old_revisions_is_freed_automatically(tmp_path: pathlib.Path) -> None:
     """To the last byte, since others write there as well. The member lives in this process: its clock is moved over the
     five minutes."""
     with disks(tmp_path, "m", mebibytes=100) as on:

@@ -28,18 +28,18 @@ from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal
 
 
-def test_fault_that_nobody_looked_for() -> None:
+def test_fault_without_any_observation_fails_the_check() -> None:
     with pytest.raises(NotObserved, match="nothing was observed"):
         Observation("cut").check()
 
 
 @pytest.mark.parametrize("evidence", [0, "", False, None, []])
-def test_fault_that_did_not_strike(evidence: object) -> None:
+def test_fault_without_evidence_of_an_effect_fails_the_check(evidence: object) -> None:
     with pytest.raises(NotObserved, match="packets lost"):
         Observation("cut").saw("packets lost", evidence)
 
 
-def test_fault_that_was_too_weak() -> None:
+def test_fault_measured_below_its_threshold_fails_the_check() -> None:
     seen = Observation("slow disk")
     with pytest.raises(NotObserved, match=r"0\.001"):
         seen.measured("seconds a write", 0.001, 0.05)
@@ -51,7 +51,7 @@ def read(key: str, begin: float, end: float, number: int) -> Read:
     return Read("a", key, begin, end, Seen(number, number, number))
 
 
-def test_too_few_operations() -> None:
+def test_history_with_too_few_operations_fails_the_check() -> None:
     with pytest.raises(AssertionError, match="199 operations"):
         oracles.enough([read("k", 0, 1, 1)] * 199)
     oracles.enough([read("k", 0, 1, 1)] * 200)
@@ -66,7 +66,7 @@ def test_too_few_operations() -> None:
         (Outcome.UNKNOWN, False),
     ],
 )
-def test_only_what_was_answered_for_certain_counts(outcome: Outcome, counts: bool) -> None:
+def test_only_operations_with_a_definite_outcome_count_toward_the_minimum(outcome: Outcome, counts: bool) -> None:
     history = [*[read("k", 0, 1, 1)] * 199, Write(0, "k", 1, ABSENT, 0, 1, outcome)]
     with contextlib.nullcontext() if counts else pytest.raises(AssertionError, match="199 operations"):
         oracles.enough(history)
@@ -90,16 +90,16 @@ def statuses(**told: tuple[int, str]) -> dict[str, dict[str, object]]:
         (statuses(a=(7, "x"), b=(8, "y"), c=(7, "x")), "nothing to compare: {'a': 7, 'b': 8, 'c': 7}"),
     ],
 )
-def test_unequal_states(found: dict[str, dict[str, object]], complaint: str) -> None:
+def test_differing_or_uncompared_states_are_reported(found: dict[str, dict[str, object]], complaint: str) -> None:
     """States that differ, and states that were not compared."""
     assert oracles.unequal_states(found, "abc") == ([complaint] if complaint else [])
 
 
-def test_one_member_is_compared_with_nobody() -> None:
+def test_single_member_is_reported_as_nothing_to_compare() -> None:
     assert oracles.unequal_states(statuses(a=(7, "x")), "a") == ["nothing to compare: {'a': 7}"]
 
 
-async def test_the_states_that_are_judged_are_those_at_one_index(tmp_path: pathlib.Path) -> None:
+async def test_states_are_compared_once_all_members_report_the_same_index(tmp_path: pathlib.Path) -> None:
     """One does not answer, then they are at two indices; the first answers that can be compared are the ones judged,
     though everybody falls silent after them."""
     answers = [
@@ -160,7 +160,7 @@ def leads(term: int, leader: str, itself: bool = True) -> dict[str, object]:
         ((None, NOTHING), (None, leads(2, "b-1", itself=False)), "no log names a leader"),
     ],
 )
-async def test_two_leaders_of_one_term(
+async def test_two_leaders_in_one_term_fail_the_check(
     tmp_path: pathlib.Path,
     one: tuple[tuple[int, str] | None, dict[str, object]],
     other: tuple[tuple[int, str] | None, dict[str, object]],
@@ -177,7 +177,7 @@ async def test_two_leaders_of_one_term(
         await cluster.close()
 
 
-def test_history_that_no_order_explains() -> None:
+def test_stale_read_is_reported_as_not_linearizable() -> None:
     """Two writes, one after the other, then the first is read."""
     first = Write(0, "k", 1, ABSENT, 0, 1, Outcome.ACKNOWLEDGED, 1, 1)
     second = Write(0, "k", 2, Seen(1, 1, 1), 2, 3, Outcome.ACKNOWLEDGED, 2, 2)
@@ -185,18 +185,18 @@ def test_history_that_no_order_explains() -> None:
     assert oracles.not_linearizable([first, second, read("k", 4, 5, 1)]) == ["k: no"]
 
 
-def test_undecided_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_undecided_linearizability_check_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(oracles, "check_load", lambda *_: {"k": Answer.UNKNOWN})
     assert oracles.not_linearizable([]) == ["k: unknown"]
 
 
-def test_complaint_that_the_fault_did_not_cause() -> None:
+def test_logged_error_that_the_fault_does_not_explain_is_reported() -> None:
     lines = ["a: the log could not be written: Input/output error", "b: Traceback ..."]
     assert oracles.unexpected(lines, ["Input/output error"]) == ["b: Traceback ..."]
     assert oracles.unexpected(lines) == lines
 
 
-def test_which_links_are_cut() -> None:
+def test_partition_shapes_cut_the_expected_links() -> None:
     assert between("a", "bc") == {("a", "b"), ("b", "a"), ("a", "c"), ("c", "a")}
     assert deaf("a", "abc") == {("b", "a"), ("c", "a")}
     assert mute("a", "abc") == {("a", "b"), ("a", "c")}
@@ -205,14 +205,14 @@ def test_which_links_are_cut() -> None:
     assert len({frozenset(names) for names in reached.values()}) == 5, "and no two the same one"
 
 
-def test_rules_and_their_counters() -> None:
+def test_nftables_rules_are_generated_and_their_counters_are_summed() -> None:
     (text,) = ruleset({"b": ["10.0.0.1"]}, DROP, some(10)).values()
     assert "ip saddr 10.0.0.1 meta l4proto tcp numgen random mod 100 < 10 counter drop" in text
     listed = {"nftables": [{"table": {}}, {"rule": {"expr": [{"counter": {"packets": 3}}, {"drop": None}]}}] * 2}
     assert packets(listed) == 6
 
 
-def test_command_that_fails_is_told() -> None:
+def test_failed_command_raises_an_error_with_its_output() -> None:
     with pytest.raises(CommandFailed, match="such"):
         run("ls", "/no/such/file")
 
@@ -243,14 +243,14 @@ def test_network_cuts_and_heals(verdict: str, error: type[OSError]) -> None:
         del network.hosts["middle"]
 
 
-def test_network_is_left_as_it_was() -> None:
+def test_network_removes_its_interfaces_on_exit() -> None:
     before = run("ip", "-br", "link")
     with Network("a", "b"):
         assert run("ip", "-br", "link") != before
     assert run("ip", "-br", "link") == before
 
 
-def test_power_loss_drops_what_was_not_synced(tmp_path: pathlib.Path) -> None:
+def test_power_loss_drops_unsynced_writes(tmp_path: pathlib.Path) -> None:
     with Disk(tmp_path, "a") as disk:
         assert not disk.refuses_writes()
         with (disk.place / "file").open("wb", buffering=0) as file:
@@ -265,7 +265,7 @@ def test_power_loss_drops_what_was_not_synced(tmp_path: pathlib.Path) -> None:
         assert not disk.refuses_writes()
 
 
-def test_frozen_and_full_disks(tmp_path: pathlib.Path) -> None:
+def test_frozen_disk_blocks_writes_and_full_disk_fails_them(tmp_path: pathlib.Path) -> None:
     with Disk(tmp_path, "a") as disk:
         written = threading.Thread(target=(disk.place / "file").write_bytes, args=(b"x",))
         disk.freeze()

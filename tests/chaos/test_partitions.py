@@ -45,7 +45,7 @@ async def highest_term(t: Trial) -> int:
     return max(int(status["term"]) for status in (await t.cluster.statuses()).values())
 
 
-async def test_leader_isolated(tmp_path: pathlib.Path) -> None:
+async def test_isolated_leader_steps_down_and_is_replaced(tmp_path: pathlib.Path) -> None:
     async with networked(tmp_path, *THREE) as (t, network):
         old = await t.leader()
         async with cut(t, network, "the leader cut off from both others", between([old], t.others(old))):
@@ -57,7 +57,7 @@ async def test_leader_isolated(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-async def test_follower_isolated(tmp_path: pathlib.Path) -> None:
+async def test_isolated_follower_does_not_depose_the_leader_when_it_returns(tmp_path: pathlib.Path) -> None:
     """By pre-vote it does not depose the leader when it returns."""
     async with networked(tmp_path, *THREE) as (t, network):
         leader = await t.leader()
@@ -70,7 +70,7 @@ async def test_follower_isolated(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-async def test_five_split_with_the_leader_in_the_minority(tmp_path: pathlib.Path) -> None:
+async def test_majority_of_five_elects_a_leader_when_the_leader_is_in_the_minority(tmp_path: pathlib.Path) -> None:
     async with networked(tmp_path, *FIVE) as (t, network):
         old = await t.leader()
         few = [old, t.others(old)[0]]
@@ -84,7 +84,7 @@ async def test_five_split_with_the_leader_in_the_minority(tmp_path: pathlib.Path
 
 
 @pytest.mark.long
-async def test_ring_of_majorities(tmp_path: pathlib.Path) -> None:
+async def test_ring_of_overlapping_majorities_keeps_accepting_writes(tmp_path: pathlib.Path) -> None:
     """Each of five reaches a majority, and no two the same one: whoever leads goes on, or another does."""
     async with networked(tmp_path, *FIVE) as (t, network), cut(t, network, "a ring of majorities", ring(FIVE)):
         await t.acknowledged(300, seconds=40)
@@ -93,7 +93,7 @@ async def test_ring_of_majorities(tmp_path: pathlib.Path) -> None:
         assert await highest_term(t) <= term + 2, "elections without an end"
 
 
-async def test_bridge(tmp_path: pathlib.Path) -> None:
+async def test_bridge_partition_does_not_cause_repeated_elections(tmp_path: pathlib.Path) -> None:
     """A and B do not reach each other, C reaches both: no endless elections between the two (Cloudflare, 2020)."""
     async with networked(tmp_path, *THREE) as (t, network):
         leader = await t.leader()
@@ -109,7 +109,7 @@ async def test_bridge(tmp_path: pathlib.Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("how", [deaf, mute])
-async def test_leader_reached_one_way(tmp_path: pathlib.Path, how: object) -> None:
+async def test_leader_steps_down_in_a_one_way_partition(tmp_path: pathlib.Path, how: object) -> None:
     """Deaf, it is heard, and its heartbeats do not hold the others. Mute, it hears, and the others' words do not hold
     it: check-quorum makes both step down."""
     async with networked(tmp_path, *THREE) as (t, network):
@@ -126,7 +126,9 @@ async def test_leader_reached_one_way(tmp_path: pathlib.Path, how: object) -> No
 @pytest.mark.parametrize(
     "sides", [("a", "b", "c"), pytest.param(("ab", "cd", "e"), marks=pytest.mark.long)], ids="-".join
 )
-async def test_total_split(tmp_path: pathlib.Path, sides: tuple[str, ...]) -> None:
+async def test_split_without_a_majority_has_no_leader_no_writes_and_no_new_term(
+    tmp_path: pathlib.Path, sides: tuple[str, ...]
+) -> None:
     """No side has a majority: nobody leads and nothing is acknowledged; by pre-vote no term passes meanwhile."""
     names = "".join(sides)
     async with networked(tmp_path, *names) as (t, network):
@@ -147,7 +149,7 @@ async def test_total_split(tmp_path: pathlib.Path, sides: tuple[str, ...]) -> No
 
 @pytest.mark.long
 @pytest.mark.parametrize("how", [deaf, mute])
-async def test_follower_reached_one_way(tmp_path: pathlib.Path, how: object) -> None:
+async def test_follower_in_a_one_way_partition_does_not_depose_the_leader(tmp_path: pathlib.Path, how: object) -> None:
     """It cannot depose the leader, neither while the cut lasts nor after."""
     async with networked(tmp_path, *THREE) as (t, network):
         leader = await t.leader()
@@ -161,7 +163,7 @@ async def test_follower_reached_one_way(tmp_path: pathlib.Path, how: object) -> 
         assert (await t.cluster.status(leader))["term"] == term
 
 
-async def test_packets_lost_at_random(tmp_path: pathlib.Path) -> None:
+async def test_cluster_keeps_serving_under_random_packet_loss(tmp_path: pathlib.Path) -> None:
     async with (
         networked(tmp_path, *THREE) as (t, network),
         cut(t, network, "one packet in ten lost everywhere", between(THREE, THREE), which=some(10)),
@@ -170,7 +172,7 @@ async def test_packets_lost_at_random(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-async def test_connections_reset(tmp_path: pathlib.Path) -> None:
+async def test_cluster_keeps_serving_under_random_connection_resets(tmp_path: pathlib.Path) -> None:
     """Every one of them, again and again, at any point of a message."""
     async with networked(tmp_path, *THREE) as (t, network):
         links = between(THREE, THREE)

@@ -31,7 +31,7 @@ async def stopped(member: ChaosMember) -> str:
 
 
 @pytest.mark.long
-async def test_leader_killed(tmp_path: pathlib.Path) -> None:
+async def test_killed_leader_is_replaced_within_five_election_timeouts(tmp_path: pathlib.Path) -> None:
     async with trial(tmp_path, *THREE) as t:
         for _ in range(2):
             async with t.fault("kill -9 of the leader") as seen:
@@ -44,7 +44,7 @@ async def test_leader_killed(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-async def test_followers_killed_in_turn(tmp_path: pathlib.Path) -> None:
+async def test_killing_each_follower_in_turn_causes_no_election(tmp_path: pathlib.Path) -> None:
     async with trial(tmp_path, *THREE) as t:
         leader = await t.leader()
         for dead in t.others(leader):
@@ -56,7 +56,7 @@ async def test_followers_killed_in_turn(tmp_path: pathlib.Path) -> None:
         assert await t.leader() == leader, "a follower's death is no reason for an election"
 
 
-async def test_all_killed_at_once(tmp_path: pathlib.Path) -> None:
+async def test_cluster_recovers_after_all_members_are_killed_simultaneously(tmp_path: pathlib.Path) -> None:
     async with trial(tmp_path, *THREE) as t, t.fault("kill -9 of all at once") as seen:
         dead = [t.member(name) for name in THREE]
         for member in dead:
@@ -68,7 +68,7 @@ async def test_all_killed_at_once(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-async def test_majority_of_five_killed_in_turn(tmp_path: pathlib.Path) -> None:
+async def test_cluster_of_five_stops_without_a_majority_and_recovers_after_restarts(tmp_path: pathlib.Path) -> None:
     async with trial(tmp_path, *FIVE) as t:
         async with t.fault("kill -9 of three of five, one after the other") as seen:
             dead = []
@@ -89,7 +89,7 @@ def leads(found: dict[str, dict[str, object]], dead: list[str]) -> bool:
     return any(status["role"] == "leader" for name, status in found.items() if name not in dead)
 
 
-async def test_leader_paused_beyond_the_election_timeout(tmp_path: pathlib.Path) -> None:
+async def test_leader_paused_beyond_the_election_timeout_serves_no_stale_reads(tmp_path: pathlib.Path) -> None:
     """What was asked of it while it was paused is answered when it wakes: never from its past."""
     async with trial(tmp_path, *THREE) as t:
         old = await t.leader()
@@ -108,7 +108,7 @@ async def test_leader_paused_beyond_the_election_timeout(tmp_path: pathlib.Path)
 
 
 @pytest.mark.long
-async def test_follower_paused(tmp_path: pathlib.Path) -> None:
+async def test_paused_follower_causes_no_election_when_it_resumes(tmp_path: pathlib.Path) -> None:
     async with trial(tmp_path, *THREE) as t:
         leader = await t.leader()
         term = (await t.cluster.status(leader))["term"]
@@ -122,7 +122,7 @@ async def test_follower_paused(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-async def test_leader_told_to_end(tmp_path: pathlib.Path) -> None:
+async def test_leader_transfers_leadership_on_sigterm_and_exits_with_0(tmp_path: pathlib.Path) -> None:
     """SIGTERM hands leadership over: no client waits for an election, and the exit code is 0."""
     async with trial(tmp_path, *THREE) as t:
         async with t.fault("SIGTERM of the leader") as seen:

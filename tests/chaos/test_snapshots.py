@@ -31,7 +31,9 @@ async def snapshot(t: Trial, leader: str) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("how", [pytest.param("cut", marks=pytest.mark.long), "kill"])
-async def test_interrupted_snapshot_after_a_long_isolation(tmp_path: pathlib.Path, how: str) -> None:
+async def test_long_isolated_member_catches_up_despite_an_interrupted_snapshot(
+    tmp_path: pathlib.Path, how: str
+) -> None:
     with Network(*THREE) as network:
         async with trial(tmp_path, *THREE, network=network) as t:
             leader = await t.leader()

@@ -171,7 +171,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_an_alert_fires_after_its_time(tmp_path: pathlib.Path, case: Case) -> None:
+def test_alert_fires_after_its_pending_period_and_not_before(tmp_path: pathlib.Path, case: Case) -> None:
     alert = next(one for one in alerts.ALERTS if (one.name, one.severity) == (f"Oarlock{case.alert}", case.severity))
     expected = {case.minute - 0.5: [], case.minute: [Fired(alert, case.labels, case.summary)]}
     assert judged(tmp_path, FILE, Story(case.changes, case.kubernetes), expected) == ""
@@ -228,16 +228,16 @@ INTENDED = {
 
 
 @pytest.mark.parametrize("changes", INTENDED.values(), ids=INTENDED)
-def test_nothing_that_is_meant_to_happen_fires_an_alert(tmp_path: pathlib.Path, changes: Changes) -> None:
+def test_normal_operations_fire_no_alert(tmp_path: pathlib.Path, changes: Changes) -> None:
     assert ever_fired(tmp_path, FILE, Story(changes)) == ""
 
 
-def test_whatever_fires_is_seen(tmp_path: pathlib.Path) -> None:
+def test_check_for_fired_alerts_detects_a_firing_alert(tmp_path: pathlib.Path) -> None:
     """Else the test above could not fail."""
     assert "OarlockNoLeader" in ever_fired(tmp_path, FILE, Story(SILENT))
 
 
-async def test_it_fires_for_a_real_member_until_that_has_a_new_certificate(tmp_path: pathlib.Path) -> None:
+async def test_certificate_alert_fires_for_a_real_member_until_renewal(tmp_path: pathlib.Path) -> None:
     authority = DevCa(tmp_path, datetime.datetime.now(datetime.UTC))
     files = authority.issue("db-0", ["127.0.0.1"], days=2)
     options = ["--tls-cert", str(files.certificate), "--tls-key", str(files.key), "--tls-ca", str(files.authority)]
@@ -252,7 +252,7 @@ async def test_it_fires_for_a_real_member_until_that_has_a_new_certificate(tmp_p
             prometheus.until(firing, lambda told: told == {}, by="severity")
 
 
-async def test_the_alerts_ask_for_what_is_exported(tmp_path: pathlib.Path) -> None:
+async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:
     async with running_member(tmp_path) as member:
         text = (await member.ops.get("/metrics")).text
     text += generate_latest(Metrics().registry).decode()
@@ -264,13 +264,13 @@ async def test_the_alerts_ask_for_what_is_exported(tmp_path: pathlib.Path) -> No
 
 
 @pytest.mark.parametrize("alert", {alert.name: alert for alert in alerts.ALERTS}.values(), ids=lambda alert: alert.name)
-def test_an_alert_has_a_section_with_commands(alert: alerts.Alert) -> None:
+def test_every_alert_has_a_runbook_section_with_commands(alert: alerts.Alert) -> None:
     found = re.search(rf"^### {alert.name}\n(.*?)^##", PAGE, re.M | re.S)
     assert found, "the alert links to it"
     assert re.search(r"^ *```sh$", found[1], re.M), "the section has no commands"
 
 
-def test_the_chart_s_rule_is_the_file() -> None:
+def test_prometheus_rule_of_the_chart_matches_the_alerts_file() -> None:
     def made(**values: Any) -> Any:
         return manifests(CHART, metrics__alerts="Always", **values)["PrometheusRule/op-oarlock-operator"]["spec"]
 

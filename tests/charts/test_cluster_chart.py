@@ -31,7 +31,7 @@ def test_lint_is_strict_and_clean() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_by_default_it_says_as_little_as_possible() -> None:
+def test_default_values_render_a_minimal_spec() -> None:
     made = cluster()
     assert made["metadata"]["name"] == "db"
     assert "annotations" not in made["metadata"]
@@ -40,7 +40,7 @@ def test_by_default_it_says_as_little_as_possible() -> None:
     }
 
 
-def test_replicas_are_said_only_by_who_sets_them() -> None:
+def test_replicas_is_rendered_only_if_the_value_is_set() -> None:
     """Else an upgrade after `kubectl scale` would be a conflict."""
     assert "replicas" not in spec()
     assert "replicas" not in spec(replicas=None)
@@ -56,7 +56,7 @@ def test_replicas_are_said_only_by_who_sets_them() -> None:
         ("r:5000/n", "9", "r:5000/n:9"),
     ],
 )
-def test_the_image_is_the_operators_unless_one_is_named(repository: str, tag: str, image: str | None) -> None:
+def test_image_is_left_to_the_operator_unless_the_values_set_it(repository: str, tag: str, image: str | None) -> None:
     assert spec(image__repository=repository, image__tag=tag).get("image") == image
     made = manifests(CLUSTER, image__repository=repository, image__tag=tag)
     assert made["Pod/op-helm-test"]["spec"]["containers"][0]["image"] == (image or "oarlock/node:0.2.0")
@@ -114,7 +114,7 @@ def test_every_value_reaches_the_spec() -> None:
     Spec.model_validate(made["spec"])
 
 
-def test_values_of_an_older_release_do() -> None:
+def test_values_of_an_older_release_still_render() -> None:
     """`helm upgrade --reuse-values` brings them, without what is new."""
     assert "auth" not in spec(auth=None)
 
@@ -151,14 +151,14 @@ WRONG = {
 
 
 @pytest.mark.parametrize("values", WRONG.values(), ids=WRONG.keys())
-def test_wrong_values_are_refused_by_the_schema(values: dict[str, Any]) -> None:
+def test_invalid_values_are_rejected_by_the_schema(values: dict[str, Any]) -> None:
     done = run("template", "db", CLUSTER, *sets(values))
     assert done.returncode != 0
     assert REFUSED in done.stderr
 
 
 @pytest.mark.parametrize("release", ["a" * 41, "1st", "a.b"])
-def test_a_release_name_that_cannot_name_a_cluster_asks_for_a_name(release: str) -> None:
+def test_release_name_that_is_not_a_valid_cluster_name_requires_the_name_value(release: str) -> None:
     done = run("template", release, CLUSTER)
     assert done.returncode != 0
     assert "Use --set name=NAME" in done.stderr
@@ -186,7 +186,7 @@ def test_the_helm_test_may_read_its_cluster_and_nothing_else() -> None:
     compile(container["command"][2], "writes.py", "exec")
 
 
-def test_with_access_rights_the_helm_test_and_the_notes_have_a_token() -> None:
+def test_helm_test_and_notes_use_a_token_when_authentication_is_enabled() -> None:
     (plain,) = manifests(CLUSTER)["Pod/op-helm-test"]["spec"]["containers"]
     assert "env" not in plain
     (container,) = manifests(CLUSTER, auth__enabled=True)["Pod/op-helm-test"]["spec"]["containers"]
@@ -226,13 +226,13 @@ def test_notes_fit_the_values() -> None:
         ({"annotations": {"oarlock.dev/paused": "true"}}, "The cluster is paused"),
     ],
 )
-def test_notes_warn(values: dict[str, Any], warning: str) -> None:
+def test_notes_warn_about_risky_values(values: dict[str, Any], warning: str) -> None:
     said = notes(CLUSTER, release="db", **values)
     (found,) = re.findall(r"WARNING: (.*)", said)
     assert warning in found
 
 
-def test_with_tls_the_helm_test_believes_the_clusters_authority() -> None:
+def test_helm_test_trusts_the_cluster_ca_when_tls_is_enabled() -> None:
     pod = manifests(CLUSTER, tls={"mode": "Required"})["Pod/op-helm-test"]["spec"]
     (container,) = pod["containers"]
     assert container["args"][-1] == "https"
@@ -240,7 +240,7 @@ def test_with_tls_the_helm_test_believes_the_clusters_authority() -> None:
     assert {"name": "ca", "configMap": {"name": "op-ca"}} in pod["volumes"]
 
 
-def test_the_tests_pod_runs_and_gets_its_image_where_the_members_do() -> None:
+def test_helm_test_pod_uses_the_scheduling_and_pull_secrets_of_the_members() -> None:
     """Else `helm test` would fail on the Nodes, and from the registry, that `pod` is about."""
     pod = {
         "imagePullSecrets": [{"name": "registry"}],

@@ -16,20 +16,22 @@ pytestmark = pytest.mark.skipif(not shutil.which("go"), reason="needs Go, to com
 
 @pytest.mark.parametrize("kubernetes", conform.KUBERNETES)
 @pytest.mark.parametrize(("chart", "values"), MATRIX.values(), ids=MATRIX.keys())
-def test_charts_conform(chart: Path, values: dict[str, Any], kubernetes: str) -> None:
+def test_rendered_charts_conform_to_the_kubernetes_schemas(
+    chart: Path, values: dict[str, Any], kubernetes: str
+) -> None:
     rendered = template(chart, "--kube-version", kubernetes, **values)
     assert conform.conforms(rendered, kubernetes, crds()) == ""
 
 
 @pytest.mark.parametrize("kubernetes", conform.KUBERNETES)
-def test_manifests_conform(kubernetes: str) -> None:
+def test_manifests_conform_to_the_kubernetes_schemas(kubernetes: str) -> None:
     files = sorted((ROOT / "manifests").rglob("*.yaml"))
     assert len(files) >= 3
     for file in files:
         assert conform.conforms(file.read_text(), kubernetes, crds()) == "", file
 
 
-def test_monitors_are_what_the_prometheus_operator_reads() -> None:
+def test_monitors_conform_to_the_prometheus_operator_schemas() -> None:
     assert conform.monitors(template(OPERATOR, "--api-versions", MONITORING)) == 3
     assert conform.monitors(template(OPERATOR, **FULL)) == 3
     assert conform.monitors(template(OPERATOR)) == 0
@@ -54,14 +56,14 @@ def test_a_field_that_the_crd_lacks_does_not_conform(before: str, after: str) ->
 
 
 @pytest.mark.parametrize(("before", "after"), [("matchLabels:", "matchLabel:"), ("any: true", "any: all")])
-def test_a_misspelt_monitor_is_found(before: str, after: str) -> None:
+def test_misspelled_monitor_field_fails_validation(before: str, after: str) -> None:
     monitors = template(OPERATOR, "--show-only", "templates/monitors.yaml", "--api-versions", MONITORING)
     assert before in monitors
     with pytest.raises(ValueError, match="Monitor"):
         conform.monitors(monitors.replace(before, after))
 
 
-def test_a_misspelt_alert_is_found() -> None:
+def test_misspelled_alert_field_fails_validation() -> None:
     alerts = template(OPERATOR, "--show-only", "templates/alerts.yaml", "--api-versions", MONITORING)
     with pytest.raises(ValueError, match="PrometheusRule"):
         conform.monitors(alerts.replace("annotations:", "anotations:"))

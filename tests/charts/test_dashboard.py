@@ -27,7 +27,7 @@ QUERIES = grafana.queries()
 PANELS = list(grafana.panels())
 
 
-def test_it_is_a_dashboard_by_grafana_s_own_types() -> None:
+def test_dashboard_round_trips_through_the_grafana_model() -> None:
     """Read into them and written again it is the same: no field that they do not have, none of another type."""
     read = model.Dashboard.from_json(grafana.dashboard())
     assert json.loads(json.dumps(read, cls=JSONEncoder)) == grafana.dashboard()
@@ -50,7 +50,7 @@ def test_no_panel_covers_another_or_leaves_the_grid() -> None:
 
 
 @pytest.mark.parametrize("panel", PANELS, ids=lambda panel: panel["title"])
-def test_a_panel_says_what_it_shows(panel: dict) -> None:
+def test_panel_has_a_unit_legend_description_and_data_source(panel: dict) -> None:
     """A unit that Grafana knows, a legend, and a description with what is normal; the data source is the variable's."""
     known = {value for name, value in vars(units).items() if isinstance(value, str) and not name.startswith("_")}
     assert panel["fieldConfig"]["defaults"]["unit"] in known
@@ -62,7 +62,7 @@ def test_a_panel_says_what_it_shows(panel: dict) -> None:
 
 
 @pytest.mark.parametrize("query", QUERIES, ids=lambda query: query.panel)
-def test_a_query_asks_of_the_chosen_cluster_alone(query: grafana.Query) -> None:
+def test_queries_select_only_the_chosen_cluster(query: grafana.Query) -> None:
     for metric, selected in re.findall(r"\b((?:oarlock|process)_\w+)(?:\{([^}]*)\})?", query.expression):
         wanted = 'cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else 'pod=~"$pod"'
         whole = metric in ("oarlock_operator_clusters", "oarlock_operator_log_lines_dropped_total")  # of no cluster
@@ -85,7 +85,7 @@ async def test_every_metric_is_on_a_panel_or_left_out_on_purpose(tmp_path: Path)
     assert exist.keys() - on_panels == LEFT_OUT.keys(), "metrics on no panel, against those left out with a reason"
 
 
-def test_the_manifest_holds_the_same_and_can_be_applied() -> None:
+def test_manifest_contains_the_dashboard_and_fits_the_kubectl_apply_limit() -> None:
     text = (ROOT / "manifests/grafana-dashboard.yaml").read_text()
     made = yaml.safe_load(text)
     assert (made["kind"], made["metadata"]["labels"]) == ("ConfigMap", {"grafana_dashboard": "1"})
@@ -93,19 +93,19 @@ def test_the_manifest_holds_the_same_and_can_be_applied() -> None:
     assert len(json.dumps(made)) < 250 * 1024, "kubectl apply keeps it whole in an annotation of 256 KiB at most"
 
 
-def test_the_operator_s_series_keep_the_namespace_that_they_name() -> None:
+def test_operator_service_monitor_honors_the_namespace_label_of_its_series() -> None:
     """Else Prometheus overwrites it with the operator's own, and the operator's row is empty."""
     monitor = manifests(OPERATOR, metrics__serviceMonitor="Always")["ServiceMonitor/op-oarlock-operator"]
     assert [endpoint["honorLabels"] for endpoint in monitor["spec"]["endpoints"]] == [True]
 
 
-def test_the_chart_s_config_map_holds_the_same() -> None:
+def test_config_map_of_the_chart_contains_the_dashboard() -> None:
     made = manifests(OPERATOR)["ConfigMap/op-oarlock-operator-dashboard"]
     assert made["metadata"]["labels"]["grafana_dashboard"] == "1"
     assert json.loads(made["data"]["oarlock.json"]) == grafana.dashboard()
 
 
-def test_a_metric_that_is_misspelt_is_found() -> None:
+def test_metric_names_are_extracted_from_a_query_expression() -> None:
     """The extraction sees every metric of an expression, and nothing else in it."""
     query = dataclasses.replace(
         QUERIES[0], expression='sum by (le) (rate(oarlock_a_bucket{pod=~"$pod"}[5m])) / process_b'

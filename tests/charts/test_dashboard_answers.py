@@ -51,7 +51,7 @@ async def eventful(running: Cluster, prometheus: Prometheus) -> float:
         return time.time()
 
 
-async def test_every_query_about_members_has_an_answer(tmp_path: pathlib.Path) -> None:
+async def test_every_dashboard_query_about_members_returns_data(tmp_path: pathlib.Path) -> None:
     begin = time.time()
     async with cluster(tmp_path, *NAMES) as running:
         targets = {name: member.ops_url.removeprefix("http://") for name, member in running.members.items()}

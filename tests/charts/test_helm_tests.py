@@ -82,7 +82,7 @@ def run(which: str, directory: Path, api: int, health: int) -> str:
 
 
 @pytest.mark.parametrize(("which", "says"), [("served", "the operator is healthy"), ("writes", "two pods are missing")])
-def test_an_authority_without_key_identifiers_is_trusted(which: str, says: str, tmp_path: Path, serve: Any) -> None:
+def test_ca_without_key_identifiers_is_trusted(which: str, says: str, tmp_path: Path, serve: Any) -> None:
     tls = authority(tmp_path)
     (tmp_path / "token").write_text("a")
     assert says in run(which, tmp_path, serve(tls), serve())
@@ -90,7 +90,9 @@ def test_an_authority_without_key_identifiers_is_trusted(which: str, says: str, 
 
 @pytest.mark.parametrize("which", PROGRAMS)
 @pytest.mark.parametrize("wrong", [{"host": "127.0.0.2"}, {"expired": True}, {"directory": "another"}])
-def test_another_name_date_or_authority_is_not(which: str, wrong: dict[str, Any], tmp_path: Path, serve: Any) -> None:
+def test_certificate_with_a_wrong_name_date_or_ca_is_rejected(
+    which: str, wrong: dict[str, Any], tmp_path: Path, serve: Any
+) -> None:
     authority(tmp_path)
     directory = tmp_path / wrong.get("directory", ".")
     tls = authority(directory, host=wrong.get("host", "127.0.0.1"), expired="expired" in wrong)

@@ -9,7 +9,7 @@ FOUND = {"oarlock_a_seconds": Exported("histogram", ("route",))}
 DESCRIBED = {"Topic": {"oarlock_a_seconds": Row("Duration.")}}
 
 
-def test_a_metric_has_its_row() -> None:
+def test_page_has_a_table_row_for_each_metric() -> None:
     assert "| `oarlock_a_seconds` | Duration. | seconds | histogram | `route` |\n" in page(FOUND, DESCRIBED)
 
 

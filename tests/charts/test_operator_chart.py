@@ -29,7 +29,7 @@ def render(*flags: object, **values: Any) -> dict[str, Any]:
     return manifests(OPERATOR, *flags, **values)
 
 
-def test_what_is_generated_is_what_is_checked_in() -> None:
+def test_generated_files_are_up_to_date() -> None:
     """CRD from the models, docs/reference/custom-resources.md from the CRD, install.yaml from the chart."""
     done = subprocess.run(
         [sys.executable, ROOT / "tools/render.py", "--check"], capture_output=True, text=True, check=False
@@ -59,7 +59,7 @@ def test_lint_is_strict_and_clean() -> None:
         "dashboard.labels.a=1",
     ],
 )
-def test_wrong_values_are_refused(wrong: str) -> None:
+def test_invalid_values_are_rejected_by_the_schema(wrong: str) -> None:
     done = run("template", "op", OPERATOR, "--set", wrong)
     assert done.returncode != 0
     assert REFUSED in done.stderr
@@ -77,7 +77,7 @@ def test_the_crd_is_kept_and_can_be_left_out() -> None:
         assert name not in without
 
 
-def test_the_operator_pod() -> None:
+def test_default_deployment_runs_one_restricted_operator_pod() -> None:
     deployment = render()["Deployment/op-oarlock-operator"]
     pod = deployment["spec"]["template"]["spec"]
     (container,) = pod["containers"]
@@ -113,7 +113,7 @@ def test_values_reach_the_pod() -> None:
     assert "ServiceAccount/mine" in made
 
 
-def test_the_role_is_no_wider_than_the_code() -> None:
+def test_role_grants_only_the_permissions_that_the_code_uses() -> None:
     """Each kind that the port can name, and no other; Secrets are never listed; nothing has a wildcard."""
     rules = [rule for m in render().values() if m["kind"] == "ClusterRole" for rule in m["rules"]]
     granted = {
@@ -135,11 +135,11 @@ def test_the_role_is_no_wider_than_the_code() -> None:
     assert not granted[("", "pods")] & {"patch", "update"}
 
 
-def test_nothing_is_monitored_where_nobody_serves_monitors() -> None:
+def test_monitors_are_omitted_without_the_prometheus_operator_crds() -> None:
     assert not MONITORS & render().keys()
 
 
-def test_monitors_come_with_their_kinds_and_choose_what_is_there() -> None:
+def test_monitors_are_rendered_if_their_crds_exist_and_select_the_operator() -> None:
     made = render("--api-versions", MONITORING, metrics__monitorLabels={"release": "prometheus"})
     assert made.keys() >= MONITORS
     for name in MONITORS:
@@ -162,7 +162,7 @@ def test_members_are_found_by_the_label_and_port_that_the_operator_gives_them() 
     assert ports[endpoint["port"]] == names.OPS_PORT
 
 
-def test_in_one_namespace_nothing_looks_at_another() -> None:
+def test_watch_namespace_limits_the_pod_monitor_helm_test_and_notes() -> None:
     made = render(watchNamespace="one", metrics__podMonitor="Always")
     assert made["PodMonitor/op-oarlock-operator-members"]["spec"]["namespaceSelector"] == {"matchNames": ["one"]}
     assert made[POD]["spec"]["containers"][0]["args"][1] == "one"
@@ -214,14 +214,14 @@ def test_the_helm_test_is_an_unprivileged_hook_with_the_operators_own_account() 
     compile(container["command"][2], "served.py", "exec")
 
 
-def test_long_release_names_make_names_that_a_service_may_have() -> None:
+def test_long_release_name_gives_unique_names_of_at_most_63_characters() -> None:
     made = manifests(OPERATOR, "--api-versions", MONITORING, release="r" * 53)
     roles = ("ClusterRole", "ClusterRoleBinding")  # their names may be longer
     assert all(len(m["metadata"]["name"]) <= 63 for m in made.values() if m["kind"] not in roles)
     assert len(made) == len(render("--api-versions", MONITORING)), "no two have one name"
 
 
-def test_notes_say_what_to_do_next() -> None:
+def test_notes_explain_the_next_steps() -> None:
     said = notes(OPERATOR)
     assert "kubectl get raftcluster three" in said
     assert "are kept when this release is uninstalled" in said
@@ -240,7 +240,7 @@ def test_install_yaml_holds_no_test_and_no_monitor() -> None:
     ("sample", "name", "plural"),
     [("three", "three", "raftclusters"), ("single", "single", "raftclusters"), ("user", "web", "raftusers")],
 )
-def test_samples_say_nothing_that_the_crd_does_not_know(sample: str, name: str, plural: str) -> None:
+def test_samples_use_only_fields_that_the_crd_defines(sample: str, name: str, plural: str) -> None:
     (made,) = yaml.safe_load_all((ROOT / f"manifests/samples/{sample}.yaml").read_text())
     crd = render()[f"CustomResourceDefinition/{plural}.oarlock.dev"]
     schema = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]

@@ -18,7 +18,7 @@ def operator_settings(made: dict[str, Any]) -> dict[str, Any]:
     return {one["name"]: one.get("value", one.get("valueFrom")) for one in container["env"]}
 
 
-def test_everywhere() -> None:
+def test_operator_gets_cluster_wide_permissions_by_default() -> None:
     made = manifests(OPERATOR)
     assert made[f"ClusterRoleBinding/{NAME}"]["roleRef"]["name"] == NAME
     assert made[f"ClusterRole/{NAME}-nodes"]["rules"] == BEYOND
@@ -28,7 +28,7 @@ def test_everywhere() -> None:
     assert "OARLOCK_OPERATOR_WATCH_NAMESPACE" not in settings
 
 
-def test_in_one_namespace_the_same_rights_by_a_role_there() -> None:
+def test_watch_namespace_grants_the_same_permissions_through_a_role() -> None:
     everywhere, made = manifests(OPERATOR), manifests(OPERATOR, watchNamespace="one")
     role, binding = made[f"Role/{NAME}"], made[f"RoleBinding/{NAME}"]
     assert role["metadata"]["namespace"] == binding["metadata"]["namespace"] == "one"
@@ -39,6 +39,6 @@ def test_in_one_namespace_the_same_rights_by_a_role_there() -> None:
     assert operator_settings(made)["OARLOCK_OPERATOR_WATCH_NAMESPACE"] == "one"
 
 
-def test_nothing_beyond_the_namespace_where_that_is_not_wanted() -> None:
+def test_chart_can_be_rendered_without_cluster_scoped_objects() -> None:
     made = manifests(OPERATOR, watchNamespace="one", rbac__readNodes=False, crds__install=False)
     assert not [name for name in made if name.startswith(("Cluster", "CustomResource"))]

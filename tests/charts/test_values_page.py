@@ -6,7 +6,7 @@ import pytest
 from tools import values
 
 
-def test_a_value_is_its_comment_and_a_map_is_one_value_or_many() -> None:
+def test_values_are_parsed_into_rows_with_their_comments() -> None:
     assert list(
         values.rows("# The image.\nimage:\n  # Its tag.\n  tag: a\n\n# Room.\n# For all.\nroom:\n  cpu: 1\n")
     ) == [
@@ -16,7 +16,7 @@ def test_a_value_is_its_comment_and_a_map_is_one_value_or_many() -> None:
     ]
 
 
-def test_a_value_that_says_nothing_is_an_error() -> None:
+def test_value_without_a_comment_is_an_error() -> None:
     with pytest.raises(ValueError, match=r"image\.tag has no description"):
         values.table("image:\n  tag: a\n")
 

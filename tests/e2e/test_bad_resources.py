@@ -79,7 +79,9 @@ def stored(operated: Kubernetes) -> str:
 
 
 @pytest.mark.parametrize(("spec", "word"), REFUSED_SPECS)
-def test_refused_as_a_new_object_and_as_a_change(operated: Kubernetes, stored: str, spec: Object, word: str) -> None:
+def test_invalid_spec_is_rejected_on_create_and_on_update(
+    operated: Kubernetes, stored: str, spec: Object, word: str
+) -> None:
     assert word in refusal(operated, cluster("new", spec))
     assert word in refusal(operated, cluster(stored, spec))
     kept = operated.get("raftcluster", stored, "-n", NAMESPACE)["spec"]
@@ -87,7 +89,7 @@ def test_refused_as_a_new_object_and_as_a_change(operated: Kubernetes, stored: s
 
 
 @pytest.mark.parametrize("name", REFUSED_NAMES)
-def test_names_of_which_no_pod_could_be_made(operated: Kubernetes, name: str) -> None:
+def test_name_that_would_give_invalid_pod_names_is_rejected(operated: Kubernetes, name: str) -> None:
     assert "metadata.name must" in refusal(operated, cluster(name, SMALL))
 
 
@@ -96,19 +98,19 @@ def test_the_longest_name_is_allowed(operated: Kubernetes) -> None:
     operated.kubectl("delete", "raftcluster", "n" * 40, "-n", NAMESPACE, "--timeout=30s")
 
 
-def test_scale_is_held_to_the_same_bounds(operated: Kubernetes, stored: str) -> None:
+def test_scale_subresource_enforces_the_replica_limits(operated: Kubernetes, stored: str) -> None:
     for replicas in (0, 10):
         with pytest.raises(RuntimeError, match=r"spec\.replicas"):
             operated.kubectl("scale", "raftcluster", stored, "-n", NAMESPACE, f"--replicas={replicas}")
 
 
-def test_an_unknown_field_is_dropped_where_the_client_does_not_ask(operated: Kubernetes) -> None:
+def test_unknown_field_is_dropped_when_validation_is_off(operated: Kubernetes) -> None:
     text = json.dumps(cluster("lax", {**SMALL, "replica": 3}))
     operated.kubectl("apply", "--validate=ignore", "-f", "-", stdin=text)
     assert "replica" not in operated.get("raftcluster", "lax", "-n", NAMESPACE)["spec"]
 
 
-def test_whatever_is_stored_can_be_changed_to_anything_else_described_and_deleted(operated: Kubernetes) -> None:
+def test_every_storable_spec_can_be_changed_to_any_other_and_deleted(operated: Kubernetes) -> None:
     """Every pair: stored, status written, changed, status written again (by the operator), a finalizer, deleted."""
     pairs = list(itertools.permutations(range(len(STORABLE_SPECS)), 2))
     names = [f"pair-{old}-{new}" for old, new in pairs]
@@ -138,7 +140,7 @@ def test_whatever_is_stored_can_be_changed_to_anything_else_described_and_delete
     until("everything is gone", gone, 30)
 
 
-def test_what_cannot_be_done_is_said_and_what_is_corrected_goes_on(operated: Kubernetes) -> None:
+def test_impossible_spec_is_reported_in_conditions_until_it_is_corrected(operated: Kubernetes) -> None:
     """One life: refused resources, corrected; a shrink and another class, taken back; two members; deleted."""
     odd = RaftCluster(operated, "odd", NAMESPACE)
 
@@ -174,7 +176,7 @@ def test_what_cannot_be_done_is_said_and_what_is_corrected_goes_on(operated: Kub
     operated.kubectl("delete", "raftcluster", "odd", "-n", NAMESPACE, "--timeout=60s")
 
 
-def test_a_bad_one_is_deleted_without_being_corrected(operated: Kubernetes) -> None:
+def test_cluster_with_an_impossible_spec_can_be_deleted(operated: Kubernetes) -> None:
     operated.apply(cluster("never", {**SMALL, "resources": IMPOSSIBLE_CPU}, paused=False))
     never = RaftCluster(operated, "never", NAMESPACE)
     until("it is said", lambda: "ReconcileError" in never.condition("Progressing")[1], 60)
@@ -182,7 +184,7 @@ def test_a_bad_one_is_deleted_without_being_corrected(operated: Kubernetes) -> N
     assert operated.find("raftcluster", "never", "-n", NAMESPACE) is None
 
 
-def test_the_policy_is_one_that_kubernetes_takes(operated: Kubernetes) -> None:
+def test_api_server_accepts_the_network_policy_of_the_operator(operated: Kubernetes) -> None:
     """What the operator made for a cluster, sent again as it is: accepted, and the server changes nothing of it."""
     operated.apply(cluster("fenced", SMALL, paused=False))
     name = ("networkpolicy", "fenced-members", "-n", NAMESPACE)

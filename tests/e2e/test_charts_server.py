@@ -21,7 +21,7 @@ def dry_run(kube: Kubernetes, rendered: str) -> subprocess.CompletedProcess[str]
 
 
 @pytest.mark.parametrize(("chart", "values"), MATRIX.values(), ids=MATRIX.keys())
-def test_the_api_server_takes_it(installed: Kubernetes, chart: Path, values: dict[str, Any]) -> None:
+def test_api_server_accepts_the_rendered_charts(installed: Kubernetes, chart: Path, values: dict[str, Any]) -> None:
     """Without the hooks, whose pods want their accounts to be there already; scenarios/helm.py runs those."""
     own = values if chart == CLUSTER else {key: v for key, v in values.items() if key != "metrics"} | UNSERVED
     done = dry_run(installed, template(chart, "--skip-tests", namespace="default", **own))
@@ -29,7 +29,7 @@ def test_the_api_server_takes_it(installed: Kubernetes, chart: Path, values: dic
     assert "raftcluster" in done.stdout or "deployment" in done.stdout
 
 
-def test_a_field_that_is_misspelt_is_refused(installed: Kubernetes) -> None:
+def test_misspelled_field_is_rejected(installed: Kubernetes) -> None:
     rendered = template(CLUSTER, "--skip-tests", namespace="default").replace("size:", "sise:")
     done = dry_run(installed, rendered)
     assert done.returncode != 0

@@ -51,7 +51,7 @@ def run_pod(
     return said
 
 
-def test_a_pod_of_the_image_says_its_version(kube: Kubernetes) -> None:
+def test_image_runs_in_a_restricted_pod_and_prints_its_version(kube: Kubernetes) -> None:
     """Without probes, as the restricted Pod Security standard wants it, on a read-only root file system."""
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     kube.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ground", "labels": labels}})

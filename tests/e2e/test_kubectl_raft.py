@@ -21,7 +21,7 @@ def shell(installed: Kubernetes, tmp_path: pathlib.Path) -> Shell:
 
 
 @pytest.mark.timeout(900)
-def test_each_command_on_a_cluster_that_lives_and_on_one_that_is_left_alone(found: Found, shell: Shell) -> None:
+def test_every_command_works_on_a_healthy_cluster_and_without_an_operator(found: Found, shell: Shell) -> None:
     cluster = found("plug")
     lives(cluster, shell)
     may_do_what_the_manual_permits(cluster, shell)

@@ -97,7 +97,7 @@ def pod_netns(kube: Kubernetes, node: int, address: str) -> pathlib.Path:
     raise LookupError(f"no network namespace on node {node} has {address}")
 
 
-def test_each_metric_is_there(prometheus: Prometheus, addresses: dict[str, str]) -> None:
+def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometheus, addresses: dict[str, str]) -> None:
     write(addresses["three-0"], "metrics/first").raise_for_status()
     prometheus.until("sum by (member) (oarlock_http_requests_total)", lambda told: bool(told.get("three-0")))
     assert OF_A_MEMBER - prometheus.names("members") == set()
@@ -107,7 +107,7 @@ def test_each_metric_is_there(prometheus: Prometheus, addresses: dict[str, str])
     assert set(prometheus.ask("sum by (member) (oarlock_raft_role)").values()) == {1.0}
 
 
-def test_writes_move_the_indices_and_the_latencies(prometheus: Prometheus, addresses: dict[str, str]) -> None:
+def test_writes_advance_the_index_and_latency_metrics(prometheus: Prometheus, addresses: dict[str, str]) -> None:
     moving = (
         "oarlock_raft_commit_index", "oarlock_raft_applied_index", "oarlock_raft_last_index",
         "oarlock_wal_fsync_seconds_count",
@@ -127,7 +127,9 @@ def test_writes_move_the_indices_and_the_latencies(prometheus: Prometheus, addre
     )
 
 
-def test_a_cut_off_follower_ages_and_lags(kube: Kubernetes, prometheus: Prometheus, addresses: dict[str, str]) -> None:
+def test_contact_age_and_lag_metrics_grow_for_an_isolated_follower(
+    kube: Kubernetes, prometheus: Prometheus, addresses: dict[str, str]
+) -> None:
     leader = leader_of(prometheus)
     follower = next(name for name in sorted(addresses) if name != leader)
     age = f'oarlock_raft_leader_contact_age_seconds{{member="{follower}"}}'
@@ -173,7 +175,7 @@ def attempt(address: str, key: str) -> None:
         write(address, key, seconds=8)
 
 
-def test_a_snapshot_moves_its_metrics(three: RaftCluster, prometheus: Prometheus) -> None:
+def test_snapshot_updates_the_snapshot_metrics(three: RaftCluster, prometheus: Prometheus) -> None:
     before = prometheus.ask("oarlock_snapshot_count_total")
     index = three.admin("three-1", "POST", "/admin/snapshot")["index"]
     prometheus.until("oarlock_snapshot_count_total", lambda told: told["three-1"] == before["three-1"] + 1)
@@ -182,7 +184,7 @@ def test_a_snapshot_moves_its_metrics(three: RaftCluster, prometheus: Prometheus
     assert prometheus.ask("oarlock_snapshot_seconds_count")["three-1"] >= 1
 
 
-def test_the_operator_counts_what_it_does(three: RaftCluster, prometheus: Prometheus) -> None:
+def test_operator_counts_reconciles_and_membership_changes(three: RaftCluster, prometheus: Prometheus) -> None:
     """It counts from its own start, and the node it was on may have been off: what moves it is done here."""
     changes = "sum by (kind) (oarlock_operator_membership_changes_total)"
     passes = prometheus.total("oarlock_operator_reconciles_total")
@@ -196,7 +198,7 @@ def test_the_operator_counts_what_it_does(three: RaftCluster, prometheus: Promet
     assert prometheus.total("oarlock_operator_reconcile_duration_seconds_count") >= passes
 
 
-def test_every_query_of_the_dashboard_about_the_operator_has_an_answer(prometheus: Prometheus) -> None:
+def test_every_dashboard_query_about_the_operator_returns_data(prometheus: Prometheus) -> None:
     """Those about members are asked in tests/charts/test_dashboard_answers.py."""
     values = grafana.chosen(prometheus, "default", "three")
     assert values["pod"] == "(three-0|three-1|three-2)"

@@ -39,7 +39,7 @@ def rendered(**values: object) -> str:
     return template(OPERATOR, "--no-hooks", namespace=HOME, **values)
 
 
-def test_a_whole_life_with_rights_in_one_namespace(one: Kubernetes) -> None:
+def test_operator_manages_a_cluster_with_permissions_in_one_namespace_only(one: Kubernetes) -> None:
     spec = {"replicas": 1, "storage": {"size": "1Gi"}}
     meta = {"name": "only", "namespace": WATCHED}
     one.apply({"apiVersion": "oarlock.dev/v1alpha1", "kind": "RaftCluster", "metadata": meta, "spec": spec})

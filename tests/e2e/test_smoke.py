@@ -37,7 +37,9 @@ def test_a_write_through_the_service_is_read_from_each_member(three: RaftCluster
 
 
 @pytest.mark.timeout(900)
-async def test_nothing_is_lost_while_it_scales_and_loses_pods_and_a_node(three: RaftCluster, logs: LogKeeper) -> None:
+async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
+    three: RaftCluster, logs: LogKeeper
+) -> None:
     """3 to 5 to 3, each pod deleted once, a node powered off and on, all under a steady load."""
     kube = three.kube
     three.wait_members(3, 60)

@@ -184,7 +184,7 @@ def play(script: str) -> str:
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_script(path: Path) -> None:
+def test_replayed_script_matches_its_golden_file(path: Path) -> None:
     wanted = path.read_text()
     played = play(wanted)
     if os.environ.get("OARLOCK_REWRITE_GOLDEN"):
@@ -193,11 +193,11 @@ def test_script(path: Path) -> None:
         assert played == wanted
 
 
-def test_a_wrong_line_is_noticed() -> None:
+def test_altered_golden_line_is_detected() -> None:
     script = SCRIPTS[0].read_text()
     assert play(script) == script
     assert play(script.replace("term 2", "term 3")) != script.replace("term 2", "term 3")
 
 
-def test_there_are_scripts() -> None:
+def test_golden_scripts_are_found() -> None:
     assert len(SCRIPTS) >= 18

@@ -16,13 +16,13 @@ TABLES = (BUGS.parent / "README.md").read_text()
 
 
 @pytest.mark.parametrize("bug", ALL, ids=lambda bug: bug.name)
-def test_a_bug_fits_the_sources(bug: Bug) -> None:
+def test_mutant_changes_the_sources_and_compiles(bug: Bug) -> None:
     for file, text in edited(bug).items():
         assert text != (ROOT / file).read_text()
         compile(text, file, "exec")
 
 
-def test_a_bug_is_planted_in_a_copy_of_the_sources() -> None:
+def test_mutant_is_applied_to_a_copy_of_the_sources() -> None:
     bug = ALL[0]
     with planted(bug) as environment:
         for file, text in edited(bug).items():
@@ -30,7 +30,7 @@ def test_a_bug_is_planted_in_a_copy_of_the_sources() -> None:
 
 
 @pytest.mark.parametrize(("old", "places"), [("no such line\n", 0), ("import", 5)])
-def test_an_edit_that_does_not_fit_one_place_is_a_failure(old: str, places: int) -> None:
+def test_edit_that_does_not_match_exactly_once_is_an_error(old: str, places: int) -> None:
     bug = Bug("a stale bug", "", "", ("read",), (Edit("node/oarlock/raft/quorum.py", old, ""),))
     with (
         pytest.raises(DoesNotApply, match=r"a stale bug: \d+ places in node/oarlock/raft/quorum.py read"),
@@ -43,13 +43,13 @@ def test_names_are_unique() -> None:
     assert [name for name, count in Counter(bug.name for bug in ALL).items() if count > 1] == []
 
 
-def test_enough_bugs_of_each_room_are_left_to_a_search_of_many_histories() -> None:
+def test_every_package_has_at_least_six_mutants_for_randomized_tests() -> None:
     """And not to a test written for one."""
     for room in ROOMS:
         assert sum(hunter(bug) in HUNTERS[:3] for bug in bugs_of(room)) >= 6, room
 
 
-def test_what_must_catch_a_bug_is_there() -> None:
+def test_oracles_and_tests_that_mutants_refer_to_exist() -> None:
     """Oracles of the simulation, by the calls that raise them, and tests. The operator's are tested apart."""
     calls = [
         node
@@ -77,13 +77,13 @@ def rows(title: str) -> dict[str, set[str]]:
 GO_RAFT, OTHERS, RULES = (rows(t) for t in ("Defects of go-raft", "Known bugs of other systems", "Safety rules"))
 
 
-def test_every_name_in_the_tables_is_a_bug() -> None:
+def test_every_name_in_the_tables_is_a_mutant() -> None:
     named = [name for table in (GO_RAFT, OTHERS, RULES) for names in table.values() for name in names]
     assert len(named) >= 100
     assert set(named) - {bug.name for bug in ALL} == set()
 
 
-def test_a_bug_stands_in_the_row_of_each_defect_and_rule_that_its_source_names() -> None:
+def test_mutant_is_listed_under_each_defect_and_rule_that_its_source_cites() -> None:
     for bug in ALL:
         for number in re.findall(r"go-raft defect (\d+)", bug.source):
             assert bug.name in GO_RAFT[number], bug.source

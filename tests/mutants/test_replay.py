@@ -11,7 +11,7 @@ from tools.ci import host_capabilities
 
 @pytest.mark.timeout(1200)  # one that survives is told 200 stories
 @pytest.mark.parametrize("bug", chosen(bugs(), *history()), ids=lambda bug: bug.name)
-def test_a_planted_bug_is_caught(bug: Bug) -> None:
+def test_mutant_is_caught_by_its_expected_check(bug: Bug) -> None:
     """By what it names, and not by an error of another kind."""
     if bug.test.startswith("tests/apiserver/"):
         try:

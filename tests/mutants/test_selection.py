@@ -19,35 +19,35 @@ def bug(number: int, *files: str) -> Bug:
 MANY = [bug(number, f"node/{'abcdefgh'[number % 8]}/{number}.py") for number in range(200)]
 
 
-def test_every_bug_has_its_turn() -> None:
+def test_rotation_selects_every_mutant_once() -> None:
     turns = [chosen(MANY, [], commits) for commits in range(1000, 1000 + -(-len(MANY) // SHARE))]
     assert all(len(turn) <= SHARE for turn in turns)
     assert sorted(bug.name for turn in turns for bug in turn) == sorted(bug.name for bug in MANY)
 
 
-def test_bugs_in_the_file_that_changed_last_come_first() -> None:
+def test_mutants_in_the_most_recently_changed_file_come_first() -> None:
     found = chosen(MANY, ["node/c/10.py", "node/b/1.py", "README.md"], 0)
     assert [bug.name for bug in found[:2]] == ["bug 10", "bug 1"]
     assert {bug.name for bug in found[2:NEAR]} <= {f"bug {number}" for number in range(200) if number % 8 in (1, 2)}
 
 
-def test_a_bug_is_near_each_file_that_it_edits_and_is_chosen_once() -> None:
+def test_mutant_that_edits_several_changed_files_is_selected_once() -> None:
     two = bug(0, "node/a/1.py", "node/b/2.py")
     assert chosen([two], ["node/b/2.py", "node/a/1.py"], 7) == [two]
 
 
-def test_the_number_of_chosen_bugs_has_a_bound() -> None:
+def test_number_of_selected_mutants_is_limited() -> None:
     found = chosen(MANY, [edit.file for bug in MANY for edit in bug.edits], 3)
     assert NEAR < len(found) <= NEAR + SHARE
 
 
-def test_without_git_nothing_has_changed_and_the_first_share_has_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_without_git_has_no_changes_and_rotation_number_0(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
     monkeypatch.delenv("OARLOCK_ROTATION", raising=False)
     assert history() == ([], 0)
 
 
-def test_an_unknown_commit_leaves_what_is_not_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_commit_falls_back_to_the_uncommitted_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     """As in a shallow clone."""
     monkeypatch.setattr(evidence, "commit_of", lambda part: None)
     never_run = history()

@@ -7,13 +7,13 @@ from tests.mutants.runner import hunt
 from tests.mutants.verdicts import CRASH, GAVE_UP, ORACLE, OWN_ASSERTION, of_story, of_test
 
 
-def test_a_hunt_goes_on_until_a_named_oracle_ends_a_story() -> None:
+def test_search_continues_until_an_expected_oracle_fails_a_run() -> None:
     told = {3: (CRASH, "boom"), 4: ("vote", "two votes"), 6: ("read", "stale")}
     catch = hunt(lambda seed: told.get(seed, ("", "")), ["read", "lost"], 2)
     assert (catch.by, catch.said, catch.seed, catch.stories) == ("read", "stale", 6, 5)
 
 
-def test_a_bug_that_no_named_oracle_stops_has_survived() -> None:
+def test_mutant_that_no_expected_oracle_catches_survives() -> None:
     catch = hunt(lambda seed: ("vote", "two votes") if seed % 4 == 0 else ("", ""), ["read"], 0, 8)
     assert (catch.by, catch.stories) == ("", 8)
     assert "'vote': 2" in catch.said
@@ -30,7 +30,7 @@ def test_a_bug_that_no_named_oracle_stops_has_survived() -> None:
         ("Violated: [search] is the history of b'key-1' linearizable? unknown\nOperation(...)", GAVE_UP),
     ],
 )
-def test_a_crash_of_a_story_is_no_catch(failure: str, verdict: str) -> None:
+def test_crash_of_a_simulation_run_does_not_count_as_a_catch(failure: str, verdict: str) -> None:
     assert of_story(failure) == verdict
 
 
@@ -93,5 +93,5 @@ GROUP = """F
         ("Segmentation fault", CRASH),
     ],
 )
-def test_a_crash_of_a_test_is_no_catch(output: str, verdict: str) -> None:
+def test_crash_of_a_test_does_not_count_as_a_catch(output: str, verdict: str) -> None:
     assert of_test(output) == verdict

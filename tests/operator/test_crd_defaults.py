@@ -20,12 +20,12 @@ def defaults(schema: Any, path: str = "") -> Iterator[tuple[str, str, Any]]:
             yield from defaults(value, f"{path}/{n}")
 
 
-def test_no_default_is_refused_by_its_own_format() -> None:
+def test_every_crd_default_is_valid_for_its_format() -> None:
     found = list(defaults(definition()))
     assert {kind for _, kind, _ in found} <= {"int32", "int64", "date-time"}, "a format that this test does not know"
     assert not [path for path, kind, value in found if kind == "date-time" or not isinstance(value, int)]
 
 
-def test_such_a_default_is_found() -> None:
+def test_search_for_defaults_finds_an_invalid_default() -> None:
     field = {"type": "string", "format": "date-time", "default": ""}
     assert list(defaults({"properties": {"at": field}})) == [("/properties/at", "date-time", "")]

@@ -55,7 +55,7 @@ def test_every_reason_is_explained() -> None:
     assert code - told() == set()
 
 
-def test_no_reason_is_explained_that_there_is_not() -> None:
+def test_every_documented_reason_exists_in_the_sources() -> None:
     text = "".join(path.read_text() for path in SOURCES.rglob("*.py"))
     assert {reason for reason in told() if f'"{reason}"' not in text} == set()
 

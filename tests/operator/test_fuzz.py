@@ -132,7 +132,9 @@ class Story:
     policy="Delete",
     seed=1,
 )
-def test_every_story_ends_well(replicas: int, deeds: list[Any], stale: float, policy: str, seed: int) -> None:
+def test_cluster_converges_after_every_random_fault_sequence(
+    replicas: int, deeds: list[Any], stale: float, policy: str, seed: int
+) -> None:
     asyncio.run(tell(replicas, deeds, stale, policy, seed))
 
 

@@ -72,12 +72,12 @@ def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFix
     assert {what: counts[what] for what, floor in FLOORS.items() if counts[what] < floor} == {}
 
 
-def test_stories_follow_from_their_seed() -> None:
+def test_same_seed_gives_the_same_run() -> None:
     first, again = fuzzer.tell(FIRST_SEED), fuzzer.tell(FIRST_SEED)
     assert (first.tale, first.counts, first.sim.writes) == (again.tale, again.counts, again.sim.writes)
 
 
-def test_every_invariant_has_an_oracle_and_a_bug_where_one_is_possible() -> None:
+def test_every_invariant_has_an_oracle_and_a_mutant_where_possible() -> None:
     """What is named in `oracles`, `fuzzer` and `fake.raft`; and that most of it was seen to fire."""
     here = Path(__file__).parent
     named = set()

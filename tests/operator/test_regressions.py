@@ -31,7 +31,7 @@ async def test_the_budget_is_raised_before_members_join() -> None:
 
 
 @pytest.mark.parametrize("ours_was_seen", [True, False])
-async def test_a_name_that_was_taken_meanwhile_is_not_taken_back(ours_was_seen: bool) -> None:
+async def test_apply_does_not_overwrite_a_foreign_object_created_after_the_read(ours_was_seen: bool) -> None:
     """What is applied to our object, or makes it anew, leaves alone what somebody put there after we looked."""
     sim = Sim(3)
     await sim.run()
@@ -62,7 +62,7 @@ async def test_a_corrected_image_reaches_a_ready_pod_and_one_that_is_not() -> No
     assert images == ["oarlock/node:0.2.0"] * 2
 
 
-async def test_a_cluster_that_begins_with_a_backup_is_never_founded_empty() -> None:
+async def test_cluster_restored_from_a_backup_is_never_bootstrapped_empty() -> None:
     """A Job asks the seed, with the request that the operator wrote down; the operator takes it up from there."""
     place = {"persistentVolumeClaim": {"claimName": "backups", "path": "raft/one"}}
     sim = Sim(3, spec={"bootstrap": {"restore": place}})

@@ -279,7 +279,7 @@ LIMITS = settings(max_examples=200, stateful_step_count=25, deadline=None, suppr
 WANTED = {"slices", "killed while it applied", "reused", "ahead of the log", "rebuilt from a snapshot"}
 
 
-def test_the_state_is_what_the_log_says() -> None:
+def test_applied_state_matches_the_log() -> None:
     MemberState.seen.clear()
     run_state_machine_as_test(MemberState, settings=LIMITS)
     missed = WANTED - {what for what, times in MemberState.seen.items() if times}
@@ -287,7 +287,7 @@ def test_the_state_is_what_the_log_says() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["trusts any state", "trusts after a crash"])
-def test_the_model_notices(wrong: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_model_detects_injected_bugs(wrong: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires: rule 21 left out."""
     if wrong == "trusts any state":
         monkeypatch.setattr(crash_recovery, "_vouched_for", lambda path, *rest: Environment.peek(path) is not None)

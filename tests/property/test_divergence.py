@@ -85,13 +85,13 @@ def check(lives: tuple[Life, ...], voters: int) -> int:
     return count
 
 
-def test_every_cluster_of_three_judges_only_who_is_wrong() -> None:
+def test_only_wrong_members_are_declared_diverged_in_every_cluster_of_three() -> None:
     some = sum(check(lives, 3) for lives in product(*(every_life(me, 3) for me in range(3))))
     assert some > 1000
 
 
 @pytest.mark.slow
-def test_clusters_of_other_sizes_judge_only_who_is_wrong() -> None:
+def test_only_wrong_members_are_declared_diverged_in_clusters_of_other_sizes() -> None:
     rng, some = random.Random(26), 0
     for _ in range(20_000):
         members = rng.choice((2, 4, 5, 6))
@@ -101,7 +101,7 @@ def test_clusters_of_other_sizes_judge_only_who_is_wrong() -> None:
     assert some > 1000
 
 
-def test_one_that_goes_astray_alone_is_found_by_every_leader() -> None:
+def test_single_diverged_member_is_identified_by_every_leader() -> None:
     for voters, learners, step in product((3, 4, 5), (0, 1), range(1, STEPS)):
         for odd in range(voters + learners):
             lives = tuple(Life(step if number == odd else None, None) for number in range(voters + learners))
@@ -109,6 +109,6 @@ def test_one_that_goes_astray_alone_is_found_by_every_leader() -> None:
                 assert judged(finding) == {odd}, (lives, leader, finding)
 
 
-def test_of_two_nobody_is_judged() -> None:
+def test_no_member_is_declared_diverged_in_a_cluster_of_two() -> None:
     for lives in product(every_life(0, 2), every_life(1, 2)):
         assert check(lives, 2) == 0

@@ -58,7 +58,7 @@ def life(seed: int) -> Cluster:
 
 
 @pytest.mark.parametrize("seed", range(100))
-def test_what_clients_hear_is_true(seed: int) -> None:
+def test_outcomes_reported_to_clients_match_the_committed_log(seed: int) -> None:
     """Rule 8 over whole lives, X2 as far as the runtime goes: no write twice, none lost, no false `not_applied`."""
     cluster = life(seed)
     cluster.judge()
@@ -66,7 +66,7 @@ def test_what_clients_hear_is_true(seed: int) -> None:
     assert not [s for s in cluster.sites.values() if s.replica._reads]
 
 
-def test_every_kind_of_end_is_reached() -> None:
+def test_random_faults_reach_every_kind_of_request_outcome() -> None:
     """The faults above are worth nothing if nothing fails in them. A hundred lives are enough to see all of it."""
     missing = {"superseded", "forward_broken", "stopping", "no_leader", "snapshot_installed", "leadership_lost"}
     results = readable = 0
@@ -79,7 +79,7 @@ def test_every_kind_of_end_is_reached() -> None:
     assert (missing, results > 100, readable > 40) == (set(), True, True)
 
 
-def test_the_oracle_fires() -> None:
+def test_oracle_detects_injected_violations() -> None:
     """A judge that never condemns is none."""
     cluster = Cluster("abc")
     leader = cluster.elect()

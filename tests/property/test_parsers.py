@@ -342,7 +342,9 @@ def bent(data: bytes, how: list[tuple[str, int, int]]) -> bytes:
 @pytest.mark.parametrize("name", PARSERS)
 @settings(max_examples=400, deadline=None)
 @given(how=bends, noise=st.one_of(st.none(), st.binary(max_size=200)))
-def test_a_parser_answers_whatever_it_is_given(name: str, how: list[tuple[str, int, int]], noise: bytes | None) -> None:
+def test_parser_returns_or_raises_a_declared_error_within_bounded_memory(
+    name: str, how: list[tuple[str, int, int]], noise: bytes | None
+) -> None:
     """Rules 31 and 33: nothing that is sent crashes a member or makes it take memory without bound."""
     data, parse, declared = PARSERS[name]
     tracemalloc.start()
@@ -357,14 +359,14 @@ def test_a_parser_answers_whatever_it_is_given(name: str, how: list[tuple[str, i
 
 
 @pytest.mark.parametrize("name", PARSERS)
-def test_what_is_bent_was_sound_before(name: str) -> None:
+def test_fuzz_seed_inputs_are_valid(name: str) -> None:
     """Else the property above would hold of a parser that refuses everything."""
     data, parse, _ = PARSERS[name]
     if name != "headers":  # which reads one text as many things
         parse(data)
 
 
-def test_every_parameter_of_a_query_is_bent() -> None:
+def test_every_query_parameter_is_fuzzed() -> None:
     """What the routes of keys know; those of the framework's routes are asked in api/test_queries.py."""
     known = keys.GET_PARAMETERS | keys.PUT_PARAMETERS | keys.DELETE_PARAMETERS | listing.PARAMETERS
     assert set(QUERY_READERS) == set(request_values.parse_query(QUERY, known)) == known
@@ -383,7 +385,7 @@ def with_a_field_more(data: bytes) -> Iterator[bytes]:
 
 
 @pytest.mark.parametrize("name", PARSERS)
-def test_a_parser_answers_what_is_nested_too_deeply(name: str) -> None:
+def test_deeply_nested_input_raises_only_declared_errors(name: str) -> None:
     """No chance bend comes upon it."""
     data, parse, declared = PARSERS[name]
     for nested in (NESTED, NESTED_JSON, *with_a_field_more(data)):
@@ -391,7 +393,7 @@ def test_a_parser_answers_what_is_nested_too_deeply(name: str) -> None:
             parse(nested)
 
 
-def test_a_refusal_is_counted_under_a_word_of_ours() -> None:
+def test_error_codes_from_a_peer_cannot_create_unbounded_counters() -> None:
     """Whoever listens at a peer's address answers what it likes: the counters by code must not grow by it (rule 33)."""
     codes = {_refused(410, b'{"code":"%d"}' % n, None).code for n in range(100)}
     assert len(codes) == 1
@@ -447,7 +449,7 @@ async def hear(data: bytes, peer: str, kind: StreamKind) -> tuple[PeerCounters, 
     return owner.counters, owner.delivered
 
 
-def test_a_bent_stream_is_delivered_or_counted() -> None:
+def test_mutated_stream_is_delivered_or_counted_as_rejected() -> None:
     """A message that does not reach the core is counted by its reason, and so is a frame that ends the stream."""
     seen: Counter[str] = Counter()
     peer = EXAMPLES[0].sender
@@ -520,13 +522,13 @@ def apply_entry(kind: int, data: bytes) -> bool:
 @pytest.mark.parametrize("kind", EntryKind)
 @settings(max_examples=60, deadline=None)
 @given(how=bends)
-def test_an_entry_is_applied_or_unknown(kind: EntryKind, how: list[tuple[str, int, int]]) -> None:
+def test_mutated_entry_is_applied_or_reported_as_unknown(kind: EntryKind, how: list[tuple[str, int, int]]) -> None:
     """Rule 34: what this member cannot read stops it before the entry, with nothing changed."""
     apply_entry(kind, bent(ENTRIES[kind], how))
 
 
 @pytest.mark.parametrize("kind", EntryKind)
-def test_an_entry_that_is_bent_was_sound_before(kind: EntryKind) -> None:
+def test_fuzz_seed_entries_are_valid(kind: EntryKind) -> None:
     assert apply_entry(kind, ENTRIES[kind])
 
 
@@ -552,7 +554,7 @@ def test_an_entry_that_is_nested_too_deeply_is_applied_or_unknown(kind: EntryKin
 
 @settings(max_examples=200, deadline=None)
 @given(payload=st.binary(max_size=300), how=bends)
-def test_the_store_answers_any_payload(payload: bytes, how: list[tuple[str, int, int]]) -> None:
+def test_key_value_store_handles_any_command_payload(payload: bytes, how: list[tuple[str, int, int]]) -> None:
     """A command that makes no sense is INVALID on every member, and changes nothing (machine.protocol)."""
     with tempfile.TemporaryDirectory() as directory:
         driver = Driver(Path(directory) / "state.mdb", KvMachine())
@@ -562,7 +564,7 @@ def test_the_store_answers_any_payload(payload: bytes, how: list[tuple[str, int,
 
 @settings(max_examples=200, deadline=None)
 @given(payload=st.binary(max_size=300), how=bends)
-def test_a_users_machine_answers_any_payload(payload: bytes, how: list[tuple[str, int, int]]) -> None:
+def test_custom_state_machine_handles_any_command_payload(payload: bytes, how: list[tuple[str, int, int]]) -> None:
     """A member forwards what another has sent; what it means is found out when it is applied, on all of them."""
     written = payload_of(Noted._commands["write"], ("text",), {"most": 2})
     with tempfile.TemporaryDirectory() as directory:

@@ -25,7 +25,7 @@ def hello_of(sender: str, target: str, cluster_id: str) -> Handshake:
 
 
 @pytest.mark.parametrize("mine", CLUSTERS)
-def test_every_opener_and_whom_it_means(mine: str) -> None:
+def test_handshake_is_accepted_only_for_the_right_sender_target_and_cluster(mine: str) -> None:
     """Rules 16 and 31: only who means this very member, is another one and belongs to our cluster; to any, while we
     belong to none."""
     me = LocalIdentity(A, mine, "http://a:2380", "", 1)
@@ -35,7 +35,7 @@ def test_every_opener_and_whom_it_means(mine: str) -> None:
         assert (verdict is HandshakeResult.OK) == fits, (sender, target, theirs, verdict)
 
 
-def test_every_member_that_may_answer() -> None:
+def test_handshake_response_from_the_wrong_member_is_rejected() -> None:
     """Rule 31: an address may have changed hands between two openings."""
     for asked, answering in product((A, B, C), repeat=2):
         refused = False
@@ -47,7 +47,7 @@ def test_every_member_that_may_answer() -> None:
 
 
 @pytest.mark.parametrize("cut", [1, 7, 1000])
-def test_every_flipped_bit_of_a_stream(cut: int) -> None:
+def test_flipped_bit_in_a_stream_never_delivers_a_damaged_frame(cut: int) -> None:
     """What comes out is what was sent, up to the damage, and never all of it."""
     sent = [b"first", b"\0" * 9, b"the last of them"]
     whole = b"".join(encode_frame(payload) for payload in (sent[0], b"", *sent[1:]))
@@ -102,6 +102,6 @@ async def life(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_a_window_holds_what_it_says_and_one_frame_of_any_length(seed: int) -> None:
+def test_send_window_is_bounded_but_admits_one_frame_of_any_length(seed: int) -> None:
     """Rule 33: bounded; and nothing is so long that it never leaves."""
     asyncio.run(life(seed))

@@ -60,7 +60,7 @@ def configurations() -> Iterator[ConfigurationModel]:
             yield configuration(*groups)
 
 
-def test_two_recoveries_without_a_common_member_never_both_go_on() -> None:
+def test_two_recoveries_without_a_common_member_never_both_proceed() -> None:
     """Nobody who was called gone answers anybody else later: that is what the word means."""
     both = 0
     for one in configurations():
@@ -78,7 +78,7 @@ def test_two_recoveries_without_a_common_member_never_both_go_on() -> None:
     assert both > 1000
 
 
-def test_who_is_missing_could_decide_nothing_and_is_named() -> None:
+def test_missing_members_of_a_joint_configuration_are_reported() -> None:
     """In particular not as a majority of the half that a joint configuration leaves behind."""
     joint = configuration("ad", outgoing="abc", at="3.7", committed=False)
     told = [frozen("a", configuration("abc"), joint)]
@@ -86,7 +86,7 @@ def test_who_is_missing_could_decide_nothing_and_is_named() -> None:
     assert decide_recovery(told, ids("bcd")).may_go_on
 
 
-def test_the_latest_committed_configuration_counts_and_all_after_it() -> None:
+def test_decision_uses_the_latest_committed_configuration_and_all_later_ones() -> None:
     """One member may not have heard yet that another has taken a third one's place."""
     old, new = configuration("abc", at="1.1"), configuration("abd", at="2.5")
     behind, ahead = frozen("a", old), frozen("b", new, configuration("ab", at="2.8", committed=False))
@@ -102,12 +102,12 @@ def test_the_latest_committed_configuration_counts_and_all_after_it() -> None:
         ({"a": (0, 0)}, None),  # a newcomer to whom nothing had come
     ],
 )
-def test_survivor_is_whom_raft_would_elect(logs: dict[str, tuple[int, int]], survivor: str | None) -> None:
+def test_survivor_is_the_member_that_raft_would_elect(logs: dict[str, tuple[int, int]], survivor: str | None) -> None:
     found = decide_recovery([frozen(name, last=last) for name, last in logs.items()], ()).survivor
     assert (found and found.node_id) == (survivor and member(survivor).id)
 
 
-def test_who_is_not_to_be_relied_upon_is_named() -> None:
+def test_unreadable_outdated_returned_and_contested_members_affect_the_decision() -> None:
     one = configuration("abc")
     damaged = frozen("b", failure="damaged")
     found = decide_recovery([frozen("a", one), damaged], ids("c"))

@@ -105,7 +105,7 @@ def recovering(request_id: str, urls: Collection[str], gone: Collection[str] = (
     return None
 
 
-def test_two_recoveries_at_once_make_one_cluster() -> None:
+def test_two_concurrent_recoveries_create_at_most_one_cluster() -> None:
     """Whatever one of them cannot read for a moment."""
     made = [0, 0, 0]
     for seed in range(3000):
@@ -133,7 +133,7 @@ def test_two_recoveries_at_once_make_one_cluster() -> None:
 
 
 @pytest.mark.parametrize("how", ["recovered", "died before"])
-def test_whose_data_was_chosen_is_not_forgotten(how: str) -> None:
+def test_chosen_survivor_is_remembered_until_the_recovery_is_started_over(how: str) -> None:
     """The member is lost, and the cluster that came of it may have grown, and live."""
     models = three()
     chosen, *others = models.values()
@@ -154,7 +154,7 @@ def test_whose_data_was_chosen_is_not_forgotten(how: str) -> None:
     assert not any(other.request for other in others)
 
 
-def test_who_cannot_be_woken_is_named() -> None:
+def test_cancel_reports_members_that_cannot_be_unfrozen() -> None:
     """The last one that is left is frozen, and cannot be frozen anew by whoever cancels: its disk is full."""
     models = three()
     left, *others = models.values()

@@ -98,7 +98,7 @@ def test_more_request_heads_than_the_cache_holds_are_never_confused() -> None:
     assert header_cache.MAX_HEADS < hits < 4 * header_cache.MAX_HEADS, "the cache must be used, and must evict"
 
 
-async def test_the_last_of_the_most_etags_counts(tmp_path: Path) -> None:
+async def test_if_match_accepts_etags_up_to_the_limit_and_checks_the_last(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         for count, status in ((MAX_ETAGS, 200), (MAX_ETAGS + 1, 400)):
             etag = (await member.client.put("/v1/kv/a", content=b"")).headers["etag"]

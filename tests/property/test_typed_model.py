@@ -113,7 +113,7 @@ def _apply(environment: Environment, entries: list[Entry], chance: random.Random
 
 @settings(max_examples=120, deadline=None)
 @given(commands=st.lists(st.lists(STEP, max_size=6), max_size=12), seed=st.integers(0, 2**32))
-def test_a_machine_holds_what_plain_dicts_hold(
+def test_custom_state_machine_matches_a_model_of_plain_dicts(
     tmp_path_factory: pytest.TempPathFactory, commands: list[list[Any]], seed: int
 ) -> None:
     model = Model()

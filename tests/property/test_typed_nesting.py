@@ -240,7 +240,7 @@ class Sizes(Machine):
         raise Rejected("é" * characters)
 
 
-def test_a_command_that_changes_thousands_of_rows() -> None:
+def test_command_can_change_thousands_of_rows() -> None:
     with LocalMember(Sizes) as member:
         for count, step in ((1000, 2), (2500, 3), (2500, 1), (1025, 7)):
             wanted = [number for number in range(count) if number % step]
@@ -249,7 +249,7 @@ def test_a_command_that_changes_thousands_of_rows() -> None:
                 assert ([number for _, number in state.rows.items()], len(state.rows)) == (wanted, len(wanted))
 
 
-def test_the_longest_key_and_the_longest_message() -> None:
+def test_overlong_key_is_rejected_and_overlong_message_is_truncated() -> None:
     longest = key_codec.MAX_BYTES - len(b"rows\0" + key_codec.encode(""))
     with LocalMember(Sizes) as member:
         member.do(Sizes.put, "k" * longest)

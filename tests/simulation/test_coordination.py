@@ -20,12 +20,12 @@ POINTS = (
 
 
 @pytest.mark.parametrize("first", range(0, 24, 4))
-def test_nothing_is_halved_early_doubled_or_missed(first: int) -> None:
+def test_txn_lease_lock_and_watch_invariants_hold_under_faults(first: int) -> None:
     for seed in range(first, first + 4):
         tell(seed, EVENTS, kind=CoordinationStory)
 
 
-def test_much_happens() -> None:
+def test_runs_reach_the_expected_coverage() -> None:
     reached: Counter[str] = Counter()
     for seed in range(100, 112):
         reached += tell(seed, EVENTS, kind=CoordinationStory).world.reached
@@ -39,12 +39,12 @@ def story() -> Iterator[CoordinationStory]:
         yield one  # type: ignore[misc]
 
 
-def test_half_of_a_transfer(story: CoordinationStory) -> None:
+def test_oracle_detects_a_partially_applied_transfer(story: CoordinationStory) -> None:
     with pytest.raises(Violated, match=r"^\[sum\]"):
         Mover(story.clients, 99)._check({"acc/1": 3, "acc/2": -2}, 7)
 
 
-def test_a_lease_that_ended_early(story: CoordinationStory) -> None:
+def test_oracle_detects_a_lease_that_expired_early(story: CoordinationStory) -> None:
     story.clients.kept[7] = story.world.most_ms()
     story.clients.ledger.ended_ms[7] = story.world.most_ms() - 100
     with pytest.raises(Violated, match=r"^\[lease\]"):
@@ -52,7 +52,7 @@ def test_a_lease_that_ended_early(story: CoordinationStory) -> None:
     del story.clients.kept[7]
 
 
-def test_a_lock_that_two_hold(story: CoordinationStory) -> None:
+def test_oracle_detects_two_holders_of_one_lock(story: CoordinationStory) -> None:
     until_ms = story.world.most_ms() + 1000
     story.clients.holds("one", 1, 10, until_ms)
     with pytest.raises(Violated, match=r"^\[lock\]"):
@@ -64,7 +64,7 @@ def test_a_lock_that_two_hold(story: CoordinationStory) -> None:
 
 
 @pytest.mark.parametrize("wrong", ["missed", "twice", "halved", "ahead"])
-def test_a_watch_that_lies(story: CoordinationStory, wrong: str) -> None:
+def test_oracle_detects_incorrect_watch_events(story: CoordinationStory, wrong: str) -> None:
     watcher, ledger = story.clients.watchers[0], story.clients.ledger
     watcher.next = revision = next(number for number, changes in ledger.changes.items() if len(changes) > 1)
     events = [

@@ -41,7 +41,9 @@ def test_a_copy_never_affects_its_original(first: int) -> None:
         ("oarlock.peers.handshake.scopes_differ", False, "has accepted a copy"),
     ],
 )
-def test_the_oracle_fires(monkeypatch: pytest.MonkeyPatch, check: str, result: object, finding: str) -> None:
+def test_oracle_detects_injected_violations(
+    monkeypatch: pytest.MonkeyPatch, check: str, result: object, finding: str
+) -> None:
     async def nothing(*_: object) -> object:
         return result
 
@@ -157,7 +159,7 @@ def test_a_copy_does_not_report_the_original_as_a_duplicate() -> None:
         assert (status(member).state, status(member).duplicates) == ("Copied", ())
 
 
-def test_a_member_is_bound_when_it_joins() -> None:
+def test_member_directory_is_bound_to_its_scope_when_it_joins() -> None:
     with scoped_cluster() as cluster:
         newcomer = cluster.followers[0]
         newcomer.kill()
@@ -168,7 +170,7 @@ def test_a_member_is_bound_when_it_joins() -> None:
         assert getattr(identity_on(newcomer.disk), "scope", None) == ORIGINAL
 
 
-def test_a_duplicate_without_a_scope_finds_its_original_and_stays_out() -> None:
+def test_duplicate_without_a_scope_finds_its_original_and_does_not_participate() -> None:
     with scoped_cluster("") as cluster:
         original = cluster.followers[0]
         made = copy_of(original, "copy", "")
@@ -180,7 +182,7 @@ def test_a_duplicate_without_a_scope_finds_its_original_and_stays_out() -> None:
         assert status(made).state == "Copied"
 
 
-def test_a_restart_after_a_power_loss_waits_one_election_timeout_at_most_and_is_no_duplicate() -> None:
+def test_member_restarted_after_a_power_loss_rejoins_quickly_as_a_non_duplicate() -> None:
     """No connection is reset, and the member is back before its peers have noticed the silence."""
     with scoped_cluster() as cluster:
         member = cluster.followers[0]

@@ -42,7 +42,7 @@ def wipe_another(story: Story, leader: Process) -> Process:
 
 
 @pytest.mark.parametrize("rots", [False, True])
-def test_a_member_is_helped_though_the_leaders_snapshots_rot(story: Story, rots: bool) -> None:
+def test_wiped_member_catches_up_even_if_the_leaders_snapshots_are_corrupted(story: Story, rots: bool) -> None:
     leader = story.admin.leader()
     assert leader is not None
     if rots:

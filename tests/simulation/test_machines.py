@@ -19,12 +19,12 @@ def test_no_money_is_made_or_lost(seed: int) -> None:
 
 
 @pytest.mark.parametrize("first", range(0, 12, 3))
-def test_members_that_a_mistake_let_differ_agree_after_its_correction(first: int) -> None:
+def test_diverged_members_agree_after_the_state_machine_is_corrected(first: int) -> None:
     stories = [tell(seed, EVENTS, kind=DriftingStory) for seed in range(first, first + 3)]
     assert sum(story.world.reached["log: state_replacement_started"] for story in stories) > 2
 
 
-def test_much_happens() -> None:
+def test_runs_reach_the_expected_coverage() -> None:
     reached: Counter[str] = Counter()
     for seed in range(4):
         story = tell(seed, EVENTS, kind=SavingsStory)
@@ -36,7 +36,7 @@ def test_much_happens() -> None:
 
 
 @pytest.mark.parametrize("said", [77, "not_applied"])
-def test_what_a_client_was_told_wrongly_is_found(said: int | str) -> None:
+def test_oracle_detects_a_wrong_result_reported_to_a_client(said: int | str) -> None:
     with opened(1, kind=SavingsStory) as story:
         story.run(2_000)
         movers: Movers = story.clients  # type: ignore[assignment]

@@ -62,7 +62,7 @@ def acknowledged(one: Story, kind: str = "put") -> Operation:
     return fitting()[-1]
 
 
-def test_a_commit_without_a_majority(quiet: Story) -> None:
+def test_oracle_detects_a_commit_without_a_majority(quiet: Story) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.durable.clear()
     quiet.oracles.floors.clear()
@@ -70,21 +70,21 @@ def test_a_commit_without_a_majority(quiet: Story) -> None:
         quiet.oracles._committed(core, core.placed)
 
 
-def test_a_leader_without_votes(quiet: Story) -> None:
+def test_oracle_detects_a_leader_without_votes(quiet: Story) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.votes.clear()
     with found_by("election quorum"):
         quiet.oracles._elected(core)
 
 
-def test_a_vote_for_two_in_one_term(quiet: Story) -> None:
+def test_oracle_detects_two_votes_in_one_term(quiet: Story) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.voted[core.node_id, core.term] = "m8-1"
     with found_by("vote"):
         quiet.oracles._remember_disk(core)
 
 
-def test_a_restart_in_a_term_that_is_over(quiet: Story) -> None:
+def test_oracle_detects_a_restart_in_an_earlier_term(quiet: Story) -> None:
     process, core = leader_of(quiet)
     quiet.oracles.terms[core.node_id] = core.term + 1
     del quiet.oracles._seen[process.name]
@@ -92,7 +92,7 @@ def test_a_restart_in_a_term_that_is_over(quiet: Story) -> None:
         quiet.oracles._core(process.name, core)
 
 
-def test_an_acknowledged_write_that_a_quorum_lacks(quiet: Story) -> None:
+def test_oracle_detects_an_acknowledged_write_that_a_quorum_lacks(quiet: Story) -> None:
     oracles, ids = quiet.oracles, list(participants(quiet.oracles.settled.configuration))
     last = oracles.ledger.acknowledged
     assert last, "a write was acknowledged"
@@ -105,7 +105,7 @@ def test_an_acknowledged_write_that_a_quorum_lacks(quiet: Story) -> None:
         oracles._kept()
 
 
-def test_a_restart_with_less_on_the_disk_is_looked_at(quiet: Story) -> None:
+def test_oracle_notices_entries_missing_from_the_disk_after_a_restart(quiet: Story) -> None:
     _, core = leader_of(quiet)
     oracles = quiet.oracles
     assert not oracles._remember_disk(core)
@@ -113,7 +113,7 @@ def test_a_restart_with_less_on_the_disk_is_looked_at(quiet: Story) -> None:
     assert oracles._remember_disk(core)
 
 
-def test_a_leader_that_nobody_answers(quiet: Story) -> None:
+def test_oracle_detects_an_isolated_leader_that_does_not_step_down(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     others = [p.name for p in quiet.processes if p is not process]
     cut = {(process.name, name) for name in others}
@@ -123,14 +123,14 @@ def test_a_leader_that_nobody_answers(quiet: Story) -> None:
         quiet.oracles.look_at_leaders(quiet.processes, cut)
 
 
-def test_a_commit_index_that_falls(quiet: Story) -> None:
+def test_oracle_detects_a_decreasing_commit_index(quiet: Story) -> None:
     process, core = leader_of(quiet)
     core._state.commit -= 1
     with found_by("invariant"):
         quiet.oracles.observe(process)
 
 
-def test_a_committed_entry_that_another_member_has_otherwise(quiet: Story) -> None:
+def test_oracle_detects_a_committed_entry_that_differs_between_members(quiet: Story) -> None:
     process, core = leader_of(quiet)
     known = quiet.oracles.witness.entries
     place = (core.last_index, core.last_term)
@@ -142,7 +142,7 @@ def test_a_committed_entry_that_another_member_has_otherwise(quiet: Story) -> No
         quiet.oracles.observe(process)
 
 
-def test_two_members_that_differ_at_one_index(quiet: Story) -> None:
+def test_oracle_detects_different_state_hashes_at_one_index(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     index = process.node.environment.applied.index
@@ -151,7 +151,7 @@ def test_two_members_that_differ_at_one_index(quiet: Story) -> None:
         quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
 
 
-def test_an_entry_that_is_applied_before_it_is_committed(quiet: Story) -> None:
+def test_oracle_detects_an_entry_applied_before_it_is_committed(quiet: Story) -> None:
     quiet.oracles.ledger.index -= 1
     process, _ = leader_of(quiet)
     assert process.node is not None
@@ -159,7 +159,7 @@ def test_an_entry_that_is_applied_before_it_is_committed(quiet: Story) -> None:
         quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
 
 
-def test_a_revision_that_nobody_wrote(quiet: Story) -> None:
+def test_oracle_detects_a_revision_that_differs_from_the_model(quiet: Story) -> None:
     quiet.oracles.ledger.model.revision += 1
     process, _ = leader_of(quiet)
     assert process.node is not None
@@ -167,7 +167,7 @@ def test_a_revision_that_nobody_wrote(quiet: Story) -> None:
         quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
 
 
-def test_a_write_that_was_answered_and_is_not_in_the_log(quiet: Story) -> None:
+def test_oracle_detects_an_acknowledged_write_missing_from_the_log(quiet: Story) -> None:
     op = acknowledged(quiet)
     del quiet.oracles.ledger.fates[op.mark]
     with found_by("acknowledged"):
@@ -176,7 +176,7 @@ def test_a_write_that_was_answered_and_is_not_in_the_log(quiet: Story) -> None:
         quiet.clients.judge_at_end()
 
 
-def test_an_answer_that_is_another_writes(quiet: Story) -> None:
+def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Story) -> None:
     op = acknowledged(quiet)
     assert op.result is not None
     wrong = Result(op.result.status, op.result.revision - 1, op.result.body)
@@ -185,13 +185,13 @@ def test_an_answer_that_is_another_writes(quiet: Story) -> None:
 
 
 @pytest.mark.parametrize("kind", ["put", "read"])
-def test_an_operation_older_than_what_had_ended_before_it(quiet: Story, kind: str) -> None:
+def test_oracle_detects_an_operation_that_violates_real_time_order(quiet: Story, kind: str) -> None:
     with found_by("linearizable"):
         quiet.clients._judge_now(replace(acknowledged(quiet, kind), floor=10**6))
 
 
 @pytest.mark.parametrize("stale", [False, True])
-def test_a_read_of_what_was_never_there(quiet: Story, stale: bool) -> None:
+def test_oracle_detects_a_read_of_a_value_that_never_existed(quiet: Story, stale: bool) -> None:
     """A stale read may be old, but what it sees must have been so at its revision."""
     op = replace(acknowledged(quiet, "read"), stale=stale)
     quiet.oracles.ledger.history[op.key] = [(1, KeyValue(op.key, b"x", 1, 1, 1))]
@@ -199,7 +199,7 @@ def test_a_read_of_what_was_never_there(quiet: Story, stale: bool) -> None:
         quiet.clients._judge_now(op)
 
 
-def test_a_revision_that_is_there_and_refused_as_compacted(quiet: Story) -> None:
+def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Story) -> None:
     op = replace(acknowledged(quiet, "read"), pinned=quiet.oracles.ledger.floor + 1, revision=0)
     quiet.clients._refused(0, replace(op, pinned=-1), Refusal("compacted", "not_applied"))
     with found_by("read"):
@@ -208,7 +208,7 @@ def test_a_revision_that_is_there_and_refused_as_compacted(quiet: Story) -> None
 
 @pytest.mark.parametrize("kind", ["list", "stream", "count"])
 @pytest.mark.parametrize("stale", [False, True])
-def test_a_list_that_was_never_so(quiet: Story, kind: str, stale: bool) -> None:
+def test_oracle_detects_a_list_that_matches_no_revision(quiet: Story, kind: str, stale: bool) -> None:
     """As it would be if its parts came from different revisions."""
     op = acknowledged(quiet, kind)
     quiet.clients._judge_now(op)
@@ -217,7 +217,7 @@ def test_a_list_that_was_never_so(quiet: Story, kind: str, stale: bool) -> None:
         quiet.clients._judge_now(replace(op, stale=stale or op.stale))
 
 
-def test_an_answer_that_contradicts_itself() -> None:
+def test_oracle_detects_a_self_contradictory_response() -> None:
     op = Operation(b"m1", "put", b"a", 0)
     headers = {b"oarlock-revision": b"7", b"etag": b'"7"'}
     hear(op, Answer(200, headers, b'{"key":"a","revision":7,"version":2}'))
@@ -231,7 +231,7 @@ def test_an_answer_that_contradicts_itself() -> None:
             hear(op, wrong)
 
 
-def test_a_keyed_write_that_is_applied_twice(quiet: Story) -> None:
+def test_oracle_detects_an_idempotent_write_that_is_applied_twice(quiet: Story) -> None:
     """Once its record has ended it may be."""
     op = next(op for op in quiet.clients.done if op.idempotency and op.changes)
     fates, lifetime_ms = quiet.oracles.ledger.fates[op.mark], quiet.oracles.ledger.lifetime_ms
@@ -243,13 +243,13 @@ def test_a_keyed_write_that_is_applied_twice(quiet: Story) -> None:
         quiet.clients.judge_at_end()
 
 
-def test_a_refusal_that_was_applied(quiet: Story) -> None:
+def test_oracle_detects_a_rejected_write_that_was_applied(quiet: Story) -> None:
     quiet.clients.done.append(replace(acknowledged(quiet), outcome="not_applied"))
     with found_by("outcome"):
         quiet.clients.judge_at_end()
 
 
-def test_a_write_that_stands_twice_in_the_log(quiet: Story) -> None:
+def test_oracle_detects_a_write_that_is_in_the_log_twice(quiet: Story) -> None:
     fates = quiet.oracles.ledger.fates[acknowledged(quiet).mark]
     fates.append(Fate(fates[0].index + 1, 0, 10**6, b""))
     with found_by("doubled"):
@@ -257,7 +257,7 @@ def test_a_write_that_stands_twice_in_the_log(quiet: Story) -> None:
 
 
 @pytest.mark.parametrize("by_ms", [-1, 10_000])
-def test_a_cluster_time_that_no_clock_has_counted(quiet: Story, by_ms: int) -> None:
+def test_oracle_detects_an_impossible_cluster_time(quiet: Story, by_ms: int) -> None:
     oracles = quiet.oracles
     last = oracles.witness.entries[oracles.ledger.index, oracles.witness.committed[oracles.ledger.index]][0]
     oracles._timed(last)
@@ -265,20 +265,22 @@ def test_a_cluster_time_that_no_clock_has_counted(quiet: Story, by_ms: int) -> N
         oracles._timed(msgspec.structs.replace(last, time_ms=last.time_ms + by_ms))
 
 
-def test_a_key_that_a_member_lacks(quiet: Story) -> None:
+def test_oracle_detects_a_key_missing_from_a_member(quiet: Story) -> None:
     quiet.oracles.ledger.store[b"another"] = KeyValue(b"another", b"x", 1, 1, 1)
     with found_by("state"):
         quiet._compare_states()
 
 
-def test_an_exception_that_nobody_expected(quiet: Story) -> None:
+def test_oracle_detects_an_uncaught_exception(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     process.loop.call_soon(lambda: 1 // 0)
     with found_by("uncaught"):
         quiet.world.run(1000)
 
 
-def test_a_cluster_that_never_heals(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_cluster_that_never_becomes_available_again(
+    quiet: Story, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(scenario, "HEALING_SECONDS", 15.0)
     monkeypatch.setattr(quiet.faults, "heal", lambda: None)
     for process in quiet.processes:
@@ -287,14 +289,14 @@ def test_a_cluster_that_never_heals(quiet: Story, monkeypatch: pytest.MonkeyPatc
         quiet.run(2000)
 
 
-def test_a_cluster_that_is_never_whole(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_cluster_that_never_converges(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scenario, "HEALING_SECONDS", 15.0)
     monkeypatch.setattr(quiet, "whole", lambda: False)
     with found_by("convergence"):
         quiet.run(2000)
 
 
-def test_time_that_stands_still() -> None:
+def test_oracle_detects_virtual_time_that_does_not_advance() -> None:
     world = World(1)
     loop = Loop(world, "m0")
 
@@ -306,7 +308,7 @@ def test_time_that_stands_still() -> None:
         world.run(10**6)
 
 
-def test_what_fails_is_told_again_in_fewer_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shrinking_keeps_the_failure_and_drops_unneeded_faults_and_events(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shrinking keeps the oracle, and drops faults and events that it does not need."""
 
     def suspicious(self: clients.Clients, op: Operation) -> None:
@@ -324,7 +326,7 @@ def test_what_fails_is_told_again_in_fewer_words(monkeypatch: pytest.MonkeyPatch
     assert f"--from {SEED} --events {shrunk.events} --without" in shrunk.command
 
 
-def test_a_state_gone_astray_is_found_by_the_members_themselves(quiet: Story) -> None:
+def test_members_detect_and_replace_a_diverged_member(quiet: Story) -> None:
     """Rule 26, on the whole way: compared, told, halted, remembered, replaced."""
     others = [p for p in quiet.processes if p.name in quiet.admin.wanted and p is not quiet.admin.leader()]
     quiet.world.rng.choice = lambda _: others[0]  # type: ignore[assignment, method-assign]
@@ -344,7 +346,7 @@ def test_a_state_gone_astray_is_found_by_the_members_themselves(quiet: Story) ->
     assert astray in configuration.tombstones
 
 
-def test_whose_state_is_wrong_is_known_from_what_it_holds(quiet: Story) -> None:
+def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Story) -> None:
     """A copy of a state astray is astray; a state that was built anew is not; any other difference is a violation."""
     process, _ = leader_of(quiet)
     assert process.node is not None
@@ -364,7 +366,7 @@ def test_whose_state_is_wrong_is_known_from_what_it_holds(quiet: Story) -> None:
         oracles._compare("m8", "m8-1", environment)
 
 
-def test_a_guest_that_stays(quiet: Story) -> None:
+def test_oracle_detects_a_leaked_peer_outside_the_configuration(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     quiet.oracles.look_at_guests(quiet.processes)
@@ -373,7 +375,7 @@ def test_a_guest_that_stays(quiet: Story) -> None:
         quiet.oracles.look_at_guests(quiet.processes)
 
 
-def test_what_waits_for_ever_is_not_whole(quiet: Story) -> None:
+def test_cluster_with_a_stuck_write_does_not_count_as_converged(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     assert process.node.driver is not None
@@ -401,7 +403,7 @@ def searched(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> Story:
     return quiet
 
 
-def test_a_history_that_no_order_explains(searched: Story) -> None:
+def test_oracle_detects_a_history_that_is_not_linearizable(searched: Story) -> None:
     pair = two_reads(searched)
     assert pair is not None
     early, late = pair
@@ -410,13 +412,13 @@ def test_a_history_that_no_order_explains(searched: Story) -> None:
         searched.clients.judge_at_end()
 
 
-def test_a_history_that_the_search_cannot_decide(searched: Story, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_undecided_linearizability_search_is_a_failure(searched: Story, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linearizability, "MAX_STEPS", 3)
     with found_by("search"):
         searched.clients.judge_at_end()
 
 
-def test_a_removed_id_that_is_a_member_again(quiet: Story) -> None:
+def test_oracle_detects_a_removed_id_that_is_a_member_again(quiet: Story) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.settled = msgspec.structs.replace(quiet.oracles.settled, index=0)
     quiet.oracles.gone.add(core.node_id)
@@ -424,7 +426,7 @@ def test_a_removed_id_that_is_a_member_again(quiet: Story) -> None:
         quiet.oracles._settled(core.committed_placed)
 
 
-def test_a_member_that_is_called_diverged_and_is_not(quiet: Story) -> None:
+def test_oracle_detects_a_false_report_of_divergence(quiet: Story) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     process.node.reported.divergence = frozenset({("m9-1", False)})

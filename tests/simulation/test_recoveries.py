@@ -22,7 +22,7 @@ def test_two_clusters_never_both_accept_writes(first: int) -> None:
     assert reached["a disk was destroyed"] >= 6
 
 
-def test_the_oracles_fire() -> None:
+def test_oracles_detect_injected_violations() -> None:
     told = Acknowledged()
     told.add(b"a", "one", 5, begun=1.0, now=2.0)
     told.add(b"b", "two", 9, begun=3.0, now=4.0)

@@ -9,7 +9,7 @@ from oarlock.runtime.admin.reset import _why_unneeded
 from oarlock.runtime.errors import RequestError
 
 
-def test_a_voter_refuses_a_reset_until_its_removal_is_committed() -> None:
+def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
     """The others may have the joint configuration only, in which they cannot elect without it."""
     with opened(3) as story:
         story.faults.known, story.admin.restless = [], 0.0

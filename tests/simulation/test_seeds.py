@@ -31,13 +31,13 @@ def stories(request: pytest.FixtureRequest) -> list[Told]:
 
 
 @pytest.mark.timeout(1200)
-def test_no_oracle_stops_a_story(stories: list[Told]) -> None:
+def test_fixed_seeds_violate_no_oracle(stories: list[Told]) -> None:
     check_no_failure(stories)
 
 
 @pytest.mark.whole_tier
 @pytest.mark.timeout(1200)
-def test_no_oracle_stops_a_rotating_seed() -> None:
+def test_rotating_seeds_violate_no_oracle() -> None:
     """If a seed fails, fix the cause and add the seed to kept.json, because the next commit runs other seeds."""
     check_no_failure(list(run_all(rotation.seeds(rotation.number()), EVENTS)))
 
@@ -53,7 +53,7 @@ def check_no_failure(stories: list[Told]) -> None:
 
 @pytest.mark.whole_tier
 @pytest.mark.timeout(1200)
-def test_every_point_is_reached(stories: list[Told]) -> None:
+def test_every_coverage_point_is_reached(stories: list[Told]) -> None:
     """Any change to the member changes what a seed does, so a rare point may need some of the reserve seeds."""
     assert len(POINTS) >= 45
     missing = set(POINTS).difference(*(+told.reached for told in stories))
@@ -68,7 +68,7 @@ def test_every_point_is_reached(stories: list[Told]) -> None:
 
 
 @pytest.mark.whole_tier
-def test_much_happens(stories: list[Told]) -> None:
+def test_runs_reach_the_expected_coverage(stories: list[Told]) -> None:
     done: Counter[str] = sum((told.reached for told in stories), Counter())
     done["crashes"] = sum(done[point] for point in CRASHES)
     done["acknowledged writes"] = sum(told.acknowledged for told in stories)
@@ -77,14 +77,14 @@ def test_much_happens(stories: list[Told]) -> None:
         assert done[what] >= floor, what
 
 
-def test_what_failed_once_fails_no_more() -> None:
+def test_seeds_that_once_failed_pass() -> None:
     """kept.json lists every seed that has failed, in a soak or in this tier."""
     for one in json.loads(KEPT.read_text()):
         told = run(one["seed"], one["events"], one["without"])
         assert not told.failure, one
 
 
-def test_a_soak_keeps_what_fails(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_soak_records_failing_seeds(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     bad = run(3, 600)._replace(failure="Violated: [read] planted")
     monkeypatch.setattr(soak, "KEPT", tmp_path / "kept.json")
     soak.KEPT.write_text("[]")
@@ -97,7 +97,9 @@ def test_a_soak_keeps_what_fails(monkeypatch: pytest.MonkeyPatch, tmp_path: Path
     ]
 
 
-def test_a_script_is_played_again_by_its_first_line(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_command_in_the_first_line_of_a_trace_reproduces_the_trace(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     bad = run(3, 600)._replace(failure="Violated: [read] planted")
     monkeypatch.setattr(__main__, "shrink", lambda told, events, without: Shrunk(told, 600, ()))
     __main__.tell_failure(bad, 20_000, [], tmp_path)
@@ -109,7 +111,7 @@ def test_a_script_is_played_again_by_its_first_line(monkeypatch: pytest.MonkeyPa
     assert told[: len(lines)] == lines
 
 
-def test_a_seed_is_a_run() -> None:
+def test_same_seed_gives_the_same_run_in_any_process() -> None:
     """Whatever the order of sets and dictionaries, and whatever was told before in the same process."""
     program = "from tests.simulation.runs import run; print([run(s, 6000).fingerprint for s in (3, 17, 24)])"
     told = [run(seed, 6000).fingerprint for seed in (24, 3, 17)]
@@ -122,7 +124,7 @@ def test_a_seed_is_a_run() -> None:
         assert again.stdout.strip() == str([told[1], told[2], told[0]]), again.stderr
 
 
-def test_an_interrupt_ends_every_process_and_leaves_nothing() -> None:
+def test_interrupt_stops_every_process_and_removes_temporary_disks() -> None:
     """What Ctrl-C sends, in the middle of stories that would go on for minutes."""
     program = [sys.executable, "-m", "tests.simulation", "--seeds", "9", "--events", "9000000"]
     process = subprocess.Popen(program, cwd=ROOT, stderr=subprocess.PIPE, start_new_session=True)

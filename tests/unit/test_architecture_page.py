@@ -11,13 +11,13 @@ SOURCES = [*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")]
 NAMES = set(re.findall(r"`([\w./]+)`", (ROOT / "docs/architecture.md").read_text()))
 
 
-def test_the_files_exist() -> None:
+def test_files_named_on_the_architecture_page_exist() -> None:
     files = {name for name in NAMES if name.endswith(".py")}
     assert len(files) > 30
     assert [name for name in files if not any(path.as_posix().endswith(f"/{name}") for path in SOURCES)] == []
 
 
-def test_the_classes_and_methods_exist() -> None:
+def test_classes_and_methods_named_on_the_architecture_page_exist() -> None:
     classes = [node for path in SOURCES for node in ast.parse(path.read_text()).body if isinstance(node, ast.ClassDef)]
     defined = {one.name for one in classes}
     defined |= {f"{one.name}.{method.name}" for one in classes for method in one.body if hasattr(method, "name")}

@@ -73,7 +73,9 @@ def test_an_invalid_scope_is_rejected(scope: str) -> None:
         (("a", PROD), ("a", STAGING), False),
     ],
 )
-def test_which_scopes_differ(one: tuple[str, str], other: tuple[str, str], differ: bool) -> None:
+def test_scopes_differ_compares_explicit_and_default_scopes(
+    one: tuple[str, str], other: tuple[str, str], differ: bool
+) -> None:
     assert scopes_differ(*one, *other) == scopes_differ(*other, *one) == differ
 
 
@@ -97,13 +99,13 @@ def test_which_scopes_differ(one: tuple[str, str], other: tuple[str, str], diffe
         pytest.param(None, None, settings(STAGING), None, id="no log"),
     ],
 )
-def test_the_origin_of_a_directory(
+def test_foreign_origin_detects_a_directory_from_a_different_scope(
     stored: str | None, configuration: PlacedConfiguration | None, now: NodeSettings, origin: str | None
 ) -> None:
     assert foreign_origin(replace(IDENTITY, scope=stored), now, [configuration] if configuration else []) == origin
 
 
-def test_a_bound_identity_keeps_the_format_that_releases_read() -> None:
+def test_identity_with_a_scope_still_uses_format_1() -> None:
     assert encode_identity(replace(IDENTITY, scope="prod")).startswith(b'{"format":1,')
 
 
@@ -122,7 +124,7 @@ HELLO = make_handshake(
 )
 
 
-def test_a_rejection_from_another_scope_proves_nothing() -> None:
+def test_rejection_from_a_different_scope_is_ignored() -> None:
     for scope, believed in (("prod", True), ("staging", False)):
         answer = replace(HELLO, node_id="a-00", scope=scope)
         assert bool(removed_by(HELLO, HandshakeRejected(410, "removed", "", answer))) == believed
@@ -140,7 +142,7 @@ class Records:
             self.duplicates.tick()
 
 
-def test_a_process_that_outlasts_a_silent_stream_is_no_duplicate() -> None:
+def test_process_that_outlasts_a_silent_stream_is_not_a_duplicate() -> None:
     records = Records()
     assert records.duplicates.rejects(HELLO)
     records.tick(3)

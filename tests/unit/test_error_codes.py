@@ -62,7 +62,7 @@ def test_a_forwarded_error_keeps_its_status(error, status) -> None:
 
 
 @pytest.mark.parametrize(("sent", "status"), [(504, 504), (429, 503)])
-def test_a_code_of_a_newer_leader_is_passed_on(sent, status) -> None:
+def test_unknown_error_code_from_a_newer_leader_is_passed_through(sent, status) -> None:
     problem = to_problem(from_wire(ForwardResult(ERROR, sent, code="new_code", outcome="unknown", why="a reason")))
     assert (problem.status, problem.code, problem.outcome, problem.detail) == (
         status,

@@ -33,7 +33,7 @@ serve("-".join(["a", "token", "that", "nobody", "may", "see"]), "a\\x1b[2J\\r\\n
 
 @pytest.mark.parametrize("format_", ["json", "console"])
 @pytest.mark.parametrize("configure", [NODE, OPERATOR], ids=["node", "operator"])
-def test_a_traceback_has_no_local_variables_and_a_key_draws_no_line(configure: str, format_: str) -> None:
+def test_logs_omit_local_variables_and_escape_control_characters(configure: str, format_: str) -> None:
     program = configure.format(format_) + BAD_LUCK
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     said = done.stderr + done.stdout
@@ -46,7 +46,7 @@ def test_a_traceback_has_no_local_variables_and_a_key_draws_no_line(configure: s
         assert len(said.splitlines()) == 2
 
 
-def test_no_token_in_what_objects_say_of_themselves() -> None:
+def test_repr_does_not_contain_tokens() -> None:
     settings = NodeSettings("a", Path("/"), "http://a:1", "http://a:2", SECRET, accepted_tokens=(SECRET,))
     assert settings.token == SECRET
     assert SECRET not in f"{settings!r} {Endpoint('10.0.0.1', SECRET)!r}"

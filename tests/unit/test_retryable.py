@@ -102,7 +102,7 @@ def test_every_error_that_asks_for_a_retry_is_retryable() -> None:
         ('why = BUSY\n why = "it is gone"\n raise Error(why)', []),
     ],
 )
-def test_the_check_finds_a_disagreement(body: str, flags: list[bool]) -> None:
+def test_source_check_extracts_the_retryable_flag_of_retry_advice(body: str, flags: list[bool]) -> None:
     source = f'BUSY = "wait until it is done"\ndef f():\n {body}'
     assert [flag for _, flag in retry_advice(source)] == flags
 
@@ -136,7 +136,7 @@ async def test_member_refused_is_retryable_if_the_new_members_error_is(status: i
         (CallError("", reason="unauthorized"), False),
     ],
 )
-async def test_an_embedded_membership_change_keeps_the_flag(error: CallError, retryable: bool) -> None:
+async def test_embedded_membership_change_preserves_the_retryable_flag(error: CallError, retryable: bool) -> None:
     def fail(_: object) -> None:
         raise error
 

@@ -35,7 +35,7 @@ def read_until(reader: int, last: bytes) -> list[bytes]:
     return read.splitlines(keepends=True)[1:]
 
 
-def test_a_stuck_reader_costs_the_oldest_lines_and_each_is_counted(pipe):
+def test_stuck_reader_causes_the_oldest_lines_to_be_dropped_and_counted(pipe):
     reader, end = pipe
     writer = BackgroundWriter(end, waiting_bytes=500)
     assert [writer.write(line) for line in LINES] == [5] * len(LINES)
@@ -56,7 +56,7 @@ def test_a_slow_reader_loses_nothing(pipe):
     assert writer.dropped_lines == 0
 
 
-def test_lines_that_nobody_takes_are_counted_and_the_next_is_tried():
+def test_failed_writes_are_counted_and_the_next_line_is_still_tried():
     reader, end = os.pipe()
     os.close(reader)
     for descriptor in (end, os.open("/dev/full", os.O_WRONLY)):
@@ -68,7 +68,7 @@ def test_lines_that_nobody_takes_are_counted_and_the_next_is_tried():
         os.close(descriptor)
 
 
-def test_a_write_may_log(pipe):
+def test_write_is_reentrant(pipe):
     """The garbage collector may run in its middle, and what it ends may have something to say: here at each line."""
     reader, end = pipe
     writer = BackgroundWriter(end, waiting_bytes=500)
@@ -107,7 +107,7 @@ print(stdio.dropped_lines())
 """
 
 
-def test_a_line_that_a_full_disk_cut_does_not_spoil_the_next(tmp_path):
+def test_line_truncated_by_a_full_disk_does_not_corrupt_the_next_line(tmp_path):
     with (tmp_path / "log").open("wb") as log:
         subprocess.run([sys.executable, "-c", FULL_DISK], stdout=log, check=True)
     assert (tmp_path / "log").read_text().splitlines() == ["first", "seco", "third", "1"]
@@ -122,6 +122,6 @@ sys.exit(open("/dev/null").fileno() < 3)
 """
 
 
-def test_no_file_takes_the_place_of_a_closed_stream():
+def test_descriptors_of_closed_standard_streams_are_not_reused_for_files():
     """A crash of a library writes to 1 or 2, whatever is there."""
     subprocess.run(["sh", "-c", 'exec "$0" -c "$1" >&- 2>&-', sys.executable, CLOSED], check=True)

@@ -66,24 +66,24 @@ def files(authority: DevCa) -> TlsFiles:
         ("", False),
     ],
 )
-def test_whose_certificate_it_is(files: TlsFiles, host: str, fits: bool) -> None:
+def test_hostname_is_matched_against_the_certificate_names(files: TlsFiles, host: str, fits: bool) -> None:
     assert is_for(read_shown(files.certificate).names, host) is fits
 
 
-def test_what_a_connection_shows_is_what_the_file_says(files: TlsFiles) -> None:
+def test_peer_certificate_names_are_normalized(files: TlsFiles) -> None:
     found = {"subjectAltName": (("DNS", "M1.example"), ("IP Address", "0:0:0:0:0:0:0:1"), ("URI", "spiffe://x"))}
     assert names_of(found) == ("m1.example", "::1")
     assert names_of({}) == ()
 
 
-def test_files_as_people_save_them(files: TlsFiles, tmp_path: Path) -> None:
+def test_pem_files_with_comments_and_crlf_are_accepted(files: TlsFiles, tmp_path: Path) -> None:
     saved = TlsFiles(*[tmp_path / path.name for path in files])
     for before, after in zip(files, saved, strict=True):
         after.write_bytes(b"a comment\r\n\r\n" + before.read_bytes().replace(b"\n", b"\r\n") + b"\r\n\r\n")
     assert read_credentials(saved).shown == read_credentials(files).shown
 
 
-def test_a_damaged_certificate_is_none(files: TlsFiles) -> None:
+def test_damaged_certificate_raises_nothing_but_value_error(files: TlsFiles) -> None:
     """Wherever a bit of it is wrong: some that are read have parts that make no sense."""
     sound, key, authority = (path.read_bytes() for path in files)
     for place in range(len(der := ssl.PEM_cert_to_DER_cert(sound.decode()))):
@@ -98,7 +98,9 @@ def test_a_damaged_certificate_is_none(files: TlsFiles) -> None:
     assert is_signed_by_any(sound, authority)
 
 
-def test_what_cannot_be_used_is_named(authority: DevCa, files: TlsFiles, tmp_path: Path) -> None:
+def test_error_for_an_unusable_file_names_the_file_and_the_cause(
+    authority: DevCa, files: TlsFiles, tmp_path: Path
+) -> None:
     other = authority.issue("other", ["other"])
     nothing, nowhere = tmp_path / "empty.pem", tmp_path / "nowhere.pem"
     nothing.write_text("")
@@ -150,7 +152,7 @@ async def said(port: int, data: bytes, tls: ssl.SSLContext | None = None) -> byt
     return answer
 
 
-async def test_what_a_client_begins_with_says_what_it_speaks(files: TlsFiles) -> None:
+async def test_port_detects_tls_or_plaintext_from_the_first_bytes(files: TlsFiles) -> None:
     trusted = trusting(files.authority)
     async with listening(files, Mode.PERMISSIVE) as (port, refused):
         assert await said(port, b"hello") == b"hello"
@@ -162,7 +164,7 @@ async def test_what_a_client_begins_with_says_what_it_speaks(files: TlsFiles) ->
         assert refused == [1]
 
 
-async def test_a_plain_client_is_not_reset_before_it_has_read_the_answer(files: TlsFiles) -> None:
+async def test_plaintext_client_can_read_the_error_before_the_connection_closes(files: TlsFiles) -> None:
     async with listening(files, Mode.REQUIRED) as (port, _):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"GET / HTTP/1.1\r\n\r\n")
@@ -170,7 +172,7 @@ async def test_a_plain_client_is_not_reset_before_it_has_read_the_answer(files: 
         writer.close()
 
 
-async def test_old_versions_of_tls_are_refused(files: TlsFiles) -> None:
+async def test_tls_versions_before_1_2_are_rejected(files: TlsFiles) -> None:
     async with listening(files, Mode.REQUIRED) as (port, refused):
         for version, speaks in [
             (ssl.TLSVersion.TLSv1_1, False),
@@ -189,7 +191,7 @@ async def test_old_versions_of_tls_are_refused(files: TlsFiles) -> None:
         assert refused == [1]
 
 
-async def test_weak_ciphers_are_refused(files: TlsFiles) -> None:
+async def test_weak_ciphers_are_rejected(files: TlsFiles) -> None:
     async with listening(files, Mode.REQUIRED) as (port, refused):
         for ciphers in ("ECDHE-ECDSA-AES128-SHA", "ECDHE-ECDSA-NULL-SHA", "AECDH-AES128-SHA"):
             context = trusting(files.authority)
@@ -206,7 +208,7 @@ def stranger(tmp_path: Path) -> TlsFiles:
     return DevCa(tmp_path, NOW).issue("m1", ["127.0.0.1"])
 
 
-async def test_a_certificate_that_is_shown_to_a_member_is_verified(
+async def test_client_certificate_is_verified_if_presented(
     authority: DevCa, files: TlsFiles, stranger: TlsFiles
 ) -> None:
     """Administrators need show none, as they have the token."""
@@ -222,7 +224,9 @@ async def test_a_certificate_that_is_shown_to_a_member_is_verified(
         assert refused == [1, 1]
 
 
-async def test_a_member_believes_no_other_certificate(authority: DevCa, files: TlsFiles, stranger: TlsFiles) -> None:
+async def test_member_rejects_an_expired_foreign_or_misnamed_peer_certificate(
+    authority: DevCa, files: TlsFiles, stranger: TlsFiles
+) -> None:
     """As a client of its peers: not one that has expired, of another authority, or for another name."""
     wrong = (authority.issue("old", ["127.0.0.1"], days=-0.5), stranger, authority.issue("other", ["other.example"]))
     for shown in wrong:
@@ -231,7 +235,7 @@ async def test_a_member_believes_no_other_certificate(authority: DevCa, files: T
                 await said(port, b"x", read_credentials(files).to_members)
 
 
-async def test_an_authority_that_another_one_has_signed_is_believed_alone(tmp_path: Path) -> None:
+async def test_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> None:
     """cert-manager writes such a one into ca.crt where it does not know who stands above."""
     above, key = new_ca("above", NOW, 9), ec.generate_private_key(ec.SECP256R1())
     signer = serialization.load_pem_private_key(above.key, None)
@@ -264,7 +268,7 @@ async def test_an_authority_that_another_one_has_signed_is_believed_alone(tmp_pa
     ("names", "status"),
     [(("m1.example",), 200), (("*.example",), 200), (("client.example",), 403), ((), 403), (None, 403)],
 )
-async def test_who_speaks_as_a_member_shows_that_member_s_certificate(
+async def test_peer_handshake_requires_a_certificate_for_the_peer_url(
     names: tuple[str, ...] | None, status: int
 ) -> None:
     """One that the same authority has issued to a client does not do, nor does the token alone."""
@@ -286,7 +290,9 @@ async def test_who_speaks_as_a_member_shows_that_member_s_certificate(
     assert told[0]["status"] == status
 
 
-async def test_nobody_stands_at_the_door_for_long(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pending_tls_handshakes_are_limited_in_time_and_number(
+    files: TlsFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with listening(files, Mode.REQUIRED, seconds=0.2) as (port, refused):
         silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3)]
         silent[0][1].write(b"\x16\x03\x01")  # a handshake that never ends
@@ -302,7 +308,7 @@ async def test_nobody_stands_at_the_door_for_long(files: TlsFiles, monkeypatch: 
             writer.close()
 
 
-async def test_a_new_certificate_is_shown_to_the_next_client(
+async def test_certificate_is_reloaded_once_its_key_matches(
     authority: DevCa, files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("oarlock.cli.process.cert_reload.EVERY_SECONDS", 0.01)
@@ -324,7 +330,7 @@ async def test_a_new_certificate_is_shown_to_the_next_client(
 
 
 @pytest.mark.parametrize("blocking", [True, False])
-async def test_a_program_that_runs_on_hears_of_a_new_authority(tmp_path: Path, blocking: bool) -> None:
+async def test_long_running_client_picks_up_a_new_ca(tmp_path: Path, blocking: bool) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
     old.mkdir()
     new.mkdir()

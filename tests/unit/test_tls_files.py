@@ -351,7 +351,7 @@ def test_a_renewed_self_signed_certificate_must_be_in_the_ca_file_if_there_are_p
         alone.reload()
 
 
-def test_the_bytes_that_were_checked_are_used(
+def test_reload_uses_the_same_bytes_that_it_validated(
     files: TlsFiles, second: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def read_then_change(files: TlsFiles) -> tls.TlsPem:

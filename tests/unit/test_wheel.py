@@ -30,7 +30,7 @@ print(pathlib.Path(oarlock.__file__).parents[1])
 """
 
 
-def test_the_wheel_has_all_that_users_import(tmp_path: Path) -> None:
+def test_wheel_contains_everything_that_users_import(tmp_path: Path) -> None:
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(tmp_path)]
     subprocess.run(build, cwd=ROOT, check=True, capture_output=True)
     site = tmp_path / "site"

@@ -46,7 +46,9 @@ def plan() -> None:
         for permit in (*ISOLATED, host_capabilities.go, host_capabilities.cgroups):
             permit()
     except CannotRun as why:
-        raise CannotRun(f"{why}\ndocs/getting-started/kubernetes.md describes an alternative that uses Docker") from None
+        raise CannotRun(
+            f"{why}\ndocs/getting-started/kubernetes.md describes an alternative that uses Docker"
+        ) from None
     lacking = host_capabilities.obtainable(PACKAGES)
     print("This runs a Kubernetes of three nodes on this machine, with Oarlock's operator in it, until Ctrl-C.")
     if lacking:

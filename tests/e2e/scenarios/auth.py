@@ -44,7 +44,7 @@ def status(cluster: RaftCluster, key: str, secret: str = "") -> int:
 
 
 @pytest.mark.timeout(600)
-def test_programs_come_and_go_with_their_raftuser(found: Found, team: Kubernetes) -> None:
+def test_raftuser_grants_access_until_it_is_removed(found: Found, team: Kubernetes) -> None:
     cluster, ready = found("rights"), ("wait", "raftuser/web", "-n", TEAM, "--for=condition=Ready", "--timeout=60s")
     pods = {pod["metadata"]["uid"] for pod in cluster.pods()}
     assert status(cluster, "app/before") == 201

@@ -30,7 +30,9 @@ def of(cluster: RaftCluster, kind: str, name: str, **spec: Any) -> Object:
 
 
 @pytest.mark.timeout(600)
-async def test_backups_under_load_outlive_their_operator(found: Found, logs: LogKeeper, tmp_path: pathlib.Path) -> None:
+async def test_backups_under_load_survive_operator_crashes_and_can_be_restored(
+    found: Found, logs: LogKeeper, tmp_path: pathlib.Path
+) -> None:
     cluster = found("saved")
     kube, where = cluster.kube, ("-n", cluster.namespace)
     room = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}

@@ -22,7 +22,7 @@ def quota(namespace: str, pods: int) -> Object:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_one_pod_is_late(installed: Kubernetes, logs: LogKeeper, killing: bool) -> None:
+async def test_bootstrap_waits_for_a_late_pod(installed: Kubernetes, logs: LogKeeper, killing: bool) -> None:
     """Two of three are up and empty, the third may not be made yet: nobody founds anything without it."""
     kube, namespace = installed, f"late{'-k' * killing}"
     kube.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}, quota(namespace, 2))

@@ -91,7 +91,9 @@ def restarts(cluster: RaftCluster) -> dict[str, int]:
 
 
 @pytest.mark.timeout(1500)
-async def test_ca_issuer(found: Found, logs: LogKeeper, kube: Kubernetes) -> None:
+async def test_certificate_from_a_ca_issuer_is_renewed_without_restarts(
+    found: Found, logs: LogKeeper, kube: Kubernetes
+) -> None:
     manifests = documented("signed")
     spec = manifests.pop("RaftCluster/signed")["spec"]
     kube.apply(*manifests.values())
@@ -116,7 +118,9 @@ async def test_ca_issuer(found: Found, logs: LogKeeper, kube: Kubernetes) -> Non
 
 
 @pytest.mark.timeout(1500)
-async def test_self_signed_issuer(found: Found, logs: LogKeeper, kube: Kubernetes) -> None:
+async def test_self_signed_certificate_is_renewed_without_restarts(
+    found: Found, logs: LogKeeper, kube: Kubernetes
+) -> None:
     manifests = documented("alone")
     certificate = manifests["Certificate/alone-tls"]
     certificate["spec"]["issuerRef"]["name"] = "self-signed"

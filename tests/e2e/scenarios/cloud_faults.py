@@ -34,7 +34,7 @@ def uids(cluster: RaftCluster) -> set[str]:
 
 
 @pytest.mark.timeout(600)
-async def test_the_admin_secret_is_pruned_and_its_token_replaced(found: Found, logs: LogKeeper) -> None:
+async def test_admin_secret_is_recreated_and_its_token_rotated_without_restarts(found: Found, logs: LogKeeper) -> None:
     cluster = found("token")
     pods, before = uids(cluster), tokens(cluster)
 
@@ -55,7 +55,7 @@ async def test_the_admin_secret_is_pruned_and_its_token_replaced(found: Found, l
 
 
 @pytest.mark.timeout(600)
-def test_a_second_budget_stops_an_update_until_it_is_gone(found: Found) -> None:
+def test_second_disruption_budget_blocks_an_update_until_it_is_removed(found: Found) -> None:
     cluster = found("budgets")
     pods = uids(cluster)
     spec = {"maxUnavailable": 1, "selector": {}}
@@ -72,7 +72,7 @@ def test_a_second_budget_stops_an_update_until_it_is_gone(found: Found) -> None:
 
 
 @pytest.mark.timeout(600)
-def test_a_template_that_crashes_reaches_one_member(found: Found) -> None:
+def test_crashing_template_is_rolled_back_after_one_member(found: Found) -> None:
     """With so little memory the kernel ends it, again and again."""
     cluster = found("crashing")
     pods = uids(cluster)
@@ -84,7 +84,7 @@ def test_a_template_that_crashes_reaches_one_member(found: Found) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("first", ["a wrong image", "at once"])
-def test_deleted_before_it_had_data_and_applied_again(installed: Kubernetes, first: str) -> None:
+def test_cluster_deleted_before_bootstrap_can_be_created_again(installed: Kubernetes, first: str) -> None:
     cluster = RaftCluster(installed, "hasty")
     installed.apply(manifest("hasty", **({"image": "oarlock/node:no-such-tag"} if first == "a wrong image" else {})))
     until("its volumes", lambda: len(cluster.claims()) == 3, 60, 0.1)
@@ -98,7 +98,7 @@ def test_deleted_before_it_had_data_and_applied_again(installed: Kubernetes, fir
 
 
 @pytest.mark.timeout(300)
-def test_the_cluster_says_why_its_pods_are_missing(installed: Kubernetes) -> None:
+def test_conditions_report_why_pods_are_missing(installed: Kubernetes) -> None:
     namespace: Object = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "narrow"}}
     quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "few", "namespace": "narrow"}}
     installed.apply(namespace, {**quota, "spec": {"hard": {"pods": "1"}}})

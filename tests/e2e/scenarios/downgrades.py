@@ -33,7 +33,7 @@ def lease(cluster: RaftCluster) -> bool:
 
 
 @pytest.mark.timeout(900)
-async def test_a_way_back_that_the_data_does_not_permit_is_taken_back(
+async def test_downgrade_that_the_data_does_not_permit_is_rolled_back(
     installed: Kubernetes, found: Found, logs: LogKeeper, tmp_path: Path
 ) -> None:
     tag = await asyncio.to_thread(load, installed, RELEASED[0], tmp_path, "node")

@@ -88,7 +88,7 @@ def wait_gone(kube: Kubernetes, namespace: str) -> None:
     until(f"nothing is left in {namespace}", lambda: not left(kube, namespace), GONE_SECONDS)
 
 
-def test_what_kubectl_applied_is_taken_over_when_told_so(by_helm: Helm) -> None:
+def test_helm_takes_over_a_kubectl_installation_only_when_told_to(by_helm: Helm) -> None:
     """In place: under the name that install.yaml has, it is the same Deployment. Where values differ, Helm's hold."""
     kube, where = by_helm.kube, ("deployment", "oarlock-operator", "-n", operators.NAMESPACE)
     before = kube.get(*where)["metadata"]["uid"]
@@ -113,7 +113,7 @@ def test_a_cluster_is_installed_and_tested(by_helm: Helm, db: RaftCluster) -> No
     assert get(db, "greeting") == "hello"
 
 
-def test_an_upgrade_after_a_scale_changes_the_version_and_not_the_number(by_helm: Helm, db: RaftCluster) -> None:
+def test_upgrade_after_kubectl_scale_changes_the_version_and_keeps_the_replicas(by_helm: Helm, db: RaftCluster) -> None:
     db.scale(5)
     db.wait_members(5, 120)
     by_helm("upgrade", "db", CLUSTER, "-n", KEYS, "--reuse-values", f"--set-string=image.tag={NEXT}")
@@ -124,7 +124,7 @@ def test_an_upgrade_after_a_scale_changes_the_version_and_not_the_number(by_helm
     assert "Succeeded" in by_helm("test", "db", "-n", KEYS)
 
 
-def test_uninstalled_operator_first_nothing_is_stuck_and_the_data_stays(by_helm: Helm, db: RaftCluster) -> None:
+def test_uninstalling_the_operator_first_completes_and_keeps_the_data(by_helm: Helm, db: RaftCluster) -> None:
     """With nobody to help: no finalizer waits for an operator."""
     kube, kept = db.kube, db.claims().keys()
     assert len(kept) == 5
@@ -136,7 +136,7 @@ def test_uninstalled_operator_first_nothing_is_stuck_and_the_data_stays(by_helm:
     assert db.claims().keys() == kept
 
 
-def test_installed_again_under_other_names_it_has_its_keys(by_helm: Helm, db: RaftCluster) -> None:
+def test_reinstalling_under_different_release_names_keeps_the_keys(by_helm: Helm, db: RaftCluster) -> None:
     """The operator in another namespace, where the CRD is still the first release's."""
     refused = by_helm.run("install", "second", OPERATOR, "-n", ELSEWHERE)
     assert refused.returncode != 0
@@ -150,7 +150,7 @@ def test_installed_again_under_other_names_it_has_its_keys(by_helm: Helm, db: Ra
     assert get(db, "greeting") == "hello"
 
 
-def test_a_scale_of_what_helm_owns_is_a_conflict_at_the_next_upgrade(by_helm: Helm, db: RaftCluster) -> None:
+def test_scaling_replicas_that_helm_owns_conflicts_with_the_next_upgrade(by_helm: Helm, db: RaftCluster) -> None:
     """As the values say of replicas; and what the notes advise works."""
     db.scale(3)
     again = ("upgrade", "again", CLUSTER, "-n", KEYS, "--reuse-values")
@@ -162,7 +162,7 @@ def test_a_scale_of_what_helm_owns_is_a_conflict_at_the_next_upgrade(by_helm: He
     db.wait_members(3, 120)
 
 
-def test_uninstalled_cluster_first_nothing_is_stuck_and_volumes_go_if_asked(by_helm: Helm, db: RaftCluster) -> None:
+def test_uninstalling_the_cluster_first_completes_and_removes_volumes_if_asked(by_helm: Helm, db: RaftCluster) -> None:
     kube = db.kube
     by_helm("upgrade", "again", CLUSTER, "-n", KEYS, "--reuse-values", "--set=storage.retention.whenDeleted=Delete")
     claimed = ("pvc", "data-db-0", "-n", KEYS)

@@ -85,7 +85,9 @@ class Movers:
 
 
 @pytest.mark.timeout(900)
-async def test_no_money_is_lost(found: Found, kube: Kubernetes, tmp_path: pathlib.Path) -> None:
+async def test_bank_machine_loses_no_money_in_scaling_replacement_and_upgrade(
+    found: Found, kube: Kubernetes, tmp_path: pathlib.Path
+) -> None:
     first, second = [await asyncio.to_thread(image, kube, tmp_path / f"v{tag}", tag) for tag in (1, 2)]
     cluster = await asyncio.to_thread(lambda: found("shop", image=first))
     movers = Movers(cluster.service())

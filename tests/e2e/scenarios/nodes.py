@@ -29,7 +29,7 @@ def on_a_worker(cluster: RaftCluster) -> tuple[str, int]:
 
 
 @pytest.mark.timeout(900)
-async def test_each_node_is_drained(found: Found, logs: LogKeeper) -> None:
+async def test_draining_each_node_needs_no_operator_action(found: Found, logs: LogKeeper) -> None:
     """Its members wait for it: their disks are on it. The operator moves."""
     cluster = found("drained")
     kube = cluster.kube
@@ -45,7 +45,7 @@ async def test_each_node_is_drained(found: Found, logs: LogKeeper) -> None:
 
 
 @pytest.mark.timeout(600)
-async def test_a_node_is_without_power_for_a_minute(found: Found, logs: LogKeeper) -> None:
+async def test_member_is_not_replaced_when_its_node_loses_power_for_a_minute(found: Found, logs: LogKeeper) -> None:
     """It holds the leader. Its member is waited for, and comes back as itself."""
     cluster = found("outage")
     pod, n = on_a_worker(cluster)
@@ -69,7 +69,9 @@ def without_power(kube: Kubernetes, n: int, seconds: float) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_a_node_is_deleted_for_good(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_member_is_replaced_when_its_node_is_permanently_deleted(
+    found: Found, logs: LogKeeper, killing: bool
+) -> None:
     """Its disk can never come back, which is proof: the member is replaced on another node, as soon as it is known."""
     cluster = found(f"gone{'-k' * killing}")
     pod, n = on_a_worker(cluster)

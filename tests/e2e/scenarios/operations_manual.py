@@ -39,7 +39,7 @@ def is_updated(cluster: RaftCluster) -> bool:
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("title", [title for title in SECTIONS if title not in ELSEWHERE])
-def test_each_command_does_what_the_page_says(
+def test_every_command_in_the_operations_manual_works(
     three: RaftCluster, title: str, tmp_path: pathlib.Path, request: pytest.FixtureRequest
 ) -> None:
     """After each block the cluster settles, and has the key that was written at the beginning."""

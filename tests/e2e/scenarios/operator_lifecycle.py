@@ -14,7 +14,7 @@ from tests.e2e.raftcluster import Found, RaftCluster, manifest
 
 
 @pytest.mark.timeout(600)
-async def test_the_namespace_is_deleted_with_the_operator_in_it(found: Found, logs: LogKeeper) -> None:
+async def test_cluster_keeps_serving_when_the_operator_namespace_is_deleted(found: Found, logs: LogKeeper) -> None:
     """Nothing hangs; a cluster in that namespace is gone; one outside serves on, and is cared for again afterwards."""
     outside = found("outside")
     kube = outside.kube
@@ -35,7 +35,9 @@ async def test_the_namespace_is_deleted_with_the_operator_in_it(found: Found, lo
 
 
 @pytest.mark.timeout(600)
-async def test_two_operators_of_different_versions(found: Found, logs: LogKeeper, newer: dict[str, str]) -> None:
+async def test_two_operators_of_different_versions_take_over_from_each_other(
+    found: Found, logs: LogKeeper, newer: dict[str, str]
+) -> None:
     """Each takes over when the other dies in the middle of an operation; they never undo each other's work."""
     cluster = found("two", image="oarlock/node:0.2.0")
     kube = cluster.kube

@@ -54,7 +54,9 @@ def outside(cluster: RaftCluster) -> list[str]:
 
 
 @pytest.mark.timeout(600)
-async def test_pods_as_a_team_needs_them(found: Found, logs: LogKeeper, tainted: Kubernetes) -> None:
+async def test_pod_and_service_settings_are_validated_and_applied(
+    found: Found, logs: LogKeeper, tainted: Kubernetes
+) -> None:
     cluster = await asyncio.to_thread(found, "shop", pod={"tolerations": ASKED["tolerations"]})
     first = uids(cluster)
 

@@ -59,7 +59,7 @@ class Counted:
 
 
 @pytest.mark.timeout(900)
-async def test_two_of_three_volumes_are_lost(found: Found, tmp_path: pathlib.Path) -> None:
+async def test_quorum_is_recovered_after_two_of_three_volumes_are_lost(found: Found, tmp_path: pathlib.Path) -> None:
     cluster = found("quorum")
     kube, shell = cluster.kube, Shell(cluster.kube, tmp_path)
     before = cluster.get()["status"]["clusterID"]

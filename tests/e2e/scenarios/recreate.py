@@ -28,7 +28,7 @@ def delete(cluster: RaftCluster, *how: str) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_made_again_with_its_volumes(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_recreated_cluster_adopts_its_volumes(found: Found, logs: LogKeeper, killing: bool) -> None:
     cluster = found(f"again{'-k' * killing}")
     before = cluster.get()["status"]["clusterID"]
     kill = "Bootstrap" if killing else None  # until somebody answers with data, it is to be founded once all are empty
@@ -42,7 +42,9 @@ async def test_made_again_with_its_volumes(found: Found, logs: LogKeeper, killin
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_made_again_without_volume_0(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_cluster_recreated_without_volume_0_keeps_its_cluster_id(
+    found: Found, logs: LogKeeper, killing: bool
+) -> None:
     """The empty disk must never found a second cluster beside the two that hold the data."""
     cluster = found(f"zero{'-k' * killing}")
     before = cluster.get()["status"]["clusterID"]
@@ -58,7 +60,7 @@ async def test_made_again_without_volume_0(found: Found, logs: LogKeeper, killin
 
 
 @pytest.mark.timeout(600)
-async def test_made_again_over_orphans(found: Found, logs: LogKeeper) -> None:
+async def test_recreated_cluster_adopts_orphaned_pods_without_interruption(found: Found, logs: LogKeeper) -> None:
     """`kubectl delete --cascade=orphan` leaves the members running: nothing is interrupted."""
     cluster = found("orphan")
     before, pods = cluster.get()["status"]["clusterID"], {p["metadata"]["uid"] for p in cluster.pods()}

@@ -77,7 +77,7 @@ def ask(cluster: RaftCluster, method: str, value: bytes = b"") -> bytes:
 
 
 @pytest.mark.timeout(900)
-def test_the_bucket_is_enough(kube_with_namespaces: Kubernetes, tmp_path: pathlib.Path) -> None:
+def test_cluster_is_restored_from_the_bucket_alone(kube_with_namespaces: Kubernetes, tmp_path: pathlib.Path) -> None:
     kube, shell = kube_with_namespaces, Shell(kube_with_namespaces, tmp_path)
     prod, staging, _ = NAMESPACES
     with server.serving(tmp_path / "s3", free_ports(1)[0], host=BRIDGE) as s3:
@@ -115,7 +115,9 @@ def test_the_bucket_is_enough(kube_with_namespaces: Kubernetes, tmp_path: pathli
 
 
 @pytest.mark.timeout(600)
-def test_a_claim_is_enough_after_an_empty_re_creation(kube_with_namespaces: Kubernetes, tmp_path: pathlib.Path) -> None:
+def test_cluster_that_was_recreated_empty_is_restored_from_the_backup_pvc(
+    kube_with_namespaces: Kubernetes, tmp_path: pathlib.Path
+) -> None:
     kube, shell, namespace = kube_with_namespaces, Shell(kube_with_namespaces, tmp_path), NAMESPACES[2]
     create_namespace(kube, namespace, {})
     size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "320Mi"}}}

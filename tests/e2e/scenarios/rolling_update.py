@@ -31,7 +31,7 @@ def rolled(cluster: RaftCluster, image: str) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_to_a_build_that_reports_another_version(
+async def test_update_to_a_new_version_rolls_through_all_members_under_load(
     found: Found, logs: LogKeeper, newer: dict[str, str], killing: bool
 ) -> None:
     cluster = found(f"newer{'-k' * killing}")

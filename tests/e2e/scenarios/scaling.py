@@ -29,7 +29,9 @@ async def scale(cluster: RaftCluster, logs: LogKeeper, *, killing: bool) -> None
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_volumes_that_stay(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_scaling_with_retained_volumes_never_reuses_a_node_id(
+    found: Found, logs: LogKeeper, killing: bool
+) -> None:
     """A member that comes back over a leftover volume starts anew: its old id has a tombstone."""
     cluster = found(f"stay{'-k' * killing}", storage={"size": "320Mi", "retention": {"whenScaled": "Retain"}})
     first = {member["pod"]: member["nodeID"] for member in cluster.get()["status"]["members"]}
@@ -42,7 +44,9 @@ async def test_volumes_that_stay(found: Found, logs: LogKeeper, killing: bool) -
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_volumes_that_go(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_scaling_with_the_delete_policy_removes_the_volumes_of_removed_members(
+    found: Found, logs: LogKeeper, killing: bool
+) -> None:
     cluster = found(f"go{'-k' * killing}", storage={"size": "320Mi", "retention": {"whenScaled": "Delete"}})
     first = {name: claim["metadata"]["uid"] for name, claim in cluster.claims().items()}
     await scale(cluster, logs, killing=killing)

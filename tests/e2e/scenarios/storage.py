@@ -27,7 +27,7 @@ GROWN = "640Mi"
 
 
 @pytest.mark.timeout(900)
-async def test_disks_on_purpose(found: Found, logs: LogKeeper) -> None:
+async def test_hibernation_storage_class_change_and_expansion_work_under_load(found: Found, logs: LogKeeper) -> None:
     """One cluster after the other's deeds, under load, and the operator dies in each."""
     cluster = found("disks")
     async with trial(cluster, logs, cluster.name) as tried:

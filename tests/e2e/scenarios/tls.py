@@ -30,7 +30,9 @@ def annotate(cluster: RaftCluster, annotation: str) -> None:
 
 
 @pytest.mark.timeout(1800)
-async def test_to_tls_and_to_another_authority(found: Found, logs: LogKeeper, kube: Kubernetes) -> None:
+async def test_running_cluster_switches_to_tls_and_rotates_its_ca(
+    found: Found, logs: LogKeeper, kube: Kubernetes
+) -> None:
     cluster = found("secret")
     async with trial(cluster, logs, cluster.name) as tried:
         async with tried.disturbance("plain HTTP to TLS", lambda: speaks(cluster, "Permissive")):

@@ -30,7 +30,9 @@ def delete_disk(cluster: RaftCluster, pod: str) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_a_claim_and_its_pod_are_deleted(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_member_is_replaced_when_its_pvc_and_pod_are_deleted(
+    found: Found, logs: LogKeeper, killing: bool
+) -> None:
     """A follower's, then the leader's."""
     cluster = found(f"claim{'-k' * killing}")
     kill = "Replace" if killing else None
@@ -47,7 +49,9 @@ async def test_a_claim_and_its_pod_are_deleted(found: Found, logs: LogKeeper, ki
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_a_claim_is_held_by_a_foreign_finalizer(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_member_is_replaced_once_a_foreign_finalizer_releases_its_pvc(
+    found: Found, logs: LogKeeper, killing: bool
+) -> None:
     """Until somebody takes it away: no pod of that or a later ordinal can be made, so nothing else may be disturbed."""
     cluster = found(f"held{'-k' * killing}")
     kube, where = cluster.kube, ("-n", cluster.namespace)
@@ -83,7 +87,9 @@ def blocked(cluster: RaftCluster) -> bool:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("killing", [False, True], ids=["plain", "operator-killed"])
-async def test_a_disk_is_emptied_under_a_running_member(found: Found, logs: LogKeeper, killing: bool) -> None:
+async def test_member_is_replaced_when_its_disk_is_wiped_while_it_runs(
+    found: Found, logs: LogKeeper, killing: bool
+) -> None:
     """Its process goes on with what it holds open; once it restarts it is empty, and says so."""
     cluster = found(f"emptied{'-k' * killing}")
     pod = next(name for name in sorted(cluster.ready_pods()) if name != cluster.leader())

@@ -55,7 +55,7 @@ async def strangers(running: Cluster, name: str) -> AsyncIterator[list[int]]:
 
 
 @pytest.mark.slow
-async def test_they_hold_on_every_member_from_then_on(tmp_path: pathlib.Path) -> None:
+async def test_authentication_is_enforced_on_every_member_once_it_is_enabled(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running:
         urls = [running.members[name].client_url for name in "abc"]
         async with httpx.AsyncClient(trust_env=False, timeout=20) as client:

@@ -60,7 +60,7 @@ async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Clu
         assert made.complaints() == []
 
 
-async def test_what_is_no_http_is_answered_and_counted_on_every_port(running: Cluster) -> None:
+async def test_invalid_http_is_rejected_and_counted_on_every_port(running: Cluster) -> None:
     member = running.members[await running.leader()]
     for url in (member.client_url, member.peer_url, member.ops_url):
         before = await counted(running, member.name, "oarlock_http_connections_rejected_total")
@@ -107,7 +107,7 @@ async def answered(url: str, data: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("port", REQUESTS)
-async def test_bent_requests_are_counted_and_the_member_answers_on(running: Cluster, port: str) -> None:
+async def test_malformed_requests_are_counted_and_the_member_keeps_serving(running: Cluster, port: str) -> None:
     """Rule 33. What is told to be malformed is counted by that reason; more may be, behind an answer under way."""
     member = running.members[await running.leader()]
     url = {"client": member.client_url, "peer": member.peer_url}[port]
@@ -146,7 +146,7 @@ async def test_bent_requests_are_counted_and_the_member_answers_on(running: Clus
         ("PATCH", "/v1/kv/a", b"x", 405),
     ],
 )
-async def test_client_port_says_what_is_wrong(
+async def test_client_port_explains_why_it_rejects_a_request(
     running: Cluster, method: str, path: str, body: bytes, status: int
 ) -> None:
     name = await running.leader()
@@ -160,7 +160,7 @@ async def test_client_port_says_what_is_wrong(
     assert await counted(running, name, "oarlock_http_requests_total") > before
 
 
-async def test_peer_port_refuses_without_its_token_and_wrong_shapes_with_it(running: Cluster) -> None:
+async def test_peer_port_rejects_wrong_tokens_and_malformed_bodies(running: Cluster) -> None:
     name = await running.leader()
     url = running.members[name].peer_url
     for path in ("/admin/status", "/raft/stream?kind=control", "/raft/hello", "/raft/snapshot/abc"):
@@ -186,7 +186,7 @@ async def test_peer_port_refuses_without_its_token_and_wrong_shapes_with_it(runn
     assert await counted(running, name, "oarlock_peer_rejected_total") >= 5
 
 
-async def test_ops_port_is_read_only(running: Cluster) -> None:
+async def test_metrics_port_is_read_only(running: Cluster) -> None:
     url = running.members["b"].ops_url
     for method in ("POST", "PUT", "DELETE"):
         assert (await running.http.request(method, f"{url}/metrics", content=b"x" * 4096)).status_code == 405

@@ -14,7 +14,7 @@ CALLS = {1: 443, 64: 112}
 
 
 @pytest.mark.slow
-async def test_a_put_costs_no_more_calls(tmp_path: pathlib.Path) -> None:
+async def test_function_calls_per_put_stay_within_the_budget(tmp_path: pathlib.Path) -> None:
     found = {connections: calls for connections, (calls, _) in (await calls_per_put(tmp_path)).items()}
     print(found)
     for connections, calls in CALLS.items():

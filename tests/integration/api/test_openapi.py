@@ -19,7 +19,7 @@ two routes at one path."""
 
 
 @pytest.mark.slow
-async def test_a_member_is_as_it_describes_itself(tmp_path: pathlib.Path) -> None:
+async def test_member_conforms_to_its_openapi_description(tmp_path: pathlib.Path) -> None:
     program = pathlib.Path(sys.executable).parent / "schemathesis"
     async with cluster(tmp_path, "a") as running:
         url = running.members["a"].client_url

@@ -57,7 +57,7 @@ async def flood(url: str, answers: dict[str, httpx.Response], refused: asyncio.E
 
 @pytest.mark.slow
 @pytest.mark.parametrize("through", ["leader", "follower"])
-async def test_a_flood_of_writes_ends_in_429_and_the_leader_leads_on(tmp_path: pathlib.Path, through: str) -> None:
+async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path: pathlib.Path, through: str) -> None:
     options = ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100"]
     async with cluster(tmp_path, "a", "b", "c", options=options) as made:
         leader = await made.leader()
@@ -150,7 +150,7 @@ async def test_a_flood_of_large_writes_costs_no_election(tmp_path: pathlib.Path,
         assert set(codes) <= {0, 200, 201, 429, 503, 504}, codes
 
 
-async def test_bodies_that_never_end_are_bounded_together(tmp_path: pathlib.Path) -> None:
+async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathlib.Path) -> None:
     """Each connection may send 1.5 MiB within 30 s: 4096 of them would hold 6 GiB."""
     async with cluster(tmp_path, "a") as made:
         url = httpx.URL(made.members["a"].client_url)
@@ -227,7 +227,7 @@ def refused(answer: httpx.Response, code: str) -> bool:
 
 
 @pytest.mark.alone
-async def test_reads_that_wait_are_bounded_and_answered(
+async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At a leader whose other voter does not answer: nobody confirms a read. Stale ones and probes go on."""

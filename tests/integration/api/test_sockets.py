@@ -92,7 +92,7 @@ PORTS = {"client": 0, "peer": 1, "ops": 2}
 
 
 @pytest.mark.parametrize("port", PORTS)
-def test_garbage_is_answered_and_counted(member: MemberProcess, port: str) -> None:
+def test_garbage_is_rejected_with_400_and_counted(member: MemberProcess, port: str) -> None:
     before = _count(member, port, "malformed")
     answer = _exchange(member.ports[PORTS[port]], b"\x16\x03\x01garbage\r\n\r\n")
     assert answer.startswith(b"HTTP/1.1 400 ")
@@ -101,13 +101,13 @@ def test_garbage_is_answered_and_counted(member: MemberProcess, port: str) -> No
 
 
 @pytest.mark.parametrize("port", PORTS)
-def test_random_bytes_never_hurt(member: MemberProcess, port: str) -> None:
+def test_member_survives_random_bytes_on_every_port(member: MemberProcess, port: str) -> None:
     rng = random.Random(7)
     for _ in range(30):
         _exchange(member.ports[PORTS[port]], rng.randbytes(rng.randrange(1, 3000)) + b"\r\n\r\n", half_close=True)
 
 
-def test_a_client_that_closes_its_sending_side_is_answered(member: MemberProcess) -> None:
+def test_half_closed_client_gets_responses_to_its_complete_requests(member: MemberProcess) -> None:
     """As `nc -N`, socat and some proxies do. Half a request is told so."""
     port = member.ports[0]
     get = b"GET /v1/kv%s HTTP/1.1\r\nhost: x\r\naccept: %s\r\n\r\n"
@@ -120,7 +120,7 @@ def test_a_client_that_closes_its_sending_side_is_answered(member: MemberProcess
     assert _exchange(port, kept[:-1], half_close=True).startswith(b"HTTP/1.1 400 ")
 
 
-def test_a_head_has_no_body(member: MemberProcess) -> None:
+def test_response_to_a_head_request_has_no_body(member: MemberProcess) -> None:
     """Of whatever length the GET's would be: what follows on the connection is the next answer."""
     paths = (b"/v1/kv", b"/v1/kv?count_only", b"/v1/snapshot", b"/v1/status", b"/v1/cluster", b"/v1/kv/large", b"/v1/x")
     heads = b"".join(b"HEAD " + path + b" HTTP/1.1\r\nhost: x\r\n\r\n" for path in paths)
@@ -129,7 +129,7 @@ def test_a_head_has_no_body(member: MemberProcess) -> None:
     assert [each[:13] for each in answers] == [b"HTTP/1.1 200 "] * 6 + [b"HTTP/1.1 404 "]
 
 
-def test_an_old_client_gets_no_chunks(member: MemberProcess) -> None:
+def test_http_1_0_client_gets_no_chunked_encoding(member: MemberProcess) -> None:
     """HTTP/1.0: the end of a list of unknown length is the end of the connection."""
     answer = _exchange(member.ports[0], b"GET /v1/kv?keys_only HTTP/1.0\r\naccept: application/x-ndjson\r\n\r\n")
     head, _, body = answer.partition(b"\r\n\r\n")
@@ -148,7 +148,7 @@ def test_truncated_requests_change_nothing(member: MemberProcess) -> None:
         connection.sendall(chunked)
 
 
-def test_an_offer_of_http_2_takes_no_body_along(member: MemberProcess) -> None:
+def test_request_with_an_h2c_upgrade_header_keeps_its_body(member: MemberProcess) -> None:
     """As Java's HttpClient makes it with a first request, and curl with --http2."""
     body = b'{"then": [{"get": "kept"}]}'
     head = b"POST /v1/txn HTTP/1.1\r\nhost: x\r\nconnection: upgrade, http2-settings, close\r\nupgrade: h2c\r\n"
@@ -158,7 +158,7 @@ def test_an_offer_of_http_2_takes_no_body_along(member: MemberProcess) -> None:
     assert b'"value":"kept"' in answer
 
 
-def test_body_too_large_is_refused_before_it_is_sent(member: MemberProcess) -> None:
+def test_oversized_body_is_rejected_with_413_before_it_is_sent(member: MemberProcess) -> None:
     """With Expect: 100-continue the client never sends it; without, it is cut off."""
     head = b"PUT /v1/kv/big HTTP/1.1\r\nhost: x\r\ncontent-length: %d\r\n" % (BIG + 1)
     answer = _exchange(member.ports[0], head + b"expect: 100-continue\r\n\r\n")
@@ -166,7 +166,7 @@ def test_body_too_large_is_refused_before_it_is_sent(member: MemberProcess) -> N
     assert b"100 Continue" not in answer
 
 
-def test_lying_chunks_are_cut_off(member: MemberProcess) -> None:
+def test_oversized_chunked_body_is_rejected_with_413(member: MemberProcess) -> None:
     head = b"PUT /v1/kv/big HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n"
     chunk = b"%x\r\n" % 65536 + b"x" * 65536 + b"\r\n"
     answer = _exchange(member.ports[0], head + chunk * 40)
@@ -174,14 +174,14 @@ def test_lying_chunks_are_cut_off(member: MemberProcess) -> None:
     assert httpx.get(f"{member.client_url}/v1/kv/big", trust_env=False).status_code == 404
 
 
-def test_head_too_large_is_refused(member: MemberProcess) -> None:
+def test_oversized_request_headers_are_rejected_and_counted(member: MemberProcess) -> None:
     before = _count(member, "client", "head_too_large")
     answer = _exchange(member.ports[0], b"GET / HTTP/1.1\r\nhost: x\r\nx: " + b"v" * 40_000 + b"\r\n\r\n")
     assert answer == b"" or answer.startswith(b"HTTP/1.1 431 ")
     assert _count(member, "client", "head_too_large") == before + 1
 
 
-def test_connections_beyond_the_bound_get_503_and_then_their_place(member: MemberProcess) -> None:
+def test_connections_beyond_the_limit_get_503_until_others_close(member: MemberProcess) -> None:
     before = _count(member, "client", "too_many_connections")
     held = [socket.create_connection(("127.0.0.1", member.ports[0]), timeout=20) for _ in range(40)]
     try:
@@ -195,7 +195,7 @@ def test_connections_beyond_the_bound_get_503_and_then_their_place(member: Membe
     _until(lambda: httpx.get(f"{member.client_url}/v1/kv/kept", trust_env=False).status_code == 200)
 
 
-def test_reader_that_takes_nothing_holds_no_other_up(member: MemberProcess) -> None:
+def test_client_that_does_not_read_does_not_block_other_clients(member: MemberProcess) -> None:
     request = b"GET /v1/kv/large HTTP/1.1\r\nhost: x\r\n\r\n"
     with socket.create_connection(("127.0.0.1", member.ports[0]), timeout=20) as connection:
         connection.sendall(request * 20)
@@ -211,7 +211,7 @@ def test_pipelined_requests_are_answered_in_order(member: MemberProcess) -> None
     assert answer.endswith(b"kept")
 
 
-def test_peer_port_tells_nothing_without_the_token(member: MemberProcess) -> None:
+def test_peer_port_returns_401_and_reveals_nothing_without_the_token(member: MemberProcess) -> None:
     for path in (b"/admin/status", b"/raft/stream?kind=control", b"/raft/snapshot/abc"):
         answer = _exchange(member.ports[1], b"GET " + path + b" HTTP/1.1\r\nhost: x\r\n\r\n")
         assert answer.startswith(b"HTTP/1.1 401 ")
@@ -219,5 +219,5 @@ def test_peer_port_tells_nothing_without_the_token(member: MemberProcess) -> Non
         assert b"m1-" not in answer
 
 
-def test_directory_is_the_members_own(member: MemberProcess) -> None:
+def test_data_directory_is_accessible_only_to_its_owner(member: MemberProcess) -> None:
     assert pathlib.Path(member.directory).stat().st_mode & 0o077 == 0

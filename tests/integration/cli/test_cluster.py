@@ -74,7 +74,7 @@ def _until_answers(member: MemberProcess) -> None:
 
 
 @pytest.mark.slow
-def test_three_to_five_to_three_with_the_commands_alone(tmp_path: pathlib.Path) -> None:
+def test_cluster_scales_from_three_to_five_and_back_with_the_cli_alone(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 6) as members:
         oarlock = Shell(tmp_path, members[:3])
         oarlock("cluster", "bootstrap", "--peer", members[0].peer_url, "--min-voters", "3")
@@ -128,7 +128,7 @@ def test_three_to_five_to_three_with_the_commands_alone(tmp_path: pathlib.Path) 
         assert (tmp_path / "backup").stat().st_size > 0
 
 
-def test_mistakes_are_named_at_once(tmp_path: pathlib.Path) -> None:
+def test_common_mistakes_fail_immediately_with_a_specific_message(tmp_path: pathlib.Path) -> None:
     """By real members: each port knows what it is not."""
     with running(tmp_path, 2) as members:
         oarlock = Shell(tmp_path, members[:1])
@@ -157,7 +157,7 @@ def test_mistakes_are_named_at_once(tmp_path: pathlib.Path) -> None:
         )
 
 
-def test_result_that_cannot_be_printed_is_no_failed_write(tmp_path: pathlib.Path) -> None:
+def test_result_that_cannot_be_printed_is_not_reported_as_a_failed_write(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 1) as members:
         oarlock = Shell(tmp_path, members)
         oarlock("cluster", "bootstrap")
@@ -172,7 +172,7 @@ def test_result_that_cannot_be_printed_is_no_failed_write(tmp_path: pathlib.Path
         assert oarlock("get", "b") == "done"
 
 
-def test_member_that_is_told_to_stop_hands_over_and_ends_cleanly(tmp_path: pathlib.Path) -> None:
+def test_member_exits_with_0_on_sigterm_and_sigint_and_keeps_its_data(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 1) as members:
         oarlock = Shell(tmp_path, members)
         oarlock("cluster", "bootstrap")
@@ -190,7 +190,7 @@ def _until_written(oarlock: Shell) -> None:
     oarlock("put", "a", "once", "--idempotency-key", "k")
 
 
-def test_second_process_on_a_directory_and_a_taken_port_end_with_a_sentence(tmp_path: pathlib.Path) -> None:
+def test_locked_directory_and_port_in_use_fail_without_a_traceback(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 1) as members:
         serve = [*OARLOCK, "serve", "--name", "m1", "--data-dir", str(members[0].directory)]
         serve += ["--cluster-token-file", str(tmp_path / "token")]
@@ -207,7 +207,7 @@ def test_second_process_on_a_directory_and_a_taken_port_end_with_a_sentence(tmp_
 
 
 @pytest.mark.slow
-def test_dev_forms_a_cluster_finds_its_data_again_and_leaves_nobody_behind(tmp_path: pathlib.Path) -> None:
+def test_dev_forms_a_cluster_reuses_its_data_and_leaves_no_process_behind(tmp_path: pathlib.Path) -> None:
     port = _port_for_dev()
     command = [*OARLOCK, "dev", "--dir", str(tmp_path / "dev"), "--port", str(port)]
     with _dev(command, tmp_path / "first") as (process, output):

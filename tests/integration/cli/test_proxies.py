@@ -54,7 +54,9 @@ def test_list_follows_its_pages_below_the_prefix(kind: str, shell: Shell) -> Non
     assert shell.output("list", f"{kind}/large/").decode().split()[::2] == keys
 
 
-def test_backups_leases_and_administration(kind: str, shell: Shell, tmp_path: pathlib.Path) -> None:
+def test_backup_lease_and_admin_commands_work_through_the_proxy(
+    kind: str, shell: Shell, tmp_path: pathlib.Path
+) -> None:
     lease = shell.output("lease", "grant", "600").strip()
     shell.output("lease", "keepalive", lease)
     assert lease in shell.output("lease", "list")
@@ -73,7 +75,7 @@ def test_backups_leases_and_administration(kind: str, shell: Shell, tmp_path: pa
         shell.output("auth", "disable")
 
 
-def test_page_not_found_of_the_proxy_is_a_wrong_url(shell: Shell) -> None:
+def test_not_found_page_of_the_proxy_is_reported_as_a_wrong_url(shell: Shell) -> None:
     wrong = shell.having(OARLOCK_ENDPOINTS=shell.variables["OARLOCK_ENDPOINTS"].removesuffix(PREFIX))
     for command in ("get a", "delete a --idempotent", "list", "token revoke a", "snapshot save /dev/null"):
         assert json.loads(wrong.run(*command.split(), "--json").stderr)["code"] == "wrong_url", command

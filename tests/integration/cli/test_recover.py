@@ -24,7 +24,7 @@ def ids_of(oarlock: Shell) -> dict[str, str]:
 
 
 @pytest.mark.slow
-def test_two_of_three_disks_are_lost(tmp_path: pathlib.Path) -> None:
+def test_quorum_is_recovered_after_two_of_three_disks_are_lost(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 3) as members:
         oarlock = Shell(tmp_path, members)
         oarlock("cluster", "bootstrap", "--peer", members[0].peer_url, "--min-voters", "3")

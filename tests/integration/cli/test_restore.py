@@ -21,7 +21,7 @@ def begin_anew(members: list[MemberProcess]) -> None:
 
 
 @pytest.mark.slow
-def test_a_cluster_goes_on_from_its_backup(tmp_path: pathlib.Path) -> None:
+def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
     backup = str(tmp_path / "backup")
     with running(tmp_path, 3) as members, httpx.Client(base_url=members[0].client_url, trust_env=False) as http:
         shell = Shell(tmp_path, members)

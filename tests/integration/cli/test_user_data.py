@@ -138,7 +138,7 @@ PLACES = [
 ARGUMENTS = [b"", b"caf\xe9[/b]\x1b[2J\r", b"nan", b"inf", b"1" + b"0" * 30, b".", b"x" * 70_000]
 
 
-def test_places_cover_every_command() -> None:
+def test_argument_templates_cover_every_command() -> None:
     commands = typer.main.get_command(make()).commands  # type: ignore[attr-defined]
     names = {f"{name} {sub}".strip() for name, one in commands.items() for sub in getattr(one, "commands", [""])}
     missing = {name for name in names if not any(place.startswith(f"{name} ") for place in PLACES)}
@@ -240,7 +240,7 @@ def test_non_blocking_pipes_lose_no_bytes(shell: Shell) -> None:
             assert process.wait(120) == 0
 
 
-def test_get_does_not_drive_a_terminal(shell: Shell) -> None:
+def test_get_escapes_control_characters_on_a_terminal(shell: Shell) -> None:
     shell.output("put", "escape", "a\x1b]0;title\x07\nb")
     ours, theirs = pty.openpty()
     with open(ours, "rb", buffering=0) as screen, open(theirs, "wb") as terminal:
@@ -259,7 +259,7 @@ def test_get_does_not_drive_a_terminal(shell: Shell) -> None:
         (("snapshot", "save", os.devnull), "2>/dev/full", 0),
     ],
 )
-def test_closed_or_full_stream_keeps_the_exit_code_true(
+def test_exit_code_is_correct_when_an_output_stream_is_closed_or_full(
     shell: Shell, arguments: tuple[str, ...], redirect: str, code: int
 ) -> None:
     assert in_new_interpreter(shell, *arguments, redirect=redirect).returncode == code

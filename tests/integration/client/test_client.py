@@ -17,7 +17,7 @@ from oarlock.errors import Held, Lost
 BANK = str(Path(__file__).resolve().parents[3] / "examples/bank.py") + ":Bank"
 
 
-async def test_keys_survive_the_member_that_was_asked(tmp_path: Path) -> None:
+async def test_client_fails_over_when_its_member_is_killed(tmp_path: Path) -> None:
     async with cluster(tmp_path, "m1", "m2", "m3") as running:
         urls = [member.client_url for member in running.members.values()]
         with Client(*urls) as store:
@@ -37,7 +37,7 @@ async def test_keys_survive_the_member_that_was_asked(tmp_path: Path) -> None:
                 await asyncio.to_thread(store.do, "open")
 
 
-async def test_a_lock_outlives_a_member_that_hangs_and_may_be_used_again(tmp_path: Path) -> None:
+async def test_lock_survives_a_hanging_member_and_can_be_reused(tmp_path: Path) -> None:
     """A member that hangs takes requests, and answers none. The client's process need not notice."""
     async with cluster(tmp_path, "m1", "m2", "m3") as running:
         leader = await running.leader()
@@ -70,7 +70,7 @@ async def test_a_lock_outlives_a_member_that_hangs_and_may_be_used_again(tmp_pat
                 assert not lock.lost
 
 
-async def test_commands_and_queries(tmp_path: Path) -> None:
+async def test_client_runs_commands_and_queries_of_a_custom_state_machine(tmp_path: Path) -> None:
     async with cluster(tmp_path, "m1", options=("--machine", BANK)) as running:
         async with AsyncClient(running.members["m1"].client_url) as store:
             assert await store.do("open", who="ann", amount=3) == 3
@@ -88,7 +88,7 @@ async def test_commands_and_queries(tmp_path: Path) -> None:
             assert nobody.value.code == "unreachable"
 
 
-def test_it_imports_nothing_of_the_server() -> None:
+def test_client_imports_no_server_modules() -> None:
     code = "import sys, oarlock.client; print([m for m in sys.modules if m.startswith('oarlock')])"
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     others = [module for module in eval(said) if not module.startswith("oarlock.client")]

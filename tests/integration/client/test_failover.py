@@ -70,7 +70,7 @@ def test_a_waiter_keeps_its_queue_position_when_its_member_freezes(three, pool):
             freezing.__exit__(None, None, None)
 
 
-def test_a_watch_leaves_a_frozen_member_long_before_the_default_progress_interval_would_show_it(three, pool):
+def test_watch_leaves_a_frozen_member_before_the_default_progress_interval(three, pool):
     leader, follower, other = three.by_role()
     with Client(urls(leader)) as store, Client(urls(follower, other)) as watching:
         changes = watching.watch("moved", since=store.put("moved", "before"))

@@ -70,7 +70,7 @@ async def cancelled_at(coroutine, cancels) -> bool:
 
 @pytest.mark.parametrize("repeats", [0, 5], ids=["once", "repeatedly"])
 @pytest.mark.parametrize("kind", KINDS)
-async def test_cancelling_at_every_await_leaves_nothing(member, kind, repeats):
+async def test_cancellation_at_every_await_leaves_no_queue_entry_or_lease(member, kind, repeats):
     for point in itertools.count():
         async with AsyncClient(member.urls) as client:
 
@@ -86,7 +86,7 @@ async def test_cancelling_at_every_await_leaves_nothing(member, kind, repeats):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_cancelling_all_tasks_in_every_iteration_of_the_loop_leaves_nothing(member, kind):
+async def test_canceling_all_tasks_at_any_iteration_leaves_no_queue_entry_or_lease(member, kind):
     """This reaches the awaits inside httpx, and also cancels the tasks that the client has started."""
     for iterations in itertools.count():
         async with AsyncClient(member.urls) as client:
@@ -235,7 +235,7 @@ def hold_interrupted(client, point):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("contended", [False, True])
-def test_ctrl_c_at_every_line_leaves_nothing(member, contended):
+def test_ctrl_c_at_every_line_leaves_no_queue_entry(member, contended):
     with Client(member.urls) as other, other.lock("job", ttl=TTL) if contended else contextlib.nullcontext():
         for point in itertools.count():
             client = Client(member.urls)

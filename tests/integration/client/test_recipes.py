@@ -79,14 +79,14 @@ async def disturb(running: Cluster, made: Programs, rng: random.Random) -> None:
         await running.participating(name, seconds=PATIENCE_SECONDS)
 
 
-def test_they_are_short() -> None:
+def test_recipes_have_at_most_30_lines() -> None:
     assert len(PROGRAMS) == 7
     for name, text in PROGRAMS.items():
         assert len(text.splitlines()) <= 30, name
 
 
 @pytest.mark.slow
-async def test_every_recipe_while_members_and_programs_die(tmp_path: pathlib.Path) -> None:
+async def test_every_recipe_stays_correct_while_members_and_programs_are_killed(tmp_path: pathlib.Path) -> None:
     file = tmp_path / "ledger"
     file.write_text("0 0")
     rounds = int(SECONDS)

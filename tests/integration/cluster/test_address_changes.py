@@ -36,7 +36,7 @@ async def stored(running: Cluster) -> set[str]:
     return {m["peer_url"] for m in (await running.status(leader))["configuration"]["voters"]}
 
 
-async def test_two_of_three_members_move_at_once(tmp_path: pathlib.Path) -> None:
+async def test_cluster_recovers_when_two_of_three_members_change_address_together(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running:
         await move(running, "b", "c")
         running.members["a"].kill()  # b and c must find each other without it, once it has told them
@@ -53,7 +53,7 @@ async def test_two_of_three_members_move_at_once(tmp_path: pathlib.Path) -> None
 
 
 @pytest.mark.slow
-async def test_all_members_move_and_are_told_where_the_others_are(tmp_path: pathlib.Path) -> None:
+async def test_cluster_recovers_with_the_peers_option_after_all_addresses_change(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running:
         for member in running.members.values():
             member.stop()

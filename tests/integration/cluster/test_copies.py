@@ -60,7 +60,9 @@ async def restart(running: Cluster, name: str, *options: str) -> dict[str, objec
 
 
 @pytest.mark.parametrize("scoped", [True, False], ids=["with scopes", "without scopes"])
-async def test_a_whole_copy_on_other_ports_becomes_an_independent_cluster(tmp_path: pathlib.Path, scoped: bool) -> None:
+async def test_complete_copy_on_other_ports_becomes_an_independent_cluster(
+    tmp_path: pathlib.Path, scoped: bool
+) -> None:
     async with cluster(tmp_path, *NAMES, options=["--scope=prod"] if scoped else []) as original:
         async with writing(original) as writes:
             await writes.more()

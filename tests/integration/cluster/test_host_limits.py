@@ -67,7 +67,7 @@ async def test_idle_clients_leave_files_for_the_log_the_peers_and_the_operator(t
             await made.close()
 
 
-async def test_a_member_without_a_file_to_spare_goes_on_when_there_is_one(tmp_path: pathlib.Path) -> None:
+async def test_member_without_free_file_descriptors_resumes_when_some_are_available(tmp_path: pathlib.Path) -> None:
     """Whatever wants one meanwhile waits or is tried again: segments of the log, snapshots, housekeeping, clients."""
     value = bytes(1 << 20)
     async with cluster(tmp_path, "a", options=["--snapshot-wal-mib", "4"]) as made, one_connection() as client:
@@ -93,7 +93,7 @@ async def test_a_member_without_a_file_to_spare_goes_on_when_there_is_one(tmp_pa
 
 
 @pytest.mark.slow
-async def test_a_state_that_fills_its_addresses_stops_puts_alone(tmp_path: pathlib.Path) -> None:
+async def test_exhausted_address_space_stops_only_puts(tmp_path: pathlib.Path) -> None:
     """Rule 5. `ulimit -v` refuses a map as kernels do that have 39 bits of addresses."""
     made = Cluster(tmp_path)
     try:
@@ -138,7 +138,7 @@ async def test_no_thread_is_needed_after_the_start(monkeypatch: pytest.MonkeyPat
             await start_threads()
 
 
-def test_a_client_that_vanished_is_noticed() -> None:
+def test_client_connections_use_tcp_keepalive() -> None:
     """Its connection is idle for ever otherwise: no packet tells of a machine that lost its power."""
     with bind("127.0.0.1", 0) as listener, socket.create_connection(listener.getsockname()):
         listener.setblocking(True)

@@ -66,7 +66,7 @@ async def served(store: Store) -> AsyncIterator[str]:
         await task
 
 
-async def test_a_store_that_keeps_its_word_is_acquitted_and_its_gap_measured() -> None:
+async def test_correct_store_passes_the_check_and_its_write_gap_is_measured() -> None:
     """Lost answers are read back: they leave no false accusation."""
     store = Store(drop=50)
     async with served(store) as url:
@@ -83,7 +83,7 @@ async def test_a_store_that_keeps_its_word_is_acquitted_and_its_gap_measured() -
     assert "hold every write" in verdict.table()
 
 
-async def test_a_store_that_forgets_is_convicted() -> None:
+async def test_store_that_loses_writes_fails_the_check() -> None:
     async with served(Store(forget=40)) as url:
         load = Load([url])
         async with load.running():
@@ -94,7 +94,7 @@ async def test_a_store_that_forgets_is_convicted() -> None:
         verdict.check()
 
 
-async def test_a_load_that_is_not_steady_does_not_count() -> None:
+async def test_disturbance_without_a_steady_load_raises_not_steady() -> None:
     store = Store()
     store.held.clear()
     async with served(store) as url:

@@ -29,7 +29,7 @@ CLEAN = 'log.info("leader", leader="a-1", term=3, leads=True); log.warning("low 
         ('raise ValueError("of the process itself")', "Traceback"),
     ],
 )
-def test_complaint_in_a_log_is_found(tmp_path: pathlib.Path, statement: str, word: str) -> None:
+def test_errors_in_member_logs_are_detected(tmp_path: pathlib.Path, statement: str, word: str) -> None:
     """In the words of the members' own logging; what is no complaint is left alone, beside it and in another log."""
     made = Cluster(tmp_path)
     for name, said in (("a", f"{CLEAN}\n{statement}"), ("b", CLEAN)):

@@ -73,7 +73,7 @@ async def test_a_member_works_whether_the_reader_of_its_log_is_stuck_or_gone(tmp
 
 
 @pytest.mark.parametrize("read", [True, False])
-async def test_a_member_whose_disk_fails_ends_and_says_why(tmp_path: pathlib.Path, read: bool) -> None:
+async def test_member_exits_with_70_and_logs_the_cause_when_its_disk_fails(tmp_path: pathlib.Path, read: bool) -> None:
     reader = Reader(tmp_path / "a.log")
     async with cluster(tmp_path, "a") as running:
         member = running.members["a"]
@@ -98,7 +98,7 @@ async def test_a_member_whose_disk_fails_ends_and_says_why(tmp_path: pathlib.Pat
         "print('why', file=sys.stderr); stdio.flush(); os._exit(1)",
     ],
 )
-def test_a_process_waits_for_the_reader_of_its_last_words(tmp_path: pathlib.Path, ending: str) -> None:
+def test_exiting_process_waits_until_its_last_log_lines_are_read(tmp_path: pathlib.Path, ending: str) -> None:
     reader = Reader(tmp_path / "log")
     process = subprocess.Popen([sys.executable, "-c", LAST_WORDS.format(ending)], stderr=reader.writer)
     with pytest.raises(subprocess.TimeoutExpired):
@@ -146,7 +146,7 @@ def test_the_operator_works_while_the_reader_of_its_log_is_stuck(tmp_path: pathl
         server.server_close()
 
 
-def test_an_operator_with_a_wrong_setting_ends_though_nobody_reads_why(tmp_path: pathlib.Path) -> None:
+def test_operator_with_an_invalid_setting_exits_even_if_its_log_is_not_read(tmp_path: pathlib.Path) -> None:
     process = _operator(Reader(tmp_path / "log"), OARLOCK_OPERATOR_PORT="none")
     assert process.wait(30) == USAGE
 
@@ -156,7 +156,7 @@ def _operator(reader: Reader, **environment: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, stdout=reader.writer, stderr=reader.writer, env=os.environ | environment)
 
 
-def test_dev_ends_though_its_terminal_is_held(tmp_path: pathlib.Path) -> None:
+def test_dev_exits_even_if_its_output_is_not_read(tmp_path: pathlib.Path) -> None:
     (port,) = free_ports(1)
     reader = Reader(tmp_path / "log")
     command = [*OARLOCK, "dev", "--members", "1", "--port", str(port)]

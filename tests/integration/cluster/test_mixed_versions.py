@@ -48,7 +48,9 @@ async def coordinates(running: Cluster, name: str) -> httpx.Response:
 
 
 @pytest.mark.slow
-async def test_a_rolling_update_under_load(tmp_path: pathlib.Path, released: list[str]) -> None:
+async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
+    tmp_path: pathlib.Path, released: list[str]
+) -> None:
     """Member by member, back, and forth again; each version leads beside the other. A repeat under an Idempotency-Key
     is known across the versions."""
     names = ("a", "b", "c")
@@ -108,7 +110,7 @@ async def test_a_rolling_update_under_load(tmp_path: pathlib.Path, released: lis
 
 
 @pytest.mark.slow
-async def test_a_member_that_goes_back_too_far_says_so_and_keeps_its_data(tmp_path: pathlib.Path) -> None:
+async def test_member_downgraded_too_far_reports_outdated_and_keeps_its_data(tmp_path: pathlib.Path) -> None:
     """Once a lease stands in the log, the oldest release cannot read it. The operator takes such an update back."""
     oldest = python(RELEASED[0], tmp_path / "released")
     async with cluster(tmp_path, "a") as running:

@@ -40,7 +40,7 @@ async def equal_states(running: Cluster, *names: str) -> None:
 
 
 @pytest.mark.slow
-async def test_leader_killed_and_restarted_under_load(tmp_path: pathlib.Path) -> None:
+async def test_killing_and_restarting_the_leader_under_load_loses_no_writes(tmp_path: pathlib.Path) -> None:
     names = ("a", "b", "c")
     async with cluster(tmp_path, *names) as running:
         load = load_of(running, *names)
@@ -76,7 +76,7 @@ async def test_leader_killed_and_restarted_under_load(tmp_path: pathlib.Path) ->
 
 
 @pytest.mark.slow
-async def test_membership_through_3_5_3_1_3_under_load(tmp_path: pathlib.Path) -> None:
+async def test_scaling_through_3_5_3_1_3_members_under_load_loses_no_writes(tmp_path: pathlib.Path) -> None:
     three, five = ("a", "b", "c"), ("a", "b", "c", "d", "e")
     async with cluster(tmp_path, *three) as running:
         load = load_of(running, *three)
@@ -114,7 +114,7 @@ async def test_membership_through_3_5_3_1_3_under_load(tmp_path: pathlib.Path) -
 
 
 @pytest.mark.slow
-async def test_snapshot_over_the_network_and_an_emptied_disk(tmp_path: pathlib.Path) -> None:
+async def test_snapshot_transfer_and_replacement_of_a_wiped_member_lose_no_writes(tmp_path: pathlib.Path) -> None:
     names = ("a", "b", "c")
     async with cluster(tmp_path, *names) as running:
         load = load_of(running, *names)

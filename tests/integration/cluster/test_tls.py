@@ -93,7 +93,7 @@ async def speak_as_member(running: Cluster, name: str, shown: TlsFiles) -> httpx
 
 
 @pytest.mark.slow
-async def test_from_plain_http_to_tls_and_to_a_new_authority(tmp_path: pathlib.Path) -> None:
+async def test_running_cluster_switches_to_tls_and_rotates_its_ca(tmp_path: pathlib.Path) -> None:
     now = datetime.datetime.now(datetime.UTC)
     old, new = (tmp_path / "old", tmp_path / "new")
     for directory in (old, new):

@@ -103,7 +103,7 @@ def programs(tmp_path: pathlib.Path) -> Iterator[Programs]:
 
 
 @pytest.mark.slow
-def test_three_programs_are_a_cluster(programs: Programs) -> None:
+def test_members_embedded_in_three_programs_form_a_cluster(programs: Programs) -> None:
     for number in range(3):
         programs.start(number)
     programs.until(lambda: programs.voters(2) == ["b0", "b1", "b2"], "three voters")
@@ -145,7 +145,7 @@ def test_three_programs_are_a_cluster(programs: Programs) -> None:
 
 
 @pytest.mark.slow
-def test_a_wrong_token_and_a_second_process_are_named(programs: Programs) -> None:
+def test_wrong_token_and_second_worker_process_are_reported(programs: Programs) -> None:
     programs.start(0)
     programs.start(1)
     programs.start(2, token="another")
@@ -157,7 +157,7 @@ def test_a_wrong_token_and_a_second_process_are_named(programs: Programs) -> Non
     second.terminate()
 
 
-async def test_a_member_takes_nothing_of_its_program(tmp_path: pathlib.Path) -> None:
+async def test_embedded_member_does_not_change_gc_signal_or_logging_settings(tmp_path: pathlib.Path) -> None:
     def settings() -> object:
         signals = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]
         return gc.get_threshold(), gc.get_freeze_count(), signals, logging.root.handlers[:], structlog.is_configured()
@@ -169,7 +169,7 @@ async def test_a_member_takes_nothing_of_its_program(tmp_path: pathlib.Path) -> 
     assert settings() == before
 
 
-async def test_another_machines_data_is_left_alone(tmp_path: pathlib.Path) -> None:
+async def test_data_of_another_state_machine_and_invalid_usage_are_rejected(tmp_path: pathlib.Path) -> None:
     url = f"http://127.0.0.1:{free_ports(1)[0]}"
     first = Member(Bank, name="b", data_dir=tmp_path / "b", url=url)
     async with first.lifespan():
@@ -191,7 +191,7 @@ async def test_another_machines_data_is_left_alone(tmp_path: pathlib.Path) -> No
         await Member(Bank, name="b", data_dir=tmp_path, url=url).do(Bank.open, "ann", 1)
 
 
-async def test_a_member_that_has_ended_leaves_nothing(tmp_path: pathlib.Path) -> None:
+async def test_stopped_member_releases_its_directory_and_threads(tmp_path: pathlib.Path) -> None:
     """Whether its start was cancelled, or two asked it to stop: the next one finds its directory free."""
 
     def member() -> Member[Bank]:
@@ -218,7 +218,7 @@ async def test_a_member_that_has_ended_leaves_nothing(tmp_path: pathlib.Path) ->
         member().once(5)  # type: ignore[arg-type]
 
 
-async def test_a_server_that_closes_at_once_ends_the_streams_too(tmp_path: pathlib.Path) -> None:
+async def test_member_stops_if_its_server_closes_right_after_startup(tmp_path: pathlib.Path) -> None:
     """It may have been told to terminate before the member ever looked whether its port is open."""
     url = f"http://127.0.0.1:{free_ports(1)[0]}"  # closed
     member = Member(Bank, name="b", data_dir=tmp_path / "b", url=url)

@@ -25,7 +25,7 @@ async def reason(running: Cluster, name: str, state: str) -> str:
     return said
 
 
-async def test_a_machine_that_is_not_deterministic_is_found(tmp_path: pathlib.Path) -> None:
+async def test_nondeterministic_state_machine_is_detected(tmp_path: pathlib.Path) -> None:
     async with cluster(
         tmp_path, "a", "b", "c", options=("--machine", f"{SUPPORT / 'buggy_machines.py'}:Odd")
     ) as running:
@@ -40,7 +40,7 @@ async def test_a_machine_that_is_not_deterministic_is_found(tmp_path: pathlib.Pa
 
 
 @pytest.mark.slow
-async def test_members_that_differ_take_the_leaders_state_with_the_next_version(tmp_path: pathlib.Path) -> None:
+async def test_diverged_members_adopt_the_leaders_state_with_the_next_version(tmp_path: pathlib.Path) -> None:
     async with cluster(
         tmp_path, "a", "b", "c", options=("--machine", f"{SUPPORT / 'buggy_machines.py'}:Drift")
     ) as running:
@@ -78,7 +78,7 @@ async def test_members_that_differ_take_the_leaders_state_with_the_next_version(
 
 
 @pytest.mark.slow
-async def test_a_command_that_does_not_end_can_be_skipped(tmp_path: pathlib.Path) -> None:
+async def test_command_that_never_returns_can_be_skipped(tmp_path: pathlib.Path) -> None:
     machine = ("--machine", f"{SUPPORT / 'buggy_machines.py'}:Endless")
     async with cluster(tmp_path, "a", options=machine) as running:
         member = running.members["a"]

@@ -62,7 +62,9 @@ def order(uid: str = "uid") -> JobOrder:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", ["claim", pytest.param("s3", marks=pytest.mark.slow)])
-async def test_a_backup_is_whole_or_none(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
+async def test_backup_gets_a_manifest_only_if_it_is_complete(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
     monkeypatch.setenv("NO_PROXY", "*")
     street = Street(tmp_path)
     street.network = free_network()
@@ -153,7 +155,7 @@ def broken_off(members: MemberClient) -> object:
     return half
 
 
-def test_nobody_asks_a_machine_for_its_identity() -> None:
+def test_missing_credentials_do_not_fall_back_to_the_node_identity() -> None:
     """Without credentials it would be the Node's."""
     where = Destination.model_validate({"s3": {"bucket": "backups", "endpoint": "http://127.0.0.1:1"}})
     with pytest.raises(StoreError, match="no credentials"):

@@ -73,7 +73,7 @@ def has_checksum(request: web.BaseRequest) -> bool:
 
 
 @pytest.mark.usefixtures("bucket")
-async def test_a_bucket_with_object_lock_takes_a_backup(s3: server.Server) -> None:
+async def test_backup_succeeds_in_a_bucket_with_object_lock(s3: server.Server) -> None:
     """Amazon requires a checksum on every part, which the proxy enforces."""
     s3.request("PUT", "/locked", x_amz_bucket_object_lock_enabled="true")
     rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
@@ -93,14 +93,16 @@ async def test_a_bucket_with_object_lock_takes_a_backup(s3: server.Server) -> No
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT"])
-async def test_a_store_without_checksums_takes_a_backup(s3: server.Server, bucket: str, method: str) -> None:
+async def test_backup_succeeds_in_a_store_without_checksums(s3: server.Server, bucket: str, method: str) -> None:
     unsupported = (400, "InvalidRequest", "Unsupported header 'x-amz-checksum-sha256' received for this API call.")
     async with proxying(s3.url, lambda one: unsupported if one.method == method and has_checksum(one) else None) as url:
         assert await taken(opened(s3, bucket, endpoint=url)) == await stored_backups.manifest(opened(s3, bucket))
 
 
 @pytest.mark.parametrize("status", [400, 501])
-async def test_a_store_without_conditional_writes_takes_a_backup(s3: server.Server, bucket: str, status: int) -> None:
+async def test_backup_succeeds_in_a_store_without_conditional_writes(
+    s3: server.Server, bucket: str, status: int
+) -> None:
     unsupported = (status, "NotImplemented", "A header you provided implies functionality that is not implemented")
     async with proxying(s3.url, lambda one: unsupported if "If-None-Match" in one.headers else None) as url:
         kept = opened(s3, bucket, endpoint=url)
@@ -189,7 +191,7 @@ async def test_a_listing_has_more_than_one_page(s3: server.Server, bucket: str) 
 @pytest.mark.parametrize(
     "name", ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"]
 )
-def test_half_an_identity_is_rejected(name: str) -> None:
+def test_incomplete_identity_settings_are_rejected(name: str) -> None:
     """No client is created, so none can fall back to the Node's identity."""
     with pytest.raises(StoreError, match=r"no credentials.*Amazon EKS"):
         client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), {name: "set"})

@@ -87,7 +87,7 @@ async def refusals_of_the_model(monkeypatch: pytest.MonkeyPatch) -> dict[str, tu
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-async def test_a_cluster_of_real_members_is_carried_through_its_life(
+async def test_operator_bootstraps_repairs_and_scales_a_cluster_of_real_members(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with town(tmp_path, monkeypatch, 3) as sim:

@@ -13,7 +13,9 @@ from oarlock_operator import names
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-async def test_three_members_go_on_with_the_last_disk(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_operator_recovers_a_cluster_of_three_from_the_last_disk(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with town(tmp_path, monkeypatch, 3) as sim:
 
         def status() -> dict[str, Any]:

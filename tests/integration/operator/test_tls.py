@@ -51,7 +51,7 @@ async def writing(sim: Town) -> AsyncIterator[list[int]]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-async def test_a_running_cluster_goes_over_to_tls_gets_another_authority_and_comes_back(
+async def test_running_cluster_switches_to_tls_rotates_its_ca_and_switches_back(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with town(tmp_path, monkeypatch, 3) as sim:

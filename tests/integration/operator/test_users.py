@@ -26,7 +26,9 @@ def is_ready(sim: Town, generation: int) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-async def test_a_program_has_the_keys_of_its_user(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_raftuser_token_grants_access_to_its_keys_only(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with town(tmp_path, monkeypatch, 3) as sim:
         await sim.until(sim.settled)
         urls = [f"http://{sim.address(names.pod(NAME, n))}:{names.CLIENT_PORT}/v1/kv" for n in range(3)]

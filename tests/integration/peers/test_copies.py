@@ -51,7 +51,7 @@ async def test_an_idle_member_does_not_join_a_cluster_of_another_scope() -> None
         assert (response.status_code, idle.cluster_id, idle.transport.duplicates.recent) == (409, "", ())
 
 
-async def test_a_copy_is_not_told_that_its_id_was_removed() -> None:
+async def test_copy_with_a_removed_id_is_rejected_as_wrong_scope() -> None:
     a, copy = TestMember("a", scope="prod"), TestMember("b", scope="staging")
     a.tombstones.add(copy.id)
     async with running(a, copy):

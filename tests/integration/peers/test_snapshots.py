@@ -37,7 +37,7 @@ def offer(member: TestMember, directory: Path, size: int = SIZE) -> SnapshotMeta
 
 
 @pytest.mark.parametrize("size", [0, 1, 1024 * 1024, SIZE])
-async def test_a_file_arrives_whole(tmp_path: Path, size: int) -> None:
+async def test_snapshot_file_arrives_intact(tmp_path: Path, size: int) -> None:
     a, b = TestMember("a", options=SMALL_RANGES), TestMember("b", options=SMALL_RANGES)
     meta = offer(a, tmp_path, size)
     held: list[int] = []
@@ -50,7 +50,7 @@ async def test_a_file_arrives_whole(tmp_path: Path, size: int) -> None:
     assert a.transport.counters.snapshot_bytes_sent == b.transport.counters.snapshot_bytes_received == size
 
 
-async def test_snapshot_resume_after_disconnect(tmp_path: Path) -> None:
+async def test_snapshot_fetch_resumes_after_a_disconnect(tmp_path: Path) -> None:
     """S7: the sender dies in the middle; the fetch goes on from what is held when it is back, and checks the whole."""
     a, b = TestMember("a", options=SMALL_RANGES), TestMember("b", options=SMALL_RANGES)
     meta = offer(a, tmp_path)
@@ -77,7 +77,9 @@ async def test_snapshot_resume_after_disconnect(tmp_path: Path) -> None:
     assert b.transport.counters.snapshot_bytes_received == SIZE
 
 
-async def test_a_sender_without_a_file_to_spare_is_asked_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_fetch_is_retried_when_the_sender_is_out_of_file_descriptors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It refuses for a moment: the snapshot is as good as before, and nobody needs to doubt it."""
     a, b = TestMember("a"), TestMember("b")
     meta = offer(a, tmp_path)
@@ -96,7 +98,7 @@ async def test_a_sender_without_a_file_to_spare_is_asked_again(tmp_path: Path, m
     assert (tmp_path / "fetched").read_bytes() == a.files[meta.digest].read_bytes()
 
 
-async def test_a_partial_file_of_an_earlier_process_is_gone_on_from(tmp_path: Path) -> None:
+async def test_fetch_resumes_from_the_partial_file_of_an_earlier_process(tmp_path: Path) -> None:
     """S7, across a restart of the receiver."""
     a, b = TestMember("a"), TestMember("b")
     meta = offer(a, tmp_path)
@@ -126,7 +128,7 @@ async def test_corrupt_snapshot_not_installed(tmp_path: Path) -> None:
         assert fetched.stat().st_size == SIZE
 
 
-async def test_a_sender_whose_file_has_another_size_is_refused(tmp_path: Path) -> None:
+async def test_snapshot_file_with_the_wrong_size_is_rejected(tmp_path: Path) -> None:
     a, b = TestMember("a"), TestMember("b")
     meta = offer(a, tmp_path)
     for size in (SIZE - 1, SIZE + 1):
@@ -137,7 +139,7 @@ async def test_a_sender_whose_file_has_another_size_is_refused(tmp_path: Path) -
         assert error.value.code == "mismatch"
 
 
-async def test_a_snapshot_that_is_no_longer_there_is_not_waited_for(tmp_path: Path) -> None:
+async def test_fetch_fails_if_the_snapshot_is_gone_or_the_member_was_removed(tmp_path: Path) -> None:
     a, b = TestMember("a"), TestMember("b")
     meta = offer(a, tmp_path)
     path = a.files.pop(meta.digest)
@@ -154,7 +156,7 @@ async def test_a_snapshot_that_is_no_longer_there_is_not_waited_for(tmp_path: Pa
         assert error.value.code == "refused"
 
 
-async def test_a_fetch_without_progress_ends(tmp_path: Path) -> None:
+async def test_fetch_without_progress_fails_as_stalled(tmp_path: Path) -> None:
     """F4, rule 19: nobody answers, or the connection swallows everything."""
     a, b = TestMember("a"), TestMember("b", options=replace(FAST, fetch_stall_seconds=0.5))
     meta = offer(a, tmp_path)
@@ -175,7 +177,7 @@ async def test_a_fetch_without_progress_ends(tmp_path: Path) -> None:
     hole.close()
 
 
-async def test_ranges_name_the_digest(tmp_path: Path) -> None:
+async def test_snapshot_route_serves_ranges_with_the_digest_as_etag(tmp_path: Path) -> None:
     """Rule 19, over HTTP: 206, 200, 412, 416, 404, and 401 without the token."""
     a, b = TestMember("a"), TestMember("b")
     meta = offer(a, tmp_path, 1000)
@@ -198,7 +200,7 @@ async def test_ranges_name_the_digest(tmp_path: Path) -> None:
         assert (await ask(a, path, None)).status_code == 400
 
 
-async def test_fetchers_are_bounded(tmp_path: Path) -> None:
+async def test_concurrent_snapshot_fetches_are_limited(tmp_path: Path) -> None:
     """Rule 33: each costs a descriptor and a thread's time."""
     a, b = TestMember("a", options=replace(FAST, max_snapshot_streams=1)), TestMember("b")
     meta = offer(a, tmp_path, 32 * 1024 * 1024)

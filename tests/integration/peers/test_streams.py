@@ -30,7 +30,7 @@ def append(sender: TestMember, to: TestMember, data: bytes = b"x", index: int = 
     return Append(sender.id, to.id, 1, index - 1, 1, 1, (Entry(index, 1, 0, 5, data),))
 
 
-async def test_three_members_hear_each_other_both_ways() -> None:
+async def test_three_members_exchange_messages_in_both_directions() -> None:
     members = a, b, _ = TestMember("a"), TestMember("b"), TestMember("c")
     async with running(*members):
         await meet(*members)
@@ -59,7 +59,7 @@ async def test_messages_of_a_stream_keep_their_order() -> None:
         assert [message.prev_index for message in b.got] == list(range(1, 1001))
 
 
-async def test_nothing_without_the_token() -> None:
+async def test_peer_request_without_the_token_is_rejected_with_401() -> None:
     """Rule 31 and the admin contract: without the token 401, no state touched, no stream opened back."""
     a, b = TestMember("a"), TestMember("b")
     async with running(b):
@@ -82,7 +82,7 @@ async def test_nothing_without_the_token() -> None:
         assert (error.value.status, error.value.code) == (401, "unauthorized")
 
 
-async def test_a_token_is_replaced_while_members_talk() -> None:
+async def test_token_is_rotated_without_interrupting_peers() -> None:
     """First both are accepted everywhere, then the new one is sent, then the old one ends."""
     a, b = TestMember("a"), TestMember("b")
     async with running(a, b):
@@ -95,7 +95,7 @@ async def test_a_token_is_replaced_while_members_talk() -> None:
         assert (await ask(b, "/raft/hello", a.hello_to(b, HandshakeKind.HELLO), a.token)).status_code == 401
 
 
-def test_a_peer_port_without_a_token_is_never_made() -> None:
+def test_cluster_tokens_require_at_least_one_token() -> None:
     with pytest.raises(ValueError, match="token"):
         ClusterTokens("")
 
@@ -112,7 +112,9 @@ def test_a_peer_port_without_a_token_is_never_made() -> None:
         ({"node_id": ""}, 400, "bad_hello"),
     ],
 )
-async def test_a_wrong_hello_is_answered_and_changes_nothing(fields: dict[str, object], status: int, code: str) -> None:
+async def test_invalid_handshake_is_rejected_without_side_effects(
+    fields: dict[str, object], status: int, code: str
+) -> None:
     """Rules 15, 16, 31 and 34."""
     a, b = TestMember("a"), TestMember("b")
     async with running(b):
@@ -136,7 +138,9 @@ async def test_a_wrong_hello_is_answered_and_changes_nothing(fields: dict[str, o
         ("/raft/", HandshakeKind.CONTROL, 404),
     ],
 )
-async def test_bad_requests_get_a_sentence(path: str, handshake: HandshakeKind | None, status: int) -> None:
+async def test_bad_peer_request_gets_an_error_with_a_detail_message(
+    path: str, handshake: HandshakeKind | None, status: int
+) -> None:
     a, b = TestMember("a"), TestMember("b")
     async with running(b):
         response = await ask(b, path, a.hello_to(b, handshake) if handshake else None)
@@ -145,7 +149,7 @@ async def test_bad_requests_get_a_sentence(path: str, handshake: HandshakeKind |
         assert b.transport.statuses() == []
 
 
-async def test_a_removed_member_is_told_so() -> None:
+async def test_removed_member_is_notified_of_its_removal() -> None:
     """Rule 10: 410 to a tombstoned id, and only that; the streams of one that was merely dropped come back."""
     a, b = TestMember("a"), TestMember("b")
     async with running(a, b):
@@ -158,7 +162,7 @@ async def test_a_removed_member_is_told_so() -> None:
         await until(lambda: b.transport.connected(a.id), "a, no longer refused, is a guest")
 
 
-async def test_a_removed_member_is_told_so_by_whoever_took_the_place_of_those_it_knew() -> None:
+async def test_removed_member_is_notified_by_a_replacement_of_its_former_peers() -> None:
     """An old disk comes back when every member that it knows has been replaced: nobody else would tell it."""
     a, b = TestMember("a"), TestMember("b")
     async with running(a, b):
@@ -170,7 +174,7 @@ async def test_a_removed_member_is_told_so_by_whoever_took_the_place_of_those_it
         await until(lambda: ("removed", b.id) in a.events, "a is told")
 
 
-async def test_a_member_of_another_cluster_is_told_so() -> None:
+async def test_member_of_another_cluster_is_notified_of_the_mismatch() -> None:
     a, b = TestMember("a", cluster_id="other.1"), TestMember("b")
     async with running(a, b):
         a.transport.set_peers([b.member])
@@ -178,7 +182,7 @@ async def test_a_member_of_another_cluster_is_told_so() -> None:
         assert b.transport.statuses() == []
 
 
-async def test_an_idle_member_answers_a_leader_it_has_never_heard_of() -> None:
+async def test_idle_member_accepts_an_unknown_leader_and_connects_back() -> None:
     """Rules 16 and 31: it takes the cluster's id from the hello, opens its own streams back, and is heard."""
     leader, idle = TestMember("a"), TestMember("i", cluster_id="")
     async with running(leader, idle):
@@ -197,7 +201,7 @@ async def test_an_idle_member_answers_a_leader_it_has_never_heard_of() -> None:
         await until(lambda: idle.transport.statuses() == [], "a guest that has gone is forgotten")
 
 
-async def test_guests_are_bounded() -> None:
+async def test_number_of_peers_outside_the_configuration_is_limited() -> None:
     """Rule 33: openers that no configuration names."""
     host = TestMember("h", options=PeerOptions(heartbeat_seconds=0.02, silence_seconds=0.4, max_guests=2))
     guests = [TestMember(f"g{n}") for n in range(3)]
@@ -228,7 +232,7 @@ async def test_a_restarted_member_is_found_again() -> None:
         await b.stop()
 
 
-async def test_a_process_that_has_ended_is_told_from_a_stream_that_broke() -> None:
+async def test_exited_process_is_distinguished_from_a_broken_stream() -> None:
     """Rule 11: the first is no reason to wait for it."""
     c = TestMember("c")
     async with running(c):
@@ -245,7 +249,7 @@ async def test_a_process_that_has_ended_is_told_from_a_stream_that_broke() -> No
         await a.stop()
 
 
-async def test_forwarding_never_retries_without_session() -> None:
+async def test_forwarded_write_is_never_sent_twice() -> None:
     """X5, rule 8: what was queued for a stream that broke is lost with it; the next stream does not send it again."""
     a, b = TestMember("a"), TestMember("b")
     async with running(a):
@@ -263,7 +267,7 @@ async def test_forwarding_never_retries_without_session() -> None:
         await b.stop()
 
 
-async def test_a_forward_leaves_only_where_its_answer_can_come_back() -> None:
+async def test_forward_is_sent_only_while_the_return_stream_is_open() -> None:
     """A member that has restarted hears us before we hear it: what it answered then would be lost."""
     a, b = TestMember("a"), TestMember("b")
     forward = Forward(a.id, b.id, 1, (ForwardedCommand(b"put"),))
@@ -280,7 +284,7 @@ async def test_a_forward_leaves_only_where_its_answer_can_come_back() -> None:
         await until(lambda: forward in b.got, "it arrives")
 
 
-async def test_the_end_of_the_way_back_is_told() -> None:
+async def test_loss_of_the_return_stream_is_reported() -> None:
     """Who waits for an answer to a forward need not wait for its time-out."""
     a, b = TestMember("a"), TestMember("b")
     async with running(a, b):
@@ -292,7 +296,7 @@ async def test_the_end_of_the_way_back_is_told() -> None:
         assert ("disconnected", b.id) not in a.events, "b hears a as before"
 
 
-async def test_an_opening_to_the_ip_that_a_peer_has_left_is_given_up() -> None:
+async def test_connection_attempt_to_the_former_ip_of_a_peer_is_abandoned() -> None:
     """A restarted pod has another IP, and at the old one nobody answers: the new one is tried at once."""
     a, b = TestMember("a", options=replace(FAST, dial_timeout_seconds=60.0)), TestMember("b", ip="127.0.0.3")
     async with running(a, b):
@@ -309,7 +313,7 @@ async def test_an_opening_to_the_ip_that_a_peer_has_left_is_given_up() -> None:
                 connection.close()
 
 
-async def test_the_ip_of_a_hello_is_tried_before_a_name_without_an_address() -> None:
+async def test_ip_from_the_handshake_is_used_when_the_name_does_not_resolve() -> None:
     """A member whose name DNS does not know (yet) is found by the IP that its hello gave."""
     a, b = TestMember("a"), TestMember("b")
     async with running(a):
@@ -324,7 +328,7 @@ async def test_the_ip_of_a_hello_is_tried_before_a_name_without_an_address() -> 
         await b.stop()
 
 
-async def test_two_members_without_addresses_in_dns_find_each_other_by_a_third() -> None:
+async def test_members_without_dns_records_find_each_other_through_a_third_member() -> None:
     """Two pods that were restarted one after the other know each other's old address, and may know it for 30 s."""
     a, b, c = TestMember("a"), TestMember("b"), TestMember("c")
     async with running(a, b, c):
@@ -336,7 +340,7 @@ async def test_two_members_without_addresses_in_dns_find_each_other_by_a_third()
         await until(lambda: b.transport.connected(c.id) and c.transport.connected(b.id), "a tells where they are")
 
 
-async def test_members_that_have_moved_find_each_other_by_a_third() -> None:
+async def test_members_that_have_moved_find_each_other_through_a_third_member() -> None:
     """The configuration has an old address of each, where nobody answers."""
     a, b, c = TestMember("a"), TestMember("b", ip=""), TestMember("c", ip="")
     async with running(a, b, c):
@@ -348,7 +352,7 @@ async def test_members_that_have_moved_find_each_other_by_a_third() -> None:
         assert a.transport.connected(b.id)
 
 
-async def test_a_member_whose_address_is_configured_wrongly_is_found_where_it_was() -> None:
+async def test_member_with_a_wrong_configured_address_is_reached_at_its_last_address() -> None:
     a, b = TestMember("a", ip=""), TestMember("b", ip="")
     async with running(a, b):
         await meet(a, b)
@@ -360,7 +364,7 @@ async def test_a_member_whose_address_is_configured_wrongly_is_found_where_it_wa
         await until(lambda: a.transport.counters.streams_opened >= streams + 2, "a hears b again")
 
 
-async def test_who_started_a_member_may_say_where_others_are() -> None:
+async def test_moved_member_is_found_at_an_additional_peer_url() -> None:
     """All have moved. Another member at such an address is passed over."""
     a, b, c = TestMember("a", ip=""), TestMember("b", ip=""), TestMember("c", ip="")
     async with running(b, c):
@@ -373,7 +377,7 @@ async def test_who_started_a_member_may_say_where_others_are() -> None:
             assert a.transport.counters.refused["wrong_target"], "c said that it was not meant"
 
 
-async def test_what_a_third_says_is_not_believed_of_a_member_that_is_heard() -> None:
+async def test_address_from_a_third_member_is_ignored_for_a_connected_peer() -> None:
     a, b, c = TestMember("a"), TestMember("b"), TestMember("c")
     async with running(a, b, c):
         a.transport.set_peers([b.member, c.member])
@@ -386,7 +390,7 @@ async def test_what_a_third_says_is_not_believed_of_a_member_that_is_heard() -> 
         assert a.transport.addresses_of(b.id)[0].connect_to == b.ip
 
 
-async def test_another_member_on_a_known_ip_is_passed_over() -> None:
+async def test_different_member_at_a_known_ip_is_skipped() -> None:
     """Pods get each other's old addresses: the name is tried when the IP's owner says that it is somebody else."""
     a, b, squatter = TestMember("a"), TestMember("b", ip="127.0.0.2"), TestMember("s")
     async with running(a, b):
@@ -415,7 +419,7 @@ async def test_the_newest_stream_replaces_the_one_before() -> None:
         await until(lambda: b.got, "it is heard on the newest stream")
 
 
-async def test_a_pause_of_this_process_is_no_silence_of_its_peers() -> None:
+async def test_local_pause_is_not_mistaken_for_silent_peers() -> None:
     """Rule 11: after a late wake-up what waits in the sockets is heard before anybody's silence is judged."""
     a, b = TestMember("a"), TestMember("b")
     async with running(a, b):
@@ -488,7 +492,7 @@ async def a() -> AsyncIterator[TestMember]:
         yield member
 
 
-async def test_blackholed_response_recovers(a: TestMember) -> None:
+async def test_connection_recovers_after_a_peer_stops_responding(a: TestMember) -> None:
     """F4: a peer that takes the connection and never answers, then one that falls silent, then a sound one."""
     async with Impostor(None) as swallower:
         a.transport.set_peers([swallower.me.member])
@@ -512,7 +516,7 @@ async def test_blackholed_response_recovers(a: TestMember) -> None:
         await until(lambda: a.transport.connected(sound.id) and sound.transport.connected(a.id), "the network heals")
 
 
-async def test_a_peer_that_takes_nothing_loses_its_stream(a: TestMember) -> None:
+async def test_peer_that_does_not_read_loses_its_stream(a: TestMember) -> None:
     """F4, rule 33: the window fills, sends are dropped, the hanging write ends within the silence allowed."""
     b = TestMember("b")
     _, writer = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))
@@ -535,7 +539,9 @@ async def test_a_peer_that_takes_nothing_loses_its_stream(a: TestMember) -> None
         (b"\x00garbage that is no frame at all, and long enough", "oversized"),
     ],
 )
-async def test_peer_body_limits(a: TestMember, body: bytes, reason: str) -> None:
+async def test_oversized_or_damaged_frame_closes_the_stream_and_is_counted(
+    a: TestMember, body: bytes, reason: str
+) -> None:
     """F5, rule 31: a frame that is too long or damaged costs the peer its stream, and is counted."""
 
     def play(impostor: Impostor, writer: asyncio.StreamWriter) -> None:
@@ -548,7 +554,7 @@ async def test_peer_body_limits(a: TestMember, body: bytes, reason: str) -> None
         assert impostor.openings >= 2
 
 
-async def test_peer_body_limits_of_an_answer(a: TestMember) -> None:
+async def test_endless_response_headers_and_error_bodies_are_cut_off(a: TestMember) -> None:
     """F5: a head without an end, and a refusal without an end, are cut off."""
 
     def endless_head(_: Impostor, writer: asyncio.StreamWriter) -> None:
@@ -596,7 +602,7 @@ async def test_bad_peer_message_rejected(a: TestMember) -> None:
         assert {type(message) for message in a.got} == {Heartbeat}
 
 
-async def test_an_answer_of_somebody_else_is_no_stream(a: TestMember) -> None:
+async def test_response_from_anything_but_the_expected_member_opens_no_stream(a: TestMember) -> None:
     """A web server, a wrong member that says 200, a redirect: none of them is believed."""
 
     def other_member(impostor: Impostor, writer: asyncio.StreamWriter) -> None:

@@ -122,7 +122,7 @@ async def store(path: Path, told: NodeSettings | None = None, files: FileSystem 
         await node.stop()
 
 
-async def test_history_expires_while_nobody_writes_and_then_nothing_is_written(tmp_path: Path) -> None:
+async def test_idle_cluster_writes_one_entry_to_expire_its_history(tmp_path: Path) -> None:
     """Rule 28: cluster time stands still without entries; the one that is due carries the time that makes it due."""
     async with store(tmp_path) as m:
         for n in range(20):
@@ -139,7 +139,9 @@ async def test_history_expires_while_nobody_writes_and_then_nothing_is_written(t
         assert m.last_index == before + 1
 
 
-async def test_a_sweep_without_space_gets_the_ballast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Rule 5: to free pages, LMDB writes a few first."""
     async with store(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as m:
         await m.put(b"hot", b"1")
@@ -167,7 +169,7 @@ async def test_a_sweep_without_space_gets_the_ballast(tmp_path: Path, monkeypatc
         assert ballast.held_bytes() == 4096
 
 
-async def test_a_sweep_for_which_the_ballast_is_too_small_gets_the_older_snapshots_room(
+async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with store(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as m:
@@ -196,9 +198,7 @@ async def test_a_sweep_for_which_the_ballast_is_too_small_gets_the_older_snapsho
 
 
 @pytest.mark.parametrize("live", [0, 5, 12], ids=lambda live: f"{live} MB of 100 are live")
-async def test_puts_are_taken_again_once_the_history_that_filled_the_disk_has_expired(
-    tmp_path: Path, live: int
-) -> None:
+async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_expires(tmp_path: Path, live: int) -> None:
     """Rules 5 and 20. What is live fits more than once: cleaning up may need the room of the older snapshot, and a
     second time it finds a store whose file is large and empty."""
     told = dataclasses.replace(
@@ -228,7 +228,7 @@ async def test_puts_are_taken_again_once_the_history_that_filled_the_disk_has_ex
             assert m.node.metrics.snapshots_taken == taken, "nothing is gained by another"
 
 
-async def test_what_a_removed_member_left_goes_before_puts_are_refused(tmp_path: Path) -> None:
+async def test_quarantines_of_removed_members_are_deleted_before_puts_are_rejected(tmp_path: Path) -> None:
     """A volume that has been through four lives: the oldest goes first, no more than is needed, and what may be the
     only correct copy stays, however full the disk."""
     told = dataclasses.replace(settings(tmp_path), low_space_bytes=10 * MB, ballast_bytes=0)
@@ -278,7 +278,7 @@ class FullUntilDiscarded(RealFiles):
         super().mkdir(path)
 
 
-async def test_a_start_on_a_full_disk_lets_go_of_what_a_removed_member_left(tmp_path: Path) -> None:
+async def test_startup_on_a_full_disk_deletes_the_quarantine_of_a_removed_member(tmp_path: Path) -> None:
     """Housekeeping begins only after it."""
     async with store(tmp_path) as m:
         assert m.node.driver is not None
@@ -305,7 +305,7 @@ class FullLog(RealFiles):
         super().write_durably(handle, parts, offset)
 
 
-async def test_housekeeping_goes_on_while_a_write_waits_for_space(tmp_path: Path) -> None:
+async def test_housekeeping_continues_while_a_write_waits_for_space(tmp_path: Path) -> None:
     """Rule 5: what makes room is let go of there."""
     files = FullLog()
     async with store(tmp_path, files=files) as m:

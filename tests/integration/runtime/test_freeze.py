@@ -38,7 +38,7 @@ def written_format(path: Path) -> int:
     return int(json.loads((path / "m" / "identity").read_bytes().partition(b"\n")[0])["format"])
 
 
-async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_path: Path) -> None:
+async def test_member_stays_frozen_until_the_same_request_unfreezes_it(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         await founded(node)
         for _ in range(3):
@@ -76,7 +76,7 @@ async def test_a_frozen_member_stays_frozen_until_the_same_request_ends_it(tmp_p
         assert await add(node, b"x") == 4
 
 
-async def test_members_without_a_vote_are_not_frozen(tmp_path: Path) -> None:
+async def test_idle_member_cannot_be_frozen(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         await until(node, "Idle")
         with pytest.raises(RequestError, match="does not belong to a cluster"):
@@ -137,7 +137,7 @@ async def test_a_cluster_is_recovered_from_its_frozen_member_once(tmp_path: Path
 
 
 @pytest.mark.parametrize(("error", "outdated"), [(NewerFormat("it is newer"), True), (Corrupt("damaged"), False)])
-async def test_a_frozen_member_says_whether_a_newer_version_can_read_its_log(
+async def test_frozen_member_reports_whether_its_log_needs_a_newer_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception, outdated: bool
 ) -> None:
     def unreadable(*_: object) -> None:
@@ -151,7 +151,7 @@ async def test_a_frozen_member_says_whether_a_newer_version_can_read_its_log(
         assert held.outdated is outdated
 
 
-async def test_what_cannot_be_applied_is_refused_and_the_member_stays_frozen(
+async def test_recovery_from_a_log_that_cannot_be_applied_leaves_the_member_frozen(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with storing(tmp_path) as node:
@@ -173,7 +173,9 @@ async def test_what_cannot_be_applied_is_refused_and_the_member_stays_frozen(
 
 
 @pytest.mark.parametrize("error", [errno.EIO, errno.ENOSPC])
-async def test_a_disk_that_refuses_the_new_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: int) -> None:
+async def test_disk_error_during_recovery_is_fatal_unless_the_disk_is_only_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: int
+) -> None:
     """Rule 5: what a full disk refused was not done; after any other error, only the next start can tell."""
     ended: list[str] = []
 
@@ -197,7 +199,7 @@ async def test_a_disk_that_refuses_the_new_cluster(tmp_path: Path, monkeypatch: 
         await node.stop()
 
 
-async def test_what_may_have_been_acknowledged_beyond_the_commit_index_survives(tmp_path: Path) -> None:
+async def test_recovery_keeps_entries_beyond_the_known_commit_index(tmp_path: Path) -> None:
     """A leader that is lost may have told its client, and not yet the others."""
     async with storing(tmp_path) as node:
         await founded(node)

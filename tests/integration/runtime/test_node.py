@@ -127,7 +127,7 @@ async def rejection(work: object) -> RequestError:
     return caught.value
 
 
-async def test_no_two_processes_of_a_member_number_their_forwards_alike(tmp_path: Path) -> None:
+async def test_restarted_member_starts_its_forward_ids_at_a_different_number(tmp_path: Path) -> None:
     """A late answer to the process before must find nobody who waits for it (rule 8)."""
     first = set()
     for _ in range(2):
@@ -139,7 +139,7 @@ async def test_no_two_processes_of_a_member_number_their_forwards_alike(tmp_path
 
 
 @pytest.mark.parametrize("clean", [True, False])
-async def test_what_was_acknowledged_is_there_after_a_restart(tmp_path: Path, clean: bool) -> None:
+async def test_acknowledged_writes_survive_a_restart(tmp_path: Path, clean: bool) -> None:
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
     assert not node.ready
@@ -173,7 +173,7 @@ async def test_bootstrap_is_idempotent_and_done_once(tmp_path: Path) -> None:
         assert await count(node, b"x") == 1
 
 
-async def test_two_bootstraps_at_once_make_one_cluster(tmp_path: Path) -> None:
+async def test_two_concurrent_bootstraps_create_one_cluster(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         await until(node, "Idle")
         one, two = await asyncio.gather(
@@ -201,7 +201,7 @@ async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) 
         assert node.driver.core.last_index == 0
 
 
-async def test_a_newcomer_is_never_open(tmp_path: Path) -> None:
+async def test_joining_member_never_serves_without_authentication(tmp_path: Path) -> None:
     """Rule 36: not even in the moment in which it writes down that it belongs to a cluster with access rights."""
     async with running(tmp_path) as node:
         await until(node, "Idle")
@@ -226,7 +226,7 @@ async def test_a_newcomer_is_never_open(tmp_path: Path) -> None:
         assert node.auth.state.on
 
 
-async def test_a_bootstrap_broken_off_is_finished_by_the_next_start(tmp_path: Path) -> None:
+async def test_interrupted_bootstrap_is_finished_by_the_next_start(tmp_path: Path) -> None:
     """The request was durable, the process ended before the log began."""
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
@@ -246,7 +246,7 @@ async def test_a_bootstrap_broken_off_is_finished_by_the_next_start(tmp_path: Pa
         assert await add(node, b"x") == 1
 
 
-async def test_reset_is_refused_to_members_and_repeats_its_answer(tmp_path: Path) -> None:
+async def test_reset_is_rejected_for_a_current_member_and_is_idempotent(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         await founded(node)
         await add(node, b"x")
@@ -267,7 +267,7 @@ async def test_reset_is_refused_to_members_and_repeats_its_answer(tmp_path: Path
         assert node.node_id == answers[0][0]
 
 
-async def test_a_reset_that_finds_no_room_changes_nothing_and_can_be_repeated(
+async def test_reset_on_a_full_disk_changes_nothing_and_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It used to leave the member with neither its old data nor a new beginning."""
@@ -332,7 +332,7 @@ async def test_housekeeping_that_fails_is_tried_again(
         assert node.directory.ballast.held_bytes() == 4096
 
 
-async def test_reset_while_the_log_is_read_is_refused(tmp_path: Path) -> None:
+async def test_reset_during_log_replay_is_rejected(tmp_path: Path) -> None:
     """Nobody knows yet what configuration this member is in."""
     async with running(tmp_path) as node:
         await founded(node)
@@ -341,7 +341,7 @@ async def test_reset_while_the_log_is_read_is_refused(tmp_path: Path) -> None:
         assert (await rejection(node.reset("q", node.node_id))).code == "replaying"
 
 
-async def test_a_stop_while_the_log_is_read_leaves_nothing_behind(tmp_path: Path) -> None:
+async def test_member_stopped_during_log_replay_can_start_again(tmp_path: Path) -> None:
     for _ in range(3):
         node = await Node.start(settings(tmp_path), CounterMachine(), never)
         await asyncio.sleep(0)
@@ -350,7 +350,7 @@ async def test_a_stop_while_the_log_is_read_leaves_nothing_behind(tmp_path: Path
         await until(node, "Idle")
 
 
-async def test_a_corrupt_log_stays_and_says_so(tmp_path: Path) -> None:
+async def test_member_with_a_corrupt_log_reports_corrupt_until_it_is_reset(tmp_path: Path) -> None:
     """Rule 2: neither votes nor counts; status is served, and a reset makes a new member of it."""
     async with running(tmp_path) as node:
         await founded(node)
@@ -373,7 +373,7 @@ async def test_a_corrupt_log_stays_and_says_so(tmp_path: Path) -> None:
         await until(node, "Idle")
 
 
-async def test_what_cannot_be_noted_of_a_state_gone_astray_is_not_forgotten(
+async def test_divergence_found_on_a_full_disk_is_recorded_once_there_is_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 26, on a full disk: no reset that fails brings the member back, and it is noted once there is room."""
@@ -402,7 +402,7 @@ async def test_what_cannot_be_noted_of_a_state_gone_astray_is_not_forgotten(
         await until(node, "Corrupt")
 
 
-async def test_a_state_gone_astray_is_remembered_until_a_reset(tmp_path: Path) -> None:
+async def test_divergence_is_remembered_until_a_reset(tmp_path: Path) -> None:
     """Rule 26: the next start finds nothing wrong with such a directory by itself."""
     async with running(tmp_path) as node:
         await founded(node)
@@ -437,7 +437,7 @@ async def test_a_state_gone_astray_is_remembered_until_a_reset(tmp_path: Path) -
         await until(node, "Idle")
 
 
-async def test_a_member_whose_log_is_gone_stays_out(tmp_path: Path) -> None:
+async def test_member_whose_log_is_missing_reports_corrupt_until_it_is_reset(tmp_path: Path) -> None:
     """D15: it has voted and acknowledged, and no longer knows what. An empty log under its id would vote again."""
     async with running(tmp_path) as node:
         await founded(node)
@@ -488,7 +488,7 @@ class FullUntilReleased(RealFiles):
 
 
 @pytest.mark.parametrize(("what", "name"), [("create", "identity.tmp"), ("mkdir", "snapshots")])
-async def test_a_start_on_a_full_disk_has_the_ballast(
+async def test_startup_on_a_full_disk_releases_the_ballast(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str, name: str
 ) -> None:
     """Rule 5: whatever it is that has no room, another pod's uid in the identity, too."""
@@ -508,7 +508,7 @@ async def test_a_start_on_a_full_disk_has_the_ballast(
         assert await add(node, b"x") == 2
 
 
-async def test_a_start_waits_for_a_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_startup_retries_when_a_thread_cannot_be_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The machine may refuse one for a while: a container's limit of processes."""
     monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
     start, refused = threading.Thread.start, []
@@ -526,7 +526,7 @@ async def test_a_start_waits_for_a_thread(tmp_path: Path, monkeypatch: pytest.Mo
         assert await add(node, b"x") == 1
 
 
-async def test_a_note_that_says_nothing_new_is_not_written(tmp_path: Path) -> None:
+async def test_identity_file_is_not_rewritten_if_its_notes_are_unchanged(tmp_path: Path) -> None:
     """The same pod starts its container again and again, on a full disk perhaps."""
     told = dataclasses.replace(settings(tmp_path), pod_uid="pod-1")
     async with running(tmp_path, told) as node:
@@ -576,7 +576,7 @@ class StateThatWillNotSync(RealFiles):
 
 
 @pytest.mark.parametrize("what", ["sync", "sync_directory"])
-async def test_a_stop_that_could_not_sync_its_state_is_not_a_clean_one(tmp_path: Path, what: str) -> None:
+async def test_stop_with_a_failed_state_sync_is_not_marked_as_clean(tmp_path: Path, what: str) -> None:
     """Rule 21: a second sync would succeed, though it wrote nothing; so there is none."""
     files = StateThatWillNotSync(what)
     async with running(tmp_path, host=Host(files=files)) as node:
@@ -592,7 +592,7 @@ async def test_a_stop_that_could_not_sync_its_state_is_not_a_clean_one(tmp_path:
         assert await add(node, b"x") == 2
 
 
-async def test_an_entry_of_a_newer_version_asks_for_that_version(tmp_path: Path) -> None:
+async def test_entry_of_a_newer_version_makes_the_member_outdated(tmp_path: Path) -> None:
     """Rule 34: the member stops before it, and there is nothing wrong with its data."""
     async with running(tmp_path) as node:
         await founded(node)
@@ -612,7 +612,7 @@ async def test_an_entry_of_a_newer_version_asks_for_that_version(tmp_path: Path)
         assert node.status().reason.endswith("run a newer version")
 
 
-async def test_a_segment_of_a_newer_version_asks_for_that_version(
+async def test_segment_of_a_newer_version_makes_the_member_outdated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 34: nobody throws away what this program cannot read, before the cluster says that it needs it no more."""
@@ -633,7 +633,9 @@ async def test_a_segment_of_a_newer_version_asks_for_that_version(
 
 
 @pytest.mark.parametrize("wiped", [False, True])
-async def test_a_member_that_only_joined_keeps_its_place(tmp_path: Path, wiped: bool) -> None:
+async def test_joined_member_with_an_empty_log_is_corrupt_only_if_the_log_is_removed(
+    tmp_path: Path, wiped: bool
+) -> None:
     """D15: its log has no entry yet, and is no lost one."""
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
@@ -651,7 +653,9 @@ async def test_a_member_that_only_joined_keeps_its_place(tmp_path: Path, wiped: 
 
 
 @pytest.mark.parametrize("at", ["log", "identity"])
-async def test_who_joins_has_a_log_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, at: str) -> None:
+async def test_interrupted_join_leaves_the_member_idle_and_able_to_join(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, at: str
+) -> None:
     """D15, rule 16: broken off at either step, the member is Idle and may join, or be bootstrapped, later."""
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
@@ -690,7 +694,7 @@ async def test_a_full_disk_delays_the_start(tmp_path: Path, monkeypatch: pytest.
         assert tries == 4
 
 
-async def test_a_snapshot_carries_the_state_over_a_rebuild(tmp_path: Path) -> None:
+async def test_deleted_state_file_is_rebuilt_from_the_snapshot_and_the_log(tmp_path: Path) -> None:
     """Rule 21: the working file is a cache; snapshot and log are the truth."""
     async with running(tmp_path) as node:
         await founded(node)

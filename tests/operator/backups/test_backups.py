@@ -34,7 +34,9 @@ moments = st.integers(0, 366 * 24 * 60).map(
 
 @settings(deadline=None, max_examples=50)
 @given(cron=st.sampled_from(CRONS), zone=st.sampled_from(ZONES), since=moments, minutes=st.integers(0, 60 * 24))
-def test_what_was_missed_is_the_last_time_that_has_come(cron: str, zone: str, since: datetime, minutes: int) -> None:
+def test_missed_returns_the_latest_scheduled_time_that_has_passed(
+    cron: str, zone: str, since: datetime, minutes: int
+) -> None:
     """Reading the schedule forwards and backwards says the same, also where clocks are put forward or back."""
     spec, now, last = schedule(cron, timeZone=zone), since + timedelta(minutes=minutes), None
     at = following(spec, since)
@@ -53,7 +55,7 @@ def test_a_backup_at_a_certain_hour_is_made_once_a_day_when_clocks_change() -> N
     assert all(timedelta(hours=22) < b - a < timedelta(hours=26) for a, b in itertools.pairwise(days))
 
 
-def test_what_was_missed_too_long_ago_is_left_out() -> None:
+def test_time_missed_by_more_than_the_starting_deadline_is_skipped() -> None:
     spec, since = schedule(startingDeadlineSeconds=600), datetime(2026, 1, 1, 0, 30, tzinfo=UTC)
     assert missed(spec, since, since + timedelta(minutes=40)) == since + timedelta(minutes=30)
     assert missed(spec, since, since + timedelta(minutes=41)) is None
@@ -63,7 +65,7 @@ def test_what_was_missed_too_long_ago_is_left_out() -> None:
     ("cron", "zone"),
     [("0 2 * JAN", "Etc/UTC"), ("0 0 2 * * *", "Etc/UTC"), ("0 2 30 2 *", "Etc/UTC"), ("0 2 * * *", "Moon")],
 )
-def test_a_schedule_that_names_no_times_says_so(cron: str, zone: str) -> None:
+def test_invalid_schedule_gives_an_error_message(cron: str, zone: str) -> None:
     assert schedule_error(schedule(cron, timeZone=zone)).endswith(".")
     assert not schedule_error(schedule())
 
@@ -77,7 +79,9 @@ def test_a_schedule_that_names_no_times_says_so(cron: str, zone: str) -> None:
     keep=st.none() | st.integers(1, 5),
     hours=st.none() | st.integers(1, 50),
 )
-def test_retention_keeps_what_it_is_told_to(ages: list[tuple[int, str]], keep: int | None, hours: int | None) -> None:
+def test_retention_honors_keep_last_and_max_age(
+    ages: list[tuple[int, str]], keep: int | None, hours: int | None
+) -> None:
     now = datetime(2026, 1, 10, tzinfo=UTC)
     made = [
         ScheduledBackup(str(age), now - timedelta(hours=age), verified=what == "verified", failed=what == "failed")
@@ -143,7 +147,7 @@ async def test_a_backup_is_taken_and_stays_as_a_record() -> None:
     assert [files for files in land.stored.values() if files] == [{"data", "manifest"}], "what is stored shall stay"
 
 
-async def test_what_is_stored_goes_with_a_backup_that_says_so() -> None:
+async def test_delete_policy_deletes_the_stored_data_before_the_raftbackup() -> None:
     land = Land()
     land.add_cluster()
     land.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
@@ -155,7 +159,7 @@ async def test_what_is_stored_goes_with_a_backup_that_says_so() -> None:
     assert not any(land.stored.values())
 
 
-async def test_its_pod_is_let_in_where_members_are() -> None:
+async def test_job_pod_inherits_member_pod_settings_but_not_the_member_selector() -> None:
     """Taints, registries and policies are the same for it; the members' own labels are not."""
     land = Land()
     land.add_cluster()
@@ -173,7 +177,7 @@ async def test_its_pod_is_let_in_where_members_are() -> None:
     assert any(labels.get(key) != value for key, value in names.selector("demo").items()), "it looks like a member"
 
 
-async def test_a_second_pod_waits_for_the_end_of_the_first() -> None:
+async def test_replacement_job_pod_waits_until_the_first_has_terminated() -> None:
     """Else one that was thought dead could delete what the other has just read back."""
     land = Land()
     land.add_cluster()
@@ -191,7 +195,7 @@ async def test_a_second_pod_waits_for_the_end_of_the_first() -> None:
     assert "kubectl delete node node-7." in said["message"]
 
 
-async def test_a_namespace_that_ends_is_not_held_up() -> None:
+async def test_backup_does_not_block_the_deletion_of_its_namespace() -> None:
     land = Land()
     land.add_cluster()
     land.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
@@ -203,7 +207,7 @@ async def test_a_namespace_that_ends_is_not_held_up() -> None:
     assert [files for files in land.stored.values() if files] == [{"data", "manifest"}]
 
 
-async def test_a_failure_is_told_in_the_words_of_the_program() -> None:
+async def test_failing_job_marks_the_backup_as_failed_and_stores_no_manifest() -> None:
     land = Land(seed=1, trouble=1.0)
     land.add_cluster()
     land.put(names.BACKUP_KIND, "one", BACKUP)
@@ -212,7 +216,7 @@ async def test_a_failure_is_told_in_the_words_of_the_program() -> None:
     assert not any("manifest" in files for files in land.stored.values())
 
 
-async def test_a_schedule_is_silent_while_its_cluster_is_paused() -> None:
+async def test_schedule_creates_no_backups_while_its_cluster_is_paused() -> None:
     land = Land()
     land.add_cluster()
     land.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
@@ -250,7 +254,7 @@ async def test_a_backup_is_overdue_from_its_time_until_one_succeeds() -> None:
     assert (due() or 0) > land.now.timestamp()
 
 
-async def test_a_cluster_begins_with_a_backup() -> None:
+async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -> None:
     """Once `found` has written down who begins; another backup that is named meanwhile takes the place of the first."""
     land = Land()
     land.add_cluster()
@@ -275,7 +279,7 @@ async def test_a_cluster_begins_with_a_backup() -> None:
 
 
 @pytest.mark.parametrize(("lost", "told"), [(False, ("Restored", 3)), (True, ("ResultLost", 0))])
-async def test_what_was_restored_is_told_though_the_cluster_exists_before_its_job_has_ended(
+async def test_restore_result_is_reported_if_the_cluster_starts_before_the_job_ends(
     lost: bool, told: tuple[str, int]
 ) -> None:
     land = Land()
@@ -294,7 +298,7 @@ async def test_what_was_restored_is_told_though_the_cluster_exists_before_its_jo
     assert (cluster["status"]["restore"]["reason"], cluster["status"]["restore"]["keys"]) == told
 
 
-async def test_a_backup_stays_until_the_cluster_that_begins_with_it_exists() -> None:
+async def test_retention_keeps_a_backup_until_the_restore_from_it_has_finished() -> None:
     land = Land()
     land.add_cluster()
     land.put(names.SCHEDULE_KIND, "often", {**BACKUP, "schedule": "*/10 * * * *", "retention": {"keepLast": 1}})
@@ -311,7 +315,7 @@ async def test_a_backup_stays_until_the_cluster_that_begins_with_it_exists() -> 
 
 
 @pytest.mark.parametrize("seed", range(16))
-async def test_stories_of_schedules(seed: int) -> None:
+async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
     """Failing Jobs, lost answers, an operator that dies anywhere: `Land` objects to what may never be."""
     rng, land = random.Random(seed), Land(seed, trouble=0.2)
     land.add_cluster()

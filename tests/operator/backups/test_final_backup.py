@@ -48,7 +48,7 @@ def whole(land: Land) -> bool:
 
 
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
-async def test_a_cluster_goes_once_its_last_backup_exists(policy: str) -> None:
+async def test_cluster_is_deleted_once_its_final_backup_exists(policy: str) -> None:
     land = Land()
     settled(land, when_deleted=policy)
     await live(land, 3)
@@ -64,7 +64,7 @@ async def test_a_cluster_goes_once_its_last_backup_exists(policy: str) -> None:
     assert land.condition(last(land)[0]["metadata"]["name"])["status"] == "True", "the record stays"
 
 
-async def test_a_backup_that_fails_is_tried_again_until_nobody_wants_it() -> None:
+async def test_failing_final_backup_is_retried_until_it_is_turned_off() -> None:
     land = Land(seed=1, trouble=1.0)
     settled(land)
     land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
@@ -99,7 +99,7 @@ async def test_a_cluster_without_pods_keeps_its_claims() -> None:
     assert not last(land)
 
 
-async def test_a_cluster_that_hibernates_says_what_it_waits_for() -> None:
+async def test_hibernated_cluster_reports_that_its_final_backup_waits_for_a_resume() -> None:
     land = Land()
     settled(land, hibernated=True)
     land.remove(("Pod", "demo-0"))
@@ -115,7 +115,7 @@ async def test_a_cluster_that_hibernates_says_what_it_waits_for() -> None:
 
 
 @pytest.mark.parametrize("status", [{}, {"bootstrap": {"seed": "demo-0", "nodeID": "a"}}])
-async def test_a_cluster_that_never_held_anything_goes_at_once(status: Any) -> None:
+async def test_cluster_that_never_held_data_is_deleted_without_a_final_backup(status: Any) -> None:
     land = Land()
     settled(land, status=status, bootstrap={"restore": PLACE})
     land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
@@ -126,7 +126,7 @@ async def test_a_cluster_that_never_held_anything_goes_at_once(status: Any) -> N
 
 
 @pytest.mark.parametrize("paused", [False, True])
-async def test_a_namespace_that_ends_is_not_held_up(paused: bool) -> None:
+async def test_backup_does_not_block_the_deletion_of_its_namespace(paused: bool) -> None:
     land = Land()
     settled(land)
     await live(land, 3)
@@ -137,7 +137,7 @@ async def test_a_namespace_that_ends_is_not_held_up(paused: bool) -> None:
     assert CLUSTER not in land.objects
 
 
-async def test_children_that_are_to_stay_are_left_alone() -> None:
+async def test_orphan_deletion_leaves_the_children_in_place() -> None:
     """`--cascade=orphan`: Kubernetes has taken their owners away."""
     land = Land()
     settled(land)
@@ -152,7 +152,7 @@ async def test_children_that_are_to_stay_are_left_alone() -> None:
     assert not land.objects[CLAIM]["metadata"].get("ownerReferences")
 
 
-async def test_the_finalizer_stands_only_while_it_is_asked_for() -> None:
+async def test_finalizer_is_present_only_while_a_final_backup_is_required() -> None:
     land = Land()
     settled(land)
     await live(land, 3)
@@ -162,7 +162,7 @@ async def test_the_finalizer_stands_only_while_it_is_asked_for() -> None:
     assert not land.objects[CLUSTER]["metadata"]["finalizers"]
 
 
-def test_whoever_asks_for_it_is_heard_once() -> None:
+def test_cluster_with_a_final_backup_wakes_the_loop_once_per_relevant_change() -> None:
     """A change of the status is no news, and a cluster without it needs no loop."""
     woken = []
 
@@ -183,7 +183,7 @@ def test_whoever_asks_for_it_is_heard_once() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-async def test_stories_of_deletions(seed: int) -> None:
+async def test_pvcs_are_never_deleted_before_the_final_backup_under_random_faults(seed: int) -> None:
     """Whatever fails meanwhile, and however often the operator dies: the claims go only after a backup is whole."""
     rng, land = random.Random(seed), Land(seed, trouble=0.3)
     settled(land)
@@ -215,7 +215,7 @@ async def ending(**spec: Any) -> Sim:
     return sim
 
 
-async def test_it_is_mended_until_its_last_backup_exists() -> None:
+async def test_terminating_cluster_is_still_repaired_until_its_final_backup_exists() -> None:
     sim = await ending()
     before = ids(sim)
     sim.empty_disk(1)
@@ -229,7 +229,7 @@ async def test_it_is_mended_until_its_last_backup_exists() -> None:
     assert (said.status, said.reason, said.message) == ("False", "FinalBackup", "The storage is full.")
 
 
-async def test_its_statefulset_stays_though_its_volumes_grow() -> None:
+async def test_terminating_cluster_keeps_its_statefulset_when_its_volumes_grow() -> None:
     """Made anew for a larger claim template, it would be missing, and the cluster be carried by nobody."""
     sim = await ending()
     sim.edit(storage={"size": "50Gi"})
@@ -238,7 +238,7 @@ async def test_its_statefulset_stays_though_its_volumes_grow() -> None:
 
 
 @pytest.mark.parametrize("why", ["orphan", "foregroundDeletion", "none"])
-async def test_nothing_is_made_again_for_a_cluster_that_is_not_waited_for(why: str) -> None:
+async def test_terminating_cluster_without_a_pending_final_backup_causes_no_writes(why: str) -> None:
     sim = await ending()
     cluster = sim.objects[(names.KIND, NAME)]
     if why == "none":
@@ -284,7 +284,7 @@ class Both(FakeKube):
         return live
 
 
-async def test_both_loops_see_a_cluster_off() -> None:
+async def test_cluster_and_backup_reconcilers_complete_a_deletion_together() -> None:
     """It is mended, backed up, and goes with its volumes, whatever the one does while the other looks."""
     retention = {"whenDeleted": "Delete", "whenScaled": "Retain"}
     sim = Sim(3, spec={**ASKED, "storage": {"size": "1Gi", "retention": retention}})

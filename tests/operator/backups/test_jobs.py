@@ -77,7 +77,7 @@ async def restoring(**more: Any) -> tuple[Land, Manifest]:
     return land, cluster
 
 
-async def test_a_refused_pod_is_reported_and_new_settings_replace_its_job() -> None:
+async def test_rejected_pod_is_reported_and_new_settings_replace_its_job() -> None:
     land = kubernetes()
     await taking(land)
     await passes(land)
@@ -117,7 +117,7 @@ async def test_a_pod_that_cannot_start_is_reported_with_its_cause() -> None:
     assert land.condition("one", "Stalled")["reason"] == "PodWaiting"
 
 
-async def test_a_refused_final_backup_is_reported_by_its_cluster() -> None:
+async def test_rejected_final_backup_pod_is_reported_by_its_cluster() -> None:
     land = Land()
     settled(land)
     await passes(land)
@@ -132,7 +132,7 @@ async def test_a_refused_final_backup_is_reported_by_its_cluster() -> None:
     assert [one["spec"]["serviceAccountName"] for one in last(land)] == ["corrected"]
 
 
-async def test_a_refused_restore_is_reported_until_it_runs() -> None:
+async def test_rejected_restore_pod_is_reported_until_it_runs() -> None:
     land, cluster = await restoring()
     refuse(land, "demo-restore")
     await passes(land)

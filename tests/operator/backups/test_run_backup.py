@@ -77,7 +77,7 @@ async def taken(members: Members, kept: BackupStore) -> BackupManifest:
     return await take(order, endpoints, members, kept, lambda: now, lambda sent, size: None)  # type: ignore[arg-type]
 
 
-async def test_a_backup_is_of_a_member_that_does_not_lead(tmp_path: pathlib.Path) -> None:
+async def test_backup_is_taken_from_a_follower(tmp_path: pathlib.Path) -> None:
     kept = store(PLACE, "d", {}, str(tmp_path))
     one = await taken(Members(), kept)
     assert one.source == "b"
@@ -89,7 +89,9 @@ async def test_a_backup_is_of_a_member_that_does_not_lead(tmp_path: pathlib.Path
     ("wrong", "reason"),
     [({"differs": True}, "StatesDiffer"), ({"leads": False}, "NoLeader"), ({"index": 6}, "Outdated")],
 )
-async def test_what_would_be_no_backup_is_not_begun(tmp_path: pathlib.Path, wrong: dict[str, Any], reason: str) -> None:
+async def test_backup_stores_nothing_if_its_preconditions_fail(
+    tmp_path: pathlib.Path, wrong: dict[str, Any], reason: str
+) -> None:
     members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
     for name, value in wrong.items():
         setattr(members, name, value)
@@ -99,7 +101,7 @@ async def test_what_would_be_no_backup_is_not_begun(tmp_path: pathlib.Path, wron
     assert await kept.names() == []
 
 
-async def test_what_the_storage_spoils_gets_no_manifest(tmp_path: pathlib.Path) -> None:
+async def test_snapshot_that_the_storage_corrupts_gets_no_manifest(tmp_path: pathlib.Path) -> None:
     class Spoils(Folder):
         async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
             await super().write(name, chunks, size)
@@ -112,7 +114,9 @@ async def test_what_the_storage_spoils_gets_no_manifest(tmp_path: pathlib.Path) 
     assert not (tmp_path / MANIFEST).exists()
 
 
-async def test_the_program_ends_with_its_reason(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_job_writes_its_reason_to_the_termination_message(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Kubernetes keeps the last words of a pod; the operator reads nothing else."""
     monkeypatch.setattr(program, "LAST_WORDS", str(tmp_path / "last-words"))
     monkeypatch.setattr(program, "SECRETS", str(tmp_path))
@@ -135,7 +139,7 @@ class Silent:
         pass
 
 
-async def test_a_file_that_is_no_backup_is_refused_in_words(tmp_path: pathlib.Path) -> None:
+async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: pathlib.Path) -> None:
     """By the command that a person would type; no member hears of it."""
     kept = store(PLACE, "d", {}, str(tmp_path))
     await taken(Members(), kept)

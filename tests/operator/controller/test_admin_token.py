@@ -29,7 +29,7 @@ def prune(sim: Sim, *keys: tuple[str, str]) -> None:
         sim.managed.pop((*key, names.MANAGER), None)
 
 
-async def test_a_secret_that_is_gone_is_restored_with_the_same_token() -> None:
+async def test_deleted_secret_is_restored_with_the_same_token() -> None:
     sim = Sim(3)
     reconciler = await sim.run()
     token = token_of(sim)
@@ -42,7 +42,7 @@ async def test_a_secret_that_is_gone_is_restored_with_the_same_token() -> None:
         assert progressing(sim).reason == "Idle"
 
 
-async def test_without_any_copy_the_members_keep_the_token_until_a_person_fetches_it() -> None:
+async def test_loss_of_both_secrets_is_reported_until_a_user_restores_the_token() -> None:
     sim = Sim(3)
     reconciler = await sim.run()
     token = token_of(sim)
@@ -87,7 +87,7 @@ async def test_a_token_is_replaced_step_by_step_and_once_for_each_request() -> N
     assert sim.writes == []
 
 
-async def test_members_that_refuse_each_other_are_noticed() -> None:
+async def test_oracle_detects_members_that_reject_each_others_token() -> None:
     """The oracle of the test above fires."""
     sim = Sim(3)
     await sim.run()
@@ -114,7 +114,7 @@ async def test_a_member_that_cannot_accept_two_tokens_is_named(monkeypatch: pyte
     assert "demo-2 (version 0.2.0 cannot reload its token; update its image)" in progressing(sim).message
 
 
-async def test_a_cluster_made_again_gets_a_token_of_its_own() -> None:
+async def test_recreated_cluster_gets_a_new_token() -> None:
     sim = Sim(3)
     await sim.run()
     before = token_of(sim)

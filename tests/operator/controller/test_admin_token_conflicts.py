@@ -41,14 +41,14 @@ def refuse_the_copy(sim: Sim) -> None:
     sim.before = before  # type: ignore[method-assign]
 
 
-async def test_a_refused_copy_does_not_keep_a_new_cluster_from_being_founded() -> None:
+async def test_rejected_secret_copy_does_not_block_bootstrap() -> None:
     sim = Sim(3)
     refuse_the_copy(sim)
     await sim.run(60)
     assert sim.group() is not None, said(sim)
 
 
-async def test_a_refused_copy_does_not_keep_a_lost_disk_from_being_replaced() -> None:
+async def test_rejected_secret_copy_does_not_block_the_replacement_of_a_lost_disk() -> None:
     """The operator was upgraded: a running cluster has no copy yet."""
     sim = Sim(3)
     await sim.run()
@@ -61,7 +61,7 @@ async def test_a_refused_copy_does_not_keep_a_lost_disk_from_being_replaced() ->
     assert any(call.startswith("configure") for call in sim.calls), said(sim)
 
 
-async def test_a_secret_of_somebody_else_under_the_name_of_the_copy_is_left_alone() -> None:
+async def test_foreign_secret_with_the_name_of_the_copy_is_left_unchanged() -> None:
     """A running cluster; the operator is upgraded, and `demo-admin-copy` has been somebody's for a year."""
     sim = Sim(3)
     await sim.run()
@@ -90,7 +90,7 @@ async def test_a_restored_secret_does_not_replace_the_token_again() -> None:
     assert token_of(sim) == token
 
 
-async def test_the_old_token_ends_though_somebody_else_wrote_the_secret() -> None:
+async def test_previous_token_is_removed_from_a_secret_that_another_tool_restored() -> None:
     """A backup of the Secret, taken while the token was replaced, is restored by a person or by Velero."""
     sim = Sim(3)
     reconciler = await sim.run()
@@ -106,7 +106,7 @@ async def test_the_old_token_ends_though_somebody_else_wrote_the_secret() -> Non
     assert "previous" not in tokens_in(sim.objects[ADMIN]), (said(sim), sim.writes)
 
 
-async def test_a_secret_without_a_usable_token_is_restored_or_told() -> None:
+async def test_secret_without_a_usable_token_is_restored_or_reported() -> None:
     """Somebody saved two words in it. Members that run go on; each one that restarts ends at its start."""
     sim = Sim(3)
     reconciler = await sim.run()
@@ -117,7 +117,7 @@ async def test_a_secret_without_a_usable_token_is_restored_or_told() -> None:
     assert "token" in tokens_in(sim.objects[ADMIN]) or "oken" in told, told
 
 
-async def test_what_such_a_secret_held_is_still_there(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_foreign_secret_keeps_its_data_and_gets_no_owner(monkeypatch: pytest.MonkeyPatch) -> None:
     """The same without the oracle: what becomes of it."""
     sim = Sim(3)
     await sim.run()
@@ -148,7 +148,7 @@ def read_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-async def test_the_copy_is_of_use_where_somebody_made_another_token(
+async def test_copy_keeps_the_working_token_when_the_admin_secret_is_overwritten(
     monkeypatch: pytest.MonkeyPatch, restarted: bool
 ) -> None:
     """An older operator (a tool had deleted the Secret), or a person: the copy has the token that the members know."""
@@ -167,7 +167,7 @@ async def test_the_copy_is_of_use_where_somebody_made_another_token(
     assert said(sim, "Available").startswith("True"), (said(sim, "Available"), said(sim))
 
 
-async def test_snapshots_go_on_while_a_new_token_waits_for_a_member_that_is_away() -> None:
+async def test_snapshots_continue_while_a_token_rotation_waits_for_a_down_member() -> None:
     sim = Sim(3, spec={"snapshots": {"intervalSeconds": 30}})
     reconciler = await sim.run()
     sim.down.add("demo-2")
@@ -184,7 +184,7 @@ async def test_snapshots_go_on_while_a_new_token_waits_for_a_member_that_is_away
 
 
 @pytest.mark.parametrize("step", [1, 2])
-async def test_a_replacement_that_a_tool_undid_is_not_told_as_done(step: int) -> None:
+async def test_token_rotation_that_another_tool_reverts_still_replaces_the_token(step: int) -> None:
     """What owns the Secret (GitOps, External Secrets) writes its own `token` again, once, in the middle."""
     sim = Sim(3)
     reconciler = await sim.run()

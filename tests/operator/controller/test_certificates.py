@@ -87,7 +87,7 @@ def authority(sim: Sim) -> KeyPair:
     return new_ca("cert-manager", sim.wall(), 3650)
 
 
-async def test_a_new_cluster_speaks_tls_from_the_start() -> None:
+async def test_new_cluster_uses_tls_from_the_start() -> None:
     sim = Sim(3, spec={"tls": {}})
     await sim.run(40)
     assert (stages(sim), urls(sim), tls(sim).mode) == ({"Required"}, {"https"}, "Required")
@@ -97,7 +97,7 @@ async def test_a_new_cluster_speaks_tls_from_the_start() -> None:
 
 
 @pytest.mark.parametrize("mode", ["Permissive", "Required"])
-async def test_a_running_cluster_goes_over_and_back(mode: str) -> None:
+async def test_running_cluster_switches_to_tls_and_back(mode: str) -> None:
     sim = Sim(3)
     await sim.run(40)
     sim.edit(tls={"mode": mode})
@@ -141,7 +141,7 @@ async def test_a_certificate_is_renewed_without_a_restart() -> None:
 
 
 @pytest.mark.parametrize("told", [True, False], ids=["by word", "after a day"])
-async def test_a_new_authority_is_believed_before_it_signs(told: bool) -> None:
+async def test_new_ca_is_trusted_before_it_signs(told: bool) -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     there, certificate, old = pods(sim), shown(sim), tls(sim).authority
@@ -168,7 +168,7 @@ async def test_a_new_authority_is_believed_before_it_signs(told: bool) -> None:
     assert believed(sim) == [new]
 
 
-async def test_without_a_word_a_new_authority_waits_for_a_day() -> None:
+async def test_new_ca_does_not_sign_immediately_after_a_rotation_request() -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     old = tls(sim).authority
@@ -178,7 +178,7 @@ async def test_without_a_word_a_new_authority_waits_for_a_day() -> None:
     assert tls(sim).next_authority
 
 
-async def test_an_authority_is_replaced_a_year_before_its_end() -> None:
+async def test_ca_is_replaced_a_year_before_it_expires() -> None:
     sim = Sim(1, spec={"tls": {}})
     reconciler = await sim.run(40)
     old = tls(sim).authority
@@ -193,7 +193,7 @@ async def test_an_authority_is_replaced_a_year_before_its_end() -> None:
     assert tls(sim).authority != old
 
 
-async def test_a_certificate_of_cert_manager_and_its_next_authority() -> None:
+async def test_cert_manager_certificate_is_validated_and_follows_a_ca_change() -> None:
     """It replaces the authority and the certificate together: members see the one before the other."""
     sim = Sim(3, spec={"tls": {"secretName": "mine"}})
     reconciler = await sim.run(20)
@@ -219,7 +219,7 @@ async def test_a_certificate_of_cert_manager_and_its_next_authority() -> None:
     assert "Renew Secret mine" in said(sim, "Degraded")
 
 
-async def test_a_running_cluster_says_that_it_waits_for_a_certificate() -> None:
+async def test_running_cluster_reports_a_missing_certificate_secret() -> None:
     sim = Sim(3)
     reconciler = await sim.run(40)
     sim.edit(tls={"secretName": "nope"})
@@ -228,7 +228,7 @@ async def test_a_running_cluster_says_that_it_waits_for_a_certificate() -> None:
     assert (stages(sim), urls(sim)) == ({""}, {"http"})
 
 
-async def test_what_somebody_deletes_is_made_again() -> None:
+async def test_deleted_tls_objects_are_recreated() -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     for kind, name in (
@@ -245,7 +245,7 @@ async def test_what_somebody_deletes_is_made_again() -> None:
 
 @pytest.mark.parametrize("naming", [names.certificate_secret, names.ca_secret])
 @pytest.mark.parametrize("spoilt", ["tls.crt", "tls.key", "ca.crt", "annotations"])
-async def test_what_somebody_spoils_is_made_again(naming: Callable[[str], str], spoilt: str) -> None:
+async def test_corrupted_tls_secrets_are_regenerated(naming: Callable[[str], str], spoilt: str) -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(30)
     there, live = pods(sim), sim.objects[("Secret", naming(NAME))]
@@ -269,7 +269,9 @@ async def test_what_somebody_spoils_is_made_again(naming: Callable[[str], str], 
         ("ConfigMap", names.ca_config_map),
     ],
 )
-async def test_what_belongs_to_others_is_left_alone(kind: str, naming: Callable[[str], str]) -> None:
+async def test_foreign_objects_with_the_names_of_tls_objects_are_left_unchanged(
+    kind: str, naming: Callable[[str], str]
+) -> None:
     """Someone's `demo-certificate` may be cert-manager's, and `demo-ca` may be another application's."""
     sim = Sim(3)
     reconciler = await sim.run(30)
@@ -296,7 +298,7 @@ async def test_keys_that_were_orphaned_get_an_owner_again() -> None:
 
 
 @pytest.mark.parametrize("lost", ["RaftCluster", "StatefulSet"])
-async def test_members_that_know_each_other_by_https_come_back_without_spec_tls(
+async def test_members_with_stored_https_urls_recover_without_spec_tls(
     lost: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Their disks hold https URLs: pods that speak plain HTTP do not reach each other, and need a certificate."""
@@ -316,7 +318,7 @@ async def test_members_that_know_each_other_by_https_come_back_without_spec_tls(
     assert (stages(sim), urls(sim)) == ({""}, {"http"})
 
 
-async def test_a_given_certificate_that_would_cut_members_off_is_refused() -> None:
+async def test_provided_certificate_that_would_disconnect_members_is_rejected() -> None:
     sim = Sim(3, spec={"tls": {"secretName": "mine"}})
     mine = authority(sim)
     first = give(sim, mine, HOSTS)
@@ -330,7 +332,7 @@ async def test_a_given_certificate_that_would_cut_members_off_is_refused() -> No
     assert shown(sim) == {first}
 
 
-async def test_a_given_bundle_may_hold_an_authority_that_has_expired() -> None:
+async def test_provided_ca_bundle_may_contain_an_expired_ca() -> None:
     """No member says that it believes that one."""
     sim = Sim(3, spec={"tls": {"secretName": "mine"}})
     give(sim, authority(sim), HOSTS)
@@ -341,7 +343,7 @@ async def test_a_given_bundle_may_hold_an_authority_that_has_expired() -> None:
     assert (shown(sim), tls(sim).next_authority) == ({second}, "")
 
 
-async def test_an_authority_that_was_forgotten_does_not_sign_again() -> None:
+async def test_ca_that_was_dropped_from_the_bundle_does_not_sign_again() -> None:
     """Applications had their day to believe it long ago, and have read the ConfigMap since."""
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
@@ -364,7 +366,7 @@ async def test_an_authority_that_was_forgotten_does_not_sign_again() -> None:
     assert pods(sim) == there
 
 
-async def test_what_is_rolled_back_follows_the_urls() -> None:
+async def test_rollback_keeps_tls_once_the_peer_urls_are_https() -> None:
     """They became https, then nobody led, and a bad image came: the last good template spoke plain HTTP."""
     sim = Sim(3)
     reconciler = await sim.run(30)
@@ -384,7 +386,7 @@ async def test_what_is_rolled_back_follows_the_urls() -> None:
     assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
 
 
-async def test_what_signed_the_present_certificate_stays_whatever_was_noted_before() -> None:
+async def test_ca_of_the_current_certificate_stays_trusted_despite_a_stale_annotation() -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(30)
     live = sim.objects[("Secret", names.certificate_secret(NAME))]
@@ -398,7 +400,7 @@ async def test_what_signed_the_present_certificate_stays_whatever_was_noted_befo
     assert set(believed(sim)) == {old, tls(sim).next_authority}
 
 
-async def test_no_key_is_shown_by_what_a_pass_knows() -> None:
+async def test_private_key_is_absent_from_the_repr_of_observed_state_and_steps() -> None:
     """It would stand in a log, as soon as somebody writes such a value there."""
     sim = Sim(1, spec={"tls": {"secretName": "mine"}})
     give(sim, authority(sim), HOSTS)
@@ -411,7 +413,7 @@ async def test_no_key_is_shown_by_what_a_pass_knows() -> None:
         assert key not in f"{world}{step}"
 
 
-async def test_without_rights_for_config_maps_all_else_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_tls_works_without_permission_for_config_maps(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = Sim(3, spec={"tls": {}})
 
     async def before(verb: str, kind: str, name: str) -> None:
@@ -424,7 +426,7 @@ async def test_without_rights_for_config_maps_all_else_goes_on(monkeypatch: pyte
     assert "cannot apply configmaps" in said(sim, "Progressing")
 
 
-async def test_a_plain_cluster_is_asked_and_made_as_ever() -> None:
+async def test_cluster_without_tls_gets_no_tls_objects_or_settings() -> None:
     sim = Sim(3)
     await sim.run(40)
     assert not any("certificate" in str(key) or "-ca" in str(key) for key in sim.objects)
@@ -433,7 +435,7 @@ async def test_a_plain_cluster_is_asked_and_made_as_ever() -> None:
     assert "tls" not in str(template)
 
 
-async def test_the_model_knows_who_does_not_get_through() -> None:
+async def test_oracle_detects_a_tls_only_member_with_an_http_url() -> None:
     """N23 can fail: a member that speaks TLS alone, at an address of plain HTTP."""
     sim = Sim(3)
     reconciler = await sim.run(40)

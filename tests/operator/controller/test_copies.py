@@ -119,7 +119,7 @@ async def test_a_copy_without_volumes_is_a_new_cluster_with_its_own_credentials(
 
 
 @pytest.mark.parametrize("effects", range(1, 9))
-async def test_an_operator_that_dies_does_not_leave_a_copy_with_the_originals_credentials(
+async def test_operator_crash_does_not_leave_a_copy_with_the_original_credentials(
     effects: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prod = await original(monkeypatch, tls={})

@@ -41,7 +41,7 @@ async def asleep(replicas: int = 3, **spec: Any) -> Sim:
     return sim
 
 
-async def test_it_is_silent_and_resumes_as_it_was() -> None:
+async def test_hibernated_cluster_causes_no_writes_and_resumes_with_the_same_members() -> None:
     sim = await asleep()
     before, disks, writes = ids(sim), claims(sim), len(sim.writes)
     await sim.run(10)
@@ -84,7 +84,7 @@ async def test_a_smaller_spec_waits_until_all_members_are_back() -> None:
     assert told(sim, "Available").status == "True"
 
 
-async def test_so_it_is_where_the_statefulset_was_deleted_meanwhile() -> None:
+async def test_cluster_resumes_and_scales_in_after_its_statefulset_was_deleted() -> None:
     sim = await asleep(5)
     del sim.objects[("StatefulSet", NAME)]
     await sim.run(3)
@@ -94,7 +94,7 @@ async def test_so_it_is_where_the_statefulset_was_deleted_meanwhile() -> None:
     healthy(sim)
 
 
-async def test_pods_that_were_too_many_do_not_come_back() -> None:
+async def test_pods_of_removed_members_are_not_recreated_on_resume() -> None:
     """It went to sleep in the middle of scaling in, and not all of its members return."""
     sim = await asleep()
     sim.objects[("StatefulSet", NAME)]["metadata"]["annotations"][names.HIBERNATED_ANNOTATION] = "5"
@@ -107,7 +107,7 @@ async def test_pods_that_were_too_many_do_not_come_back() -> None:
     assert len(pods(sim)) == 3
 
 
-async def test_another_image_is_rolled_out_after_it_has_resumed() -> None:
+async def test_image_changed_during_hibernation_is_rolled_out_after_the_resume() -> None:
     sim = await asleep()
     sim.edit(image=NEW)
     await sim.run(5)
@@ -125,7 +125,7 @@ async def test_another_image_is_rolled_out_after_it_has_resumed() -> None:
     assert images == [{OLD}, {OLD, NEW}, {NEW}]
 
 
-async def test_an_image_that_does_not_start_is_corrected_while_it_hibernates() -> None:
+async def test_broken_image_can_be_corrected_during_hibernation() -> None:
     sim = await asleep()
     live = sim.objects[("StatefulSet", NAME)]["spec"]["template"]["spec"]["containers"][0]
     live["image"] = "oarlock/node:bad"  # it is gone from the registry, say
@@ -137,7 +137,7 @@ async def test_an_image_that_does_not_start_is_corrected_while_it_hibernates() -
 
 
 @pytest.mark.parametrize("after", [1, 3, 5, 8])
-async def test_in_the_middle_of_growing_and_with_an_operator_that_dies(after: int) -> None:
+async def test_scale_out_completes_after_an_operator_crash_and_hibernation(after: int) -> None:
     """After each side effect of going from three to five."""
     sim = Sim(3)
     await sim.run(40)
@@ -158,7 +158,7 @@ async def test_in_the_middle_of_growing_and_with_an_operator_that_dies(after: in
     assert len(group.voters) == 5
 
 
-async def test_a_node_and_a_disk_that_are_lost_meanwhile() -> None:
+async def test_member_whose_node_is_lost_during_hibernation_is_replaced_on_resume() -> None:
     sim = Sim(3, nodes=4)
     await sim.run(40)
     node, before = sim.node_of(2), ids(sim)
@@ -175,7 +175,7 @@ async def test_a_node_and_a_disk_that_are_lost_meanwhile() -> None:
     assert len(ids(sim) & before) == 2
 
 
-async def test_it_waits_for_disks_that_would_go_with_their_pods() -> None:
+async def test_hibernation_waits_until_terminating_pvcs_are_replaced() -> None:
     """`kubectl delete pvc --all`, and then hibernation: the data would be gone with the last pod."""
     sim = Sim(3)
     await sim.run(40)
@@ -189,7 +189,7 @@ async def test_it_waits_for_disks_that_would_go_with_their_pods() -> None:
     healthy(sim)
 
 
-async def test_a_cluster_that_was_never_founded_begins_when_it_resumes() -> None:
+async def test_cluster_created_in_hibernation_is_bootstrapped_when_it_resumes() -> None:
     sim = Sim(3, spec={"hibernated": True})
     await sim.run(10)
     assert pods(sim) == []
@@ -200,7 +200,7 @@ async def test_a_cluster_that_was_never_founded_begins_when_it_resumes() -> None
 
 
 @pytest.mark.parametrize("operated", [True, False])
-async def test_certificates_that_end_meanwhile_are_renewed(operated: bool) -> None:
+async def test_certificates_that_expire_during_hibernation_are_renewed(operated: bool) -> None:
     """While it hibernates; or, where there was no operator either, before the first member starts."""
     sim = await asleep(tls={"mode": "Required"})
     before = sim.objects[("Secret", names.certificate_secret(NAME))]["data"]["tls.crt"]
@@ -214,7 +214,7 @@ async def test_certificates_that_end_meanwhile_are_renewed(operated: bool) -> No
     healthy(sim)
 
 
-def test_nobody_is_judged_while_it_hibernates() -> None:
+def test_no_member_is_diagnosed_as_lost_during_hibernation() -> None:
     """Its last pods end, and one disk is gone."""
     found = world(live=0, answers={1: None, 2: None}, volumes=[volume(0)])
     found = replace(found, cluster=found.cluster.with_spec(hibernated=True))
@@ -225,13 +225,13 @@ def test_nobody_is_judged_while_it_hibernates() -> None:
     assert decision.reason == "Hibernating"  # type: ignore[union-attr]  # it is a Wait
 
 
-def test_paused_comes_first() -> None:
+def test_pause_takes_precedence_over_hibernation() -> None:
     found = world()
     cluster = replace(found.cluster.with_spec(hibernated=True), annotations={names.PAUSED_ANNOTATION: "true"})
     assert diagnose(replace(found, cluster=cluster)).verdict is ClusterHealth.HEALTHY
 
 
-def test_only_the_disk_of_a_member_is_waited_for() -> None:
+def test_only_a_terminating_pvc_of_a_current_member_delays_hibernation() -> None:
     gone = [volume(0), volume(1), volume(2, terminating=True)]
     member, other = world(volumes=gone), world(volumes=gone, config=configuration([0, 1], tombstones=[node_id(2)]))
     assert diagnose(replace(member, cluster=member.cluster.with_spec(hibernated=True))).replicas == 3

@@ -61,7 +61,7 @@ async def lost(replicas: int = 3, *ordinals: int) -> tuple[Sim, Reconciler]:
     return sim, operator
 
 
-async def test_a_cluster_goes_on_with_its_last_disk_once_for_each_request() -> None:
+async def test_cluster_is_recovered_from_its_last_disk_once_per_request() -> None:
     sim, operator = await lost(3)
     before = founded(sim)["clusterID"]
     assert f"kubectl raft recover {NAME}" in told(sim, "Available").message
@@ -95,7 +95,7 @@ async def test_an_annotation_that_was_copied_from_another_cluster_does_nothing()
     assert not frozen(sim)
 
 
-async def test_a_request_is_void_where_there_is_a_quorum() -> None:
+async def test_recovery_request_is_not_needed_while_a_quorum_exists() -> None:
     sim, operator = await running()
     ask(sim)
     await sim.run(5, operator)
@@ -107,7 +107,7 @@ async def test_a_request_is_void_where_there_is_a_quorum() -> None:
     assert not frozen(sim)
 
 
-async def test_a_member_that_is_silent_is_not_lost_until_a_person_says_so() -> None:
+async def test_unresponsive_member_blocks_recovery_until_it_is_declared_lost() -> None:
     sim, operator = await running(5)
     group = sim.group()
     assert group is not None
@@ -130,7 +130,7 @@ async def test_a_member_that_is_silent_is_not_lost_until_a_person_says_so() -> N
     assert voters(sim) == [0, 1, 2, 3, 4]
 
 
-async def test_members_that_are_back_go_on_by_themselves() -> None:
+async def test_recovery_is_not_needed_once_the_missing_members_return() -> None:
     sim, operator = await running()
     sim.down |= {names.pod(NAME, 1), names.pod(NAME, 2)}
     ask(sim)
@@ -143,7 +143,7 @@ async def test_members_that_are_back_go_on_by_themselves() -> None:
     assert founded(sim) == before
 
 
-async def test_a_request_that_is_taken_back_wakes_whoever_was_frozen() -> None:
+async def test_withdrawn_request_unfreezes_the_frozen_members() -> None:
     sim, operator = await lost(5, 2, 3, 4)
     ask(sim)
     await sim.run(1, operator)
@@ -160,7 +160,7 @@ async def test_a_request_that_is_taken_back_wakes_whoever_was_frozen() -> None:
 
 
 @pytest.mark.parametrize("annotation", ["paused", "hibernated"])
-async def test_a_cluster_that_is_to_be_left_alone_is(annotation: str) -> None:
+async def test_paused_or_hibernated_cluster_is_not_recovered(annotation: str) -> None:
     sim, operator = await lost(3)
     if annotation == "paused":
         sim.annotate(names.PAUSED_ANNOTATION, "true")
@@ -178,7 +178,7 @@ async def recovered(sim: Sim, operator: Reconciler) -> None:
         await sim.run(1, operator)
 
 
-async def test_the_operator_may_die_after_any_step() -> None:
+async def test_recovery_completes_after_an_operator_crash_at_any_step() -> None:
     steps, (before, _) = 0, await lost(4, 2, 3)
     ask(before)
     while True:
@@ -265,7 +265,7 @@ async def tell(replicas: int, deeds: list[Any], seed: int) -> None:
         assert voters(sim) == list(range(replicas))
 
 
-async def test_the_oracles_see_two_clusters_and_an_early_recovery() -> None:
+async def test_oracles_detect_two_clusters_and_a_premature_recovery() -> None:
     sim, _ = await running()
     group = sim.group()
     assert group is not None

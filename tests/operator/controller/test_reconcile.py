@@ -36,7 +36,7 @@ def pods(sim: Sim) -> int:
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 5, 9])
-async def test_a_cluster_is_founded_once_and_reaches_its_size(replicas: int) -> None:
+async def test_cluster_is_bootstrapped_once_and_reaches_its_size(replicas: int) -> None:
     sim = Sim(replicas)
     await sim.run()
     assert voters(sim) == list(range(replicas))
@@ -48,7 +48,7 @@ async def test_a_cluster_is_founded_once_and_reaches_its_size(replicas: int) -> 
 
 
 @pytest.mark.parametrize("saved", [b"%s\n", b"\xef\xbb\xbf%s\r\n"])
-async def test_a_token_that_somebody_saved_again_is_still_the_token(saved: bytes) -> None:
+async def test_token_saved_with_whitespace_or_a_byte_order_mark_still_works(saved: bytes) -> None:
     """The members read it in their file, white space and byte-order mark or not; so must the operator."""
     sim = Sim(3)
     reconciler = await sim.run()
@@ -58,7 +58,7 @@ async def test_a_token_that_somebody_saved_again_is_still_the_token(saved: bytes
     assert condition(sim, "Available") == ("True", "QuorumHealthy")
 
 
-async def test_the_latch_is_written_on_the_version_it_was_decided_on() -> None:
+async def test_bootstrap_intent_is_not_written_if_the_resource_version_changed() -> None:
     """Somebody changed the object in between: the latch is refused, and planned again on what is there now."""
     sim = Sim(3)
     reconciler = sim.reconciler()
@@ -97,7 +97,7 @@ async def test_all_missing_members_are_added_in_one_change() -> None:
 
 
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
-async def test_three_to_one_to_three_with_either_retention(policy: str) -> None:
+async def test_scaling_from_three_to_one_and_back_works_with_either_retention_policy(policy: str) -> None:
     """A kept volume is reset before its member is added again, since its old id has a tombstone (rule 15)."""
     retention = {"whenDeleted": "Retain", "whenScaled": policy}
     sim = Sim(3, spec={"storage": {"size": "1Gi", "retention": retention}})
@@ -114,7 +114,7 @@ async def test_three_to_one_to_three_with_either_retention(policy: str) -> None:
     assert sorted(resets) == (["reset demo-1", "reset demo-2"] if policy == "Retain" else [])
 
 
-async def test_a_leader_that_is_to_go_hands_over_first() -> None:
+async def test_leadership_is_transferred_before_the_leader_is_removed() -> None:
     sim = Sim(5)
     await sim.run()
     group = sim.group()
@@ -157,14 +157,14 @@ async def requests_of(sim: Sim, seconds: float, refuses: str = "") -> int:
     return asked
 
 
-async def test_what_kubernetes_refuses_is_tried_less_and_less_often() -> None:
+async def test_writes_that_kubernetes_rejects_are_retried_with_backoff() -> None:
     sim = Sim(3)
     asked = await requests_of(sim, 600, refuses="StatefulSet")
     assert condition(sim, "Progressing") == ("False", "ReconcileError")
     assert asked < 600, "each try takes a dozen requests, and is made twice a minute in the end"
 
 
-async def test_whoever_waits_for_pods_asks_kubernetes_no_more_than_a_quiet_cluster() -> None:
+async def test_waiting_for_pods_keeps_the_api_request_rate_low() -> None:
     sim = Sim(3)  # whose controllers never run
     assert await requests_of(sim, 600) < 400
 
@@ -227,7 +227,7 @@ async def test_two_lost_disks_of_three_change_nothing() -> None:
     assert condition(sim, "Available") == ("False", "QuorumLost")
 
 
-async def test_a_cluster_that_lost_every_disk_is_not_founded_again() -> None:
+async def test_cluster_that_lost_every_disk_is_not_bootstrapped_again() -> None:
     sim = Sim(3)
     await sim.run()
     for ordinal in range(3):
@@ -238,7 +238,7 @@ async def test_a_cluster_that_lost_every_disk_is_not_founded_again() -> None:
     assert condition(sim, "Available") == ("False", "DataLost")
 
 
-async def test_a_cluster_made_again_takes_its_volumes_over() -> None:
+async def test_recreated_cluster_adopts_its_volumes() -> None:
     """Deleted and applied again with Retain: the data is there and nothing is founded again."""
     sim = Sim(5)
     await sim.run()
@@ -258,7 +258,7 @@ async def test_a_cluster_made_again_takes_its_volumes_over() -> None:
 
 
 @pytest.mark.parametrize("image", ["a:1", "bad:1"])
-async def test_a_cluster_that_never_had_data_is_made_again(image: str) -> None:
+async def test_cluster_deleted_before_bootstrap_can_be_created_again(image: str) -> None:
     """Deleted before it was bootstrapped, and applied again, perhaps with another image."""
     sim = Sim(3, spec={"image": image})
     await sim.run(3)
@@ -273,9 +273,7 @@ async def test_a_cluster_that_never_had_data_is_made_again(image: str) -> None:
 
 
 @pytest.mark.parametrize("doubt", ["a member was there", "set aside", "an older image", "its owner is gone"])
-async def test_nothing_is_founded_on_an_old_volume_that_may_have_held_data(
-    doubt: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_old_volume_that_may_have_held_data_blocks_bootstrap(doubt: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who was wiped or reset calls itself empty too. What the message tells to do helps."""
     sim = Sim(3)
     await sim.run(3)
@@ -342,7 +340,7 @@ async def test_replicas_follow_the_committed_configuration() -> None:
     assert pods(sim) == 3
 
 
-async def test_a_member_that_we_do_not_know_is_never_removed() -> None:
+async def test_member_unknown_to_the_operator_is_never_removed() -> None:
     sim = Sim(3)
     await sim.run()
     group = sim.group()
@@ -368,7 +366,7 @@ async def test_two_operators_do_not_act_at_once() -> None:
         assert (len(sim.writes), len(sim.calls)) == before
 
 
-async def test_an_existing_object_of_our_name_is_left_alone() -> None:
+async def test_foreign_object_with_the_name_of_a_child_is_left_unchanged() -> None:
     sim = Sim(3)
     meta = {"name": NAME, "namespace": "default"}
     theirs = sim.put({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": {"ports": []}})
@@ -416,7 +414,7 @@ async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
 
 
 @pytest.mark.parametrize("nth", range(1, 12))
-async def test_an_answer_that_is_lost_is_no_second_act(nth: int) -> None:
+async def test_lost_response_does_not_cause_a_repeated_action(nth: int) -> None:
     """The call took effect, its answer did not arrive: the next pass looks instead of asking again."""
     sim = Sim(3)
     reconciler = sim.reconciler()
@@ -433,7 +431,7 @@ async def test_an_answer_that_is_lost_is_no_second_act(nth: int) -> None:
     assert condition(sim, "Available")[0] == "True"
 
 
-async def test_the_oracles_fire() -> None:
+async def test_oracles_detect_injected_violations() -> None:
     """Each thing that the model forbids is noticed when it is done."""
     sim = Sim(3)
     reconciler = await sim.run()

@@ -64,7 +64,7 @@ async def test_a_cluster_that_is_being_collected_is_not_adopted(passes: int) -> 
     assert said(sim, "Available").startswith("True"), said(sim, "Available")
 
 
-async def test_volumes_of_an_orphaned_statefulset_are_ours_in_the_end() -> None:
+async def test_volumes_of_an_orphaned_statefulset_are_eventually_adopted() -> None:
     """Deleted with --cascade=orphan before it was founded, applied again, and scaled while it is being founded."""
     sim = Sim(3)
     first = sim.reconciler()
@@ -92,7 +92,7 @@ async def test_volumes_of_an_orphaned_statefulset_are_ours_in_the_end() -> None:
     assert not wrong, (wrong, said(sim), said(sim, "Degraded"))
 
 
-async def test_a_cluster_that_was_never_founded_may_ask_for_fewer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cluster_can_be_scaled_in_before_bootstrap(monkeypatch: pytest.MonkeyPatch) -> None:
     """Five do not fit, so a person asks for three."""
     real = controllers._node_for
     full = ("data-demo-3", "data-demo-4")
@@ -104,7 +104,7 @@ async def test_a_cluster_that_was_never_founded_may_ask_for_fewer(monkeypatch: p
     assert sim.group() is not None, said(sim)
 
 
-async def test_data_of_such_volumes_does_not_stand_in_the_way_of_the_next_cluster() -> None:
+async def test_volumes_of_an_orphaned_statefulset_do_not_block_the_next_cluster() -> None:
     """As above, with whenDeleted Delete: two of five volumes stay, with the data of a cluster that is gone."""
     retention = {"whenDeleted": "Delete", "whenScaled": "Delete"}
     sim = Sim(3, spec={"storage": {"size": "1Gi", "retention": retention}})
@@ -143,7 +143,9 @@ def refuse_growth(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FakeKube, "apply", apply)
 
 
-async def test_retain_holds_though_the_volumes_cannot_grow(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_retain_policy_takes_effect_even_if_the_volumes_cannot_be_expanded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A larger size was asked for once, and the class refuses it. Then a person wants to keep the data, and deletes."""
     storage = {"size": "1Gi", "retention": {"whenDeleted": "Delete", "whenScaled": "Retain"}}
     sim = Sim(3, spec={"storage": storage})
@@ -160,7 +162,9 @@ async def test_retain_holds_though_the_volumes_cannot_grow(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("why", ["the operator died after the bootstrap", "the volume cannot grow"])
-async def test_a_volume_that_held_acknowledged_data_is_noted(monkeypatch: pytest.MonkeyPatch, why: str) -> None:
+async def test_volume_that_held_acknowledged_data_is_never_bootstrapped_again(
+    monkeypatch: pytest.MonkeyPatch, why: str
+) -> None:
     """Then a disk that comes up empty (not mounted after a reboot) is no disk that never had data."""
     sim = Sim(1)
     if "grow" in why:

@@ -68,7 +68,7 @@ async def test_a_user_is_not_ready_if_its_cluster_was_replaced_while_no_operator
     assert sim.ready("web")[:2] == ("False", "TokenPending")
 
 
-async def test_a_user_that_never_had_a_cluster_says_why() -> None:
+async def test_user_without_a_usable_cluster_reports_the_reason() -> None:
     sim = Land(1)
     sim.edit(auth=None)
     sim.add_user("misspelt", cluster="dmeo")

@@ -29,7 +29,7 @@ def images(sim: Sim) -> list[str]:
     return [pod["spec"]["containers"][0]["image"] for pod in pods]
 
 
-async def test_a_crash_of_a_later_member_takes_nothing_back_when_the_first_is_drained(
+async def test_draining_the_first_member_after_a_later_one_crashed_causes_no_rollback(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """demo-2 was Ready on the new image for long; demo-1 crashed once since; then the Node of demo-2 is drained."""
@@ -59,7 +59,7 @@ async def test_a_crash_of_a_later_member_takes_nothing_back_when_the_first_is_dr
 
 
 @pytest.mark.parametrize("reason", ["Evicted", "Terminated"])
-async def test_a_pod_that_its_kubelet_evicts_is_no_crash(reason: str) -> None:
+async def test_kubelet_eviction_does_not_count_as_a_crash(reason: str) -> None:
     """Pressure on the Node, or its graceful shutdown: the pod has failed, and the StatefulSet makes it anew."""
     sim = Sim(3, spec={"image": "a:1", "minReadySeconds": 30})
     reconciler = await sim.run(30)
@@ -83,7 +83,7 @@ async def test_a_pod_that_its_kubelet_evicts_is_no_crash(reason: str) -> None:
     assert images(sim) == ["a:2"] * 3, said(sim)
 
 
-async def test_a_restart_is_told_once_where_the_crd_is_older(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pytest.MonkeyPatch) -> None:
     """A newer operator, and the CRD of the chart before: the API server drops the fields that it does not know."""
     sim = Sim(3, spec={"image": "a:1"})
     reconciler = await sim.run(30)
@@ -115,7 +115,7 @@ async def test_a_restart_is_told_once_where_the_crd_is_older(monkeypatch: pytest
 
 
 @pytest.mark.parametrize("image", ["crash:1", "bad:1", "late:1"])
-async def test_a_bad_template_is_taken_back_though_its_first_member_lost_its_disk(image: str) -> None:
+async def test_bad_template_is_rolled_back_even_if_its_first_member_lost_its_disk(image: str) -> None:
     """Replace takes the slot of RollingUpdate, and the new member comes up on the bad template."""
     sim = Sim(3, spec={"image": "a:1", "minReadySeconds": 30})
     reconciler = await sim.run(30)

@@ -43,7 +43,7 @@ async def running(size: int, image: str = "a:1") -> tuple[Sim, Reconciler]:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
-async def test_every_pod_comes_to_run_the_new_image(size: int) -> None:
+async def test_rolling_update_brings_every_pod_to_the_new_image(size: int) -> None:
     sim, reconciler = await running(size)
     group = sim.group()
     assert group is not None
@@ -75,7 +75,7 @@ async def test_every_pod_comes_to_run_the_new_image(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 3])
-async def test_an_image_that_crashes_late_reaches_one_member(size: int) -> None:
+async def test_image_that_crashes_late_is_rolled_back_after_one_member(size: int) -> None:
     """It becomes Ready and participates, and ends 20 s later, again and again."""
     sim = Sim(size, spec={"image": "a:1", "minReadySeconds": 30})
     reconciler = await sim.run(30)
@@ -90,7 +90,7 @@ async def test_an_image_that_crashes_late_reaches_one_member(size: int) -> None:
 
 @pytest.mark.parametrize("bad", ["bad:1", "crash:1"])
 @pytest.mark.parametrize("size", [1, 2, 3])
-async def test_a_bad_image_is_taken_back_and_then_corrected(size: int, bad: str) -> None:
+async def test_bad_image_is_rolled_back_and_a_corrected_image_is_rolled_out(size: int, bad: str) -> None:
     """One pod tries it; the others never stop."""
     sim, reconciler = await running(size)
     sim.edit(image=bad)
@@ -112,7 +112,7 @@ async def test_a_bad_image_is_taken_back_and_then_corrected(size: int, bad: str)
     assert (latch.good_image, latch.failed_hash) == ("a:1", "")
 
 
-async def test_a_bad_image_that_is_taken_back_by_hand_may_be_tried_again() -> None:
+async def test_bad_image_is_tried_again_after_a_manual_revert() -> None:
     """It may be there by now: the registry was filled meanwhile."""
     sim, reconciler = await running(3)
     sim.edit(image="bad:1")
@@ -127,7 +127,7 @@ async def test_a_bad_image_that_is_taken_back_by_hand_may_be_tried_again() -> No
 
 
 @pytest.mark.parametrize("bad", ["bad:1", "crash:1"])
-async def test_a_cluster_that_began_with_a_bad_image_is_founded_with_a_corrected_one(bad: str) -> None:
+async def test_cluster_created_with_a_bad_image_is_bootstrapped_with_a_corrected_one(bad: str) -> None:
     sim = Sim(3, spec={"image": bad})
     reconciler = await sim.run(20)
     assert sim.groups == {}
@@ -138,7 +138,7 @@ async def test_a_cluster_that_began_with_a_bad_image_is_founded_with_a_corrected
     assert progressing(sim) == ("False", "Idle")
 
 
-async def test_what_a_newer_operator_renders_otherwise_is_taken_back_exactly(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_rollback_restores_the_exact_template_of_the_older_operator(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its default image fails, and it cannot render the template of before: Kubernetes has kept it."""
     sim = Sim(3)
     first = await sim.run(30)
@@ -153,7 +153,7 @@ async def test_what_a_newer_operator_renders_otherwise_is_taken_back_exactly(mon
     assert progressing(sim) == ("False", "RolledBack")
 
 
-async def test_an_eviction_that_the_budget_forbids_is_a_wait_with_a_sentence() -> None:
+async def test_eviction_blocked_by_a_disruption_budget_is_reported_and_retried() -> None:
     sim, reconciler = await running(3)
     kept, real = [], sim.evict
 
@@ -172,7 +172,7 @@ async def test_an_eviction_that_the_budget_forbids_is_a_wait_with_a_sentence() -
     assert images(sim) == ["a:2"] * 3
 
 
-async def test_a_pod_under_two_budgets_stays_and_both_are_named() -> None:
+async def test_pod_with_two_disruption_budgets_is_kept_and_both_budgets_are_reported() -> None:
     """Kubernetes evicts no such pod, whatever the budgets allow. That never becomes a deletion."""
     sim, reconciler = await running(3)
     theirs = {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "everything"}}
@@ -189,7 +189,7 @@ async def test_a_pod_under_two_budgets_stays_and_both_are_named() -> None:
     assert images(sim) == ["a:2"] * 3
 
 
-async def test_a_budget_that_kubernetes_forgot_to_count_is_refreshed() -> None:
+async def test_disruption_budget_with_a_stale_status_is_refreshed() -> None:
     """Its pods were under two budgets, and the other one is gone: nobody counts for ours until it changes."""
     sim, reconciler = await running(3)
     budget, real = sim.objects[("PodDisruptionBudget", NAME)], sim.evict
@@ -247,7 +247,7 @@ async def test_a_crash_after_any_side_effect_of_an_update_ends_in_the_same_state
 
 
 @pytest.mark.slow
-async def test_a_crash_while_a_template_is_taken_back_ends_in_the_same_state() -> None:
+async def test_crash_during_a_rollback_ends_in_the_same_state() -> None:
     whole, reconciler = await running(3)
     whole.edit(image="bad:1")
     await whole.run(160, reconciler)
@@ -265,7 +265,7 @@ async def test_a_crash_while_a_template_is_taken_back_ends_in_the_same_state() -
         assert progressing(sim) == ("False", "RolledBack"), f"cut after {cut}"
 
 
-async def test_an_update_goes_on_after_a_lost_disk_and_a_scale_out() -> None:
+async def test_update_continues_after_a_lost_disk_and_a_scale_out() -> None:
     """What is more urgent takes the slot; the update is planned again from what is there."""
     sim, reconciler = await running(3)
     sim.edit(image="a:2")
@@ -279,7 +279,7 @@ async def test_an_update_goes_on_after_a_lost_disk_and_a_scale_out() -> None:
     assert status(sim).operation is None
 
 
-async def test_the_slot_tells_what_is_under_way() -> None:
+async def test_status_operation_records_each_operation_while_it_is_in_progress() -> None:
     """Invariant 19: it stands before the first act, and is cleared at the end."""
     sim = Sim(3)
     seen: list[str] = []

@@ -84,7 +84,7 @@ async def test_no_more_clusters_than_allowed_are_in_a_rolling_update_at_once(see
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_a_restarted_operator_lets_no_further_cluster_begin(seed: int) -> None:
+async def test_restarted_operator_still_enforces_the_limit_on_concurrent_updates(seed: int) -> None:
     """Those that were in an update when it ended hold their turns, also before it has looked at them."""
     sims = await street(random.Random(seed))
     first = await operator(sims)

@@ -78,7 +78,7 @@ def told(found: ObservedState) -> Status:
     return status.status(found, diagnosis, plan(found, diagnosis), "", datetime.fromtimestamp(found.now, UTC))
 
 
-def test_nothing_is_asked_for_by_default() -> None:
+def test_no_snapshot_is_requested_by_default() -> None:
     assert victim(asked()) is None
 
 
@@ -100,7 +100,7 @@ def test_a_request_is_carried_out_once() -> None:
     assert victim(asked(request="b", done="a", known=known)) == 1
 
 
-def test_a_request_is_not_carried_out_before_all_participants_have() -> None:
+def test_request_is_not_complete_until_all_participating_members_succeed() -> None:
     two = (member(0, 9, 50, "a"), member(1, 9, 50, "a"), member(2, 9, 50, "old"))
     assert told(asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=two, done="old")).snapshot_now == "old"
     failed = (member(0, 9, 50, "a"), member(1, 9, 50, "a"), member(2, 9, 50, "a", failure="disk full"))
@@ -126,19 +126,21 @@ def test_a_member_that_is_away_is_not_waited_for() -> None:
         ({"interval_seconds": 60}, -600, 50, True),  # the clock was set back
     ],
 )
-def test_due(wanted: dict[str, int], ago: float, index: int, due: bool) -> None:
+def test_snapshot_is_due_according_to_the_interval_and_entry_settings(
+    wanted: dict[str, int], ago: float, index: int, due: bool
+) -> None:
     known = tuple(member(o, ago, index) for o in range(3))
     assert victim(asked(wanted=wanted, taken=dict.fromkeys(range(3), index), known=known)) == (1 if due else None)
 
 
-def test_one_that_a_member_took_by_itself_counts() -> None:
+def test_snapshot_that_a_member_took_automatically_restarts_the_interval() -> None:
     known = tuple(member(o, 600, 50) for o in range(3))
     found = asked(wanted={"interval_seconds": 60}, taken={0: 90, 1: 90, 2: 90}, known=known)
     assert victim(found) is None
     assert {m.last_snapshot.index for m in told(found).members if m.last_snapshot} == {90}
 
 
-def test_never_while_something_is_under_way() -> None:
+def test_no_snapshot_is_requested_during_an_operation_or_without_a_leader() -> None:
     operation = OperationStatus(type="ScaleOut", target="5", step="x", started_time="2026-01-01T00:00:00Z")
     found = asked(request="a")
     busy = replace(
@@ -152,7 +154,7 @@ def test_never_while_something_is_under_way() -> None:
     assert isinstance(plan(leaderless, diagnose(leaderless)), Wait)
 
 
-def test_healing_comes_first() -> None:
+def test_replacing_a_lost_member_takes_precedence_over_snapshots() -> None:
     """A disk that came back empty: another identity answers in the place of a voter."""
     found = asked(request="a")
     empty = answer(2, None, None, node_id=node_id(2, 7))
@@ -162,7 +164,7 @@ def test_healing_comes_first() -> None:
     assert not isinstance(decision, TakeSnapshot)
 
 
-def test_a_failure_waits_a_minute_and_lets_the_others_pass() -> None:
+def test_failed_snapshot_is_retried_after_a_minute_without_blocking_others() -> None:
     known = (member(0, 9), member(1, 59, request="a", failure="disk full"), member(2, 9))
     taken = {0: 50, 1: 50, 2: 50}
     assert victim(asked(request="a", taken=taken, known=known)) == 2
@@ -170,7 +172,7 @@ def test_a_failure_waits_a_minute_and_lets_the_others_pass() -> None:
     assert victim(asked(request="a", taken=taken, known=later)) == 1
 
 
-def test_a_failure_is_a_sentence_and_one_event() -> None:
+def test_failed_snapshot_sets_a_condition_message_and_emits_one_event() -> None:
     before = asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=tuple(member(o, 9) for o in range(3)))
     after = replace(before, tried=SnapshotAttempt(node_id(1), "a", failure="No space left on device."))
     wanted = told(after)
@@ -185,7 +187,7 @@ def test_a_failure_is_a_sentence_and_one_event() -> None:
     assert not status.status_changes(wanted, wanted)
 
 
-def test_status_moves_only_when_a_snapshot_was_taken() -> None:
+def test_status_changes_only_when_a_snapshot_was_taken() -> None:
     """Neither with the clock, nor with what was applied, nor with a failure told in other words."""
     first = told(asked(taken={0: 50, 1: 50, 2: 50}, failing={2: "disk full"}))
     again = asked(taken={0: 50, 1: 50, 2: 50}, failing={2: "errno 28"}, known=first.members, now=NOW + 3600)
@@ -202,12 +204,12 @@ def test_success_clears_a_failure_even_if_nothing_is_new() -> None:
     assert (record.failure, record.index) == ("", 50)
 
 
-def test_progressing_does_not_flicker_with_each() -> None:
+def test_progressing_stays_idle_while_snapshots_are_taken() -> None:
     (progressing,) = [c for c in told(asked(request="a")).conditions if c.type == "Progressing"]
     assert (progressing.status, progressing.reason) == ("False", "Idle")
 
 
-def test_an_overlong_request_is_cut() -> None:
+def test_overlong_request_is_truncated() -> None:
     found = asked(request="x" * 1000)
     assert len(snapshots.requested(found.cluster)) == snapshots.REQUEST_LENGTH
 

@@ -45,7 +45,7 @@ def watched(sim: Sim) -> Iterator[int]:
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3])
-async def test_each_member_gets_a_new_volume_and_none_too_few_vote(replicas: int) -> None:
+async def test_each_member_gets_a_new_volume_without_reducing_the_voter_count(replicas: int) -> None:
     sim = await running(replicas)
     before, seen = ids(sim), watched(sim)
     sim.edit(storage=storage("fast"))
@@ -62,7 +62,7 @@ async def test_each_member_gets_a_new_volume_and_none_too_few_vote(replicas: int
 
 
 @pytest.mark.parametrize("after", [2, 7, 12, 17, 22, 27, 32, 37])
-async def test_an_operator_that_dies_is_no_end(after: int) -> None:
+async def test_storage_class_change_completes_after_an_operator_crash(after: int) -> None:
     """And a person who changes their mind."""
     sim = await running(3)
     sim.edit(storage=storage("fast"))
@@ -80,7 +80,7 @@ async def test_an_operator_that_dies_is_no_end(after: int) -> None:
 
 
 @pytest.mark.parametrize("back", ["standard", None])
-async def test_a_class_that_there_is_not_changes_nothing(back: str | None) -> None:
+async def test_nonexistent_storage_class_is_reported_and_changes_nothing(back: str | None) -> None:
     sim = await running(3)
     before = ids(sim)
     sim.edit(storage=storage("typo"))
@@ -97,7 +97,7 @@ async def test_a_class_that_there_is_not_changes_nothing(back: str | None) -> No
     assert classes(sim) == ["standard"] * 4
 
 
-async def test_a_volume_that_was_kept_stays() -> None:
+async def test_retained_volume_survives_a_storage_class_change() -> None:
     """That of a member which was scaled in lends its place to the further one."""
     sim = await running(4)
     sim.scale(3)
@@ -110,7 +110,7 @@ async def test_a_volume_that_was_kept_stays() -> None:
     assert sim.objects[("PersistentVolumeClaim", names.claim(NAME, 3))]["metadata"]["uid"] == kept
 
 
-async def test_a_size_that_the_old_class_refuses_comes_with_the_new_one() -> None:
+async def test_new_size_is_applied_only_to_the_volumes_of_the_new_class() -> None:
     sim = await running(3)
     old = [one for (_, name), one in sim.objects.items() if name.startswith("data-")]
     sim.edit(storage=storage("fast", size="2Gi"))
@@ -124,7 +124,9 @@ async def test_a_size_that_the_old_class_refuses_comes_with_the_new_one() -> Non
     assert (classes(sim), sizes) == (["fast"] * 3, {"2Gi"})
 
 
-async def test_a_class_that_a_policy_replaces_is_not_asked_for_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_class_overridden_by_an_admission_policy_causes_no_endless_replacement(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """An admission policy gives each claim the class that the team may use."""
     make = controllers._make_claim
 

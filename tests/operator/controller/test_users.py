@@ -73,7 +73,7 @@ class Land(Sim):
         return next(one for one in status.conditions if one.type == "Progressing")
 
 
-async def test_the_administrators_secret_comes_first_and_then_its_token() -> None:
+async def test_admin_secret_is_created_before_authentication_is_enabled() -> None:
     sim = Land()
     reconciler = await sim.run()
     assert [one for one in sim.writes + sim.calls if "client-admin" in one or "switch" in one] == [
@@ -93,7 +93,7 @@ async def test_the_administrators_secret_comes_first_and_then_its_token() -> Non
 
 
 @pytest.mark.parametrize("after", range(1, 7))
-async def test_an_operator_that_dies_on_the_way_is_followed_by_one_that_ends_it(after: int) -> None:
+async def test_token_issuance_completes_after_an_operator_crash(after: int) -> None:
     """After each of the steps that make an administrator's token, and a user's."""
     sim = Land(1)
     sim.objects[(names.KIND, NAME)]["spec"].pop("auth")
@@ -112,7 +112,7 @@ async def test_an_operator_that_dies_on_the_way_is_followed_by_one_that_ends_it(
     assert len(sim.book.tokens) == 2
 
 
-async def test_a_secret_that_is_gone_is_made_anew_with_another_token() -> None:
+async def test_deleted_secret_is_recreated_with_a_new_token() -> None:
     sim = Land()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
@@ -126,7 +126,7 @@ async def test_a_secret_that_is_gone_is_made_anew_with_another_token() -> None:
         assert sim.book.knows(token) is None, "the old one may be in the wrong hands"
 
 
-async def test_a_secret_that_was_written_over_is_put_right() -> None:
+async def test_overwritten_secret_is_repaired() -> None:
     sim = Land()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
@@ -142,7 +142,7 @@ async def test_a_secret_that_was_written_over_is_put_right() -> None:
     assert len(sim.secret("web")["token"]) > 40
 
 
-async def test_rights_are_edited_while_the_secret_stays() -> None:
+async def test_editing_permissions_keeps_the_secret_and_its_token() -> None:
     sim = Land(userNamespaces=["team"])
     sim.add_user("web", "team", read=["a/"], lock=["l/"])
     reconciler = await sim.run()
@@ -160,7 +160,7 @@ async def test_rights_are_edited_while_the_secret_stays() -> None:
     assert sim.ready("web")[:2] == ("True", "TokenIssued")
 
 
-async def test_a_token_ends_with_its_user() -> None:
+async def test_token_is_revoked_when_its_user_is_deleted_or_no_longer_accepted() -> None:
     sim = Land(userNamespaces=["team"])
     sim.add_user("web", "team", read=["a/"])
     sim.add_user("jobs", lock=["a/"])
@@ -182,7 +182,7 @@ async def test_a_token_ends_with_its_user() -> None:
     assert sim.book.knows(token)
 
 
-async def test_nobody_is_accepted_from_elsewhere() -> None:
+async def test_users_of_other_namespaces_and_clusters_get_no_token() -> None:
     sim = Land()
     sim.add_user("stranger", "team", write=[""])
     sim.add_user("neighbour", cluster="another", write=[""])
@@ -193,7 +193,7 @@ async def test_nobody_is_accepted_from_elsewhere() -> None:
     assert "status" not in sim.objects[(names.USER_KIND, "neighbour")], "another operator may carry that one's cluster"
 
 
-async def test_a_user_goes_over_to_another_cluster() -> None:
+async def test_token_is_revoked_when_its_user_moves_to_another_cluster() -> None:
     sim = Land()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
@@ -219,7 +219,7 @@ async def test_users_that_cannot_be_listed_keep_their_tokens(status: int, why: s
 
 
 @pytest.mark.parametrize("call", [("list", names.USER_KIND, ""), ("get", *ADMIN)])
-async def test_a_cluster_is_carried_while_nobody_can_tell_of_its_users(call: tuple[str, str, str]) -> None:
+async def test_cluster_is_still_reconciled_while_its_users_cannot_be_read(call: tuple[str, str, str]) -> None:
     """As an API server answers for a moment after its start: 429, storage is (re)initializing."""
     sim = Land()
     sim.add_user("web", read=["a/"])
@@ -230,7 +230,7 @@ async def test_a_cluster_is_carried_while_nobody_can_tell_of_its_users(call: tup
 
 
 @pytest.mark.parametrize("name", ["web", ADMIN[1]])
-async def test_a_secret_of_somebody_else_is_never_touched(name: str) -> None:
+async def test_foreign_secret_is_never_modified(name: str) -> None:
     sim = Land()
     sim.add_user("web", read=["a/"])
     theirs: Manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": {"token": "eA=="}}
@@ -250,7 +250,7 @@ async def test_a_secret_of_somebody_else_is_never_touched(name: str) -> None:
     assert sim.progressing().reason == "Idle"
 
 
-async def test_a_user_that_cannot_get_its_secret_holds_up_nobody_else() -> None:
+async def test_user_whose_secret_cannot_be_created_does_not_block_other_users() -> None:
     """A quota, or a namespace that is ending."""
     sim = Land()
     for name in ("a", "b"):
@@ -268,7 +268,7 @@ async def test_a_user_that_cannot_get_its_secret_holds_up_nobody_else() -> None:
     assert sim.lets_in("a")
 
 
-async def test_tokens_can_be_given_out_before_they_are_needed() -> None:
+async def test_tokens_can_be_issued_before_authentication_is_enabled() -> None:
     sim = Land(enabled=False)
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
@@ -288,7 +288,7 @@ async def test_tokens_can_be_given_out_before_they_are_needed() -> None:
     assert sim.book.on, "somebody else has turned them on, and the operator leaves them alone"
 
 
-async def test_older_members_are_waited_for_with_a_sentence() -> None:
+async def test_authentication_waits_for_older_members_and_reports_them() -> None:
     sim = Land()
     sim.cluster_version = 1
     sim.add_user("web", read=["a/"])
@@ -303,7 +303,7 @@ async def test_older_members_are_waited_for_with_a_sentence() -> None:
     assert sim.lets_in("web")
 
 
-async def test_without_the_section_nothing_is_asked_for() -> None:
+async def test_cluster_without_spec_auth_causes_no_token_or_user_requests() -> None:
     """As every cluster was before there was one."""
     sim = Land()
     sim.edit(auth=None)
@@ -313,7 +313,7 @@ async def test_without_the_section_nothing_is_asked_for() -> None:
     assert not [one for one in sim.asked if one[0] in of_access or one[1] == names.USER_KIND or one[2] == ADMIN[1]]
 
 
-async def test_a_quiet_cluster_is_asked_only_when_its_objects_are_read() -> None:
+async def test_users_of_an_idle_cluster_are_listed_only_when_the_cluster_is_reread() -> None:
     sim = Land()
     reconciler = await sim.run()
     sim.asked.clear()
@@ -338,7 +338,7 @@ async def test_a_revocation_does_not_wait_for_a_pod_that_cannot_start() -> None:
     assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
 
 
-async def test_a_paused_cluster_keeps_its_rights() -> None:
+async def test_tokens_of_a_paused_cluster_are_neither_issued_nor_revoked() -> None:
     sim = Land()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
@@ -386,7 +386,7 @@ class Alone:
         return
 
 
-async def test_an_answer_that_is_lost_is_asked_for_again() -> None:
+async def test_token_issuance_is_retried_after_a_lost_response() -> None:
     sim = Land(1)
     reconciler = await sim.run()
     sim.add_user("web", read=["a/"])
@@ -398,7 +398,7 @@ async def test_an_answer_that_is_lost_is_asked_for_again() -> None:
     assert sim.ready("web")[0] == "True"
 
 
-async def test_many_users_are_looked_at_in_turns() -> None:
+async def test_many_users_are_checked_in_limited_batches() -> None:
     sim = Land(1)
     reconciler = await sim.run()
     users = [f"u{number:03}" for number in range(3 * LOOKS)]
@@ -437,7 +437,7 @@ def test_a_change_of_a_user_wakes_the_clusters_that_it_concerns() -> None:
     ("answers", "served"),
     [([True], True), ([False, False, True], True), ([False] * 5, False), ([KubeError(0, "away")], True)],
 )
-async def test_an_older_definition_is_told_once_and_keeps_nobody_from_working(
+async def test_missing_raftuser_crd_is_logged_once_and_does_not_block_startup(
     answers: list[bool | KubeError], served: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What is not served is not watched: that watch would stay blind."""
@@ -463,7 +463,7 @@ async def test_an_older_definition_is_told_once_and_keeps_nobody_from_working(
     assert [line["event"] for line in logged] == ["raftusers_not_watched"] * (not served)
 
 
-async def test_a_secret_tells_of_tls_once_every_pod_speaks_it() -> None:
+async def test_user_secret_gets_the_https_endpoint_once_every_pod_serves_tls() -> None:
     sim = Sim(3, spec={"auth": {}})
     reconciler = await sim.run(60)
 

@@ -42,7 +42,7 @@ def status(code: int | None, message: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(("code", "told"), [(500, 500), (429, 429), (None, 500)])
-async def test_a_failure_under_a_status_of_success_is_a_failure(connected: Any, code: int | None, told: int) -> None:
+async def test_failure_status_in_a_2xx_response_raises_kube_error(connected: Any, code: int | None, told: int) -> None:
     """Whatever was asked for: the body is the API server's own word."""
 
     async def answer(_: web.Request) -> web.Response:
@@ -55,7 +55,7 @@ async def test_a_failure_under_a_status_of_success_is_a_failure(connected: Any, 
             assert error.value.status == told
 
 
-async def test_a_status_of_success_is_none(connected: Any) -> None:
+async def test_success_status_in_a_2xx_response_is_not_an_error(connected: Any) -> None:
     async def answer(_: web.Request) -> web.Response:
         return web.json_response({"kind": "Status", "apiVersion": "v1", "status": "Success"}, status=201)
 
@@ -66,7 +66,7 @@ async def test_a_status_of_success_is_none(connected: Any) -> None:
 
 @pytest.mark.parametrize("body", ["", "{", "null", "[]", "<html>"])
 @pytest.mark.parametrize("kind", ["application/json", "text/html"])
-async def test_what_is_no_object_is_no_answer(connected: Any, body: str, kind: str) -> None:
+async def test_response_that_is_not_a_json_object_raises_kube_error(connected: Any, body: str, kind: str) -> None:
     """What stands between, such as a proxy, may answer too."""
 
     async def answer(_: web.Request) -> web.Response:
@@ -82,14 +82,14 @@ async def test_what_is_no_object_is_no_answer(connected: Any, body: str, kind: s
     ("refusal", "why"),
     [(0, "^$"), (404, "^raftclusters.oarlock.dev is not served$"), (403, "403: no"), (401, "401: no")],
 )
-async def test_what_keeps_raftclusters_from_being_read_is_said(connected: Any, refusal: int, why: str) -> None:
+async def test_unreadable_reports_why_raftclusters_cannot_be_listed(connected: Any, refusal: int, why: str) -> None:
     clusters = Clusters(lambda _: refusal)
     async with connected(clusters.answer) as kube:
         assert re.search(why, await kube.unreadable("default"))
     assert clusters.asked[0].path_qs == f"/apis/{names.API_VERSION}/namespaces/default/raftclusters?limit=1"
 
 
-async def test_a_server_that_is_gone_keeps_them_too(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_unreadable_reports_an_unreachable_api_server(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig(tmp_path / "config", "http://127.0.0.1:1")))
     kube = await KubeClient.connect()
     assert "no response: " in await kube.unreadable("")

@@ -80,7 +80,9 @@ async def listed(kube: KubeClient) -> list[str]:
     return [one["metadata"]["name"] for one in await kube.list(names.API_VERSION, names.KIND, "")]
 
 
-async def test_a_token_that_ends_is_renewed_by_the_plugin(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_expired_token_is_renewed_by_the_credential_plugin(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """As the clouds' kubeconfigs have it: each token of theirs ends within the hour."""
     monkeypatch.setattr(access, "RENEW_SECONDS", 0.0)  # here, at once
     plugin, count, ended = tmp_path / "plugin", tmp_path / "count", [0]
@@ -108,9 +110,7 @@ async def test_a_token_that_ends_is_renewed_by_the_plugin(tmp_path: Path, monkey
     assert int(count.read_text()) <= 2 + 3 * 2, "one run of the plugin renews them for all"
 
 
-async def test_credentials_that_stay_refused_are_asked_for_now_and_then(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_renewal_of_rejected_credentials_is_rate_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An API server that starts may refuse good ones for a while: the watches begin anew, and do not hurry."""
     monkeypatch.setattr(access, "RENEW_SECONDS", 0.5)
     clusters, began = Clusters(lambda _: 401), time.monotonic()
@@ -137,7 +137,7 @@ async def test_credentials_that_stay_refused_are_asked_for_now_and_then(
         ("exec sleep 600", "timed out after 2 s"),
     ],
 )
-async def test_a_plugin_that_gives_nothing_makes_nobody_of_us(
+async def test_credential_plugin_that_returns_no_credentials_prevents_startup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, does: str, why: str
 ) -> None:
     """Without credentials the API server would take us for anybody, and answer 403 for ever."""
@@ -172,7 +172,9 @@ async def test_a_plugin_may_give_a_certificate(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("by", ["environment", "kubeconfig"])
-async def test_a_proxy_is_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, by: str) -> None:
+async def test_requests_use_the_proxy_from_the_environment_or_the_kubeconfig(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, by: str
+) -> None:
     """The server's name exists nowhere: only the proxy can have answered."""
     clusters = Clusters()
     clusters.add("demo")
@@ -190,7 +192,7 @@ async def test_a_proxy_is_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
     assert {request.host for request in clusters.asked} == {"kubernetes.invalid"}
 
 
-async def test_a_proxy_hands_tls_through(tmp_path: Path) -> None:
+async def test_tls_is_tunneled_through_the_proxy_with_connect(tmp_path: Path) -> None:
     """As companies have them: it is told the server's name, and sees nothing else."""
     clusters, told = Clusters(), set()
     clusters.add("demo")
@@ -226,7 +228,7 @@ async def test_no_proxy_is_read_as_kubectl_reads_it(tmp_path: Path, monkeypatch:
     assert (await access.load()).proxy is None
 
 
-async def test_a_proxy_that_is_none_of_http_is_named(tmp_path: Path) -> None:
+async def test_unsupported_proxy_scheme_is_reported_without_its_password(tmp_path: Path) -> None:
     kubeconfig(tmp_path / "config", "http://kubernetes.invalid", proxy_url="socks5://user:secret@127.0.0.1:1")
     with pytest.raises(CannotStart, match="socks5://, but only http:// and https:// proxies are supported") as error:
         await KubeClient.connect()
@@ -246,7 +248,7 @@ def as_python_313(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("as_python_313")
-async def test_an_authority_without_key_identifiers_is_trusted_and_a_servers_other_name(tmp_path: Path) -> None:
+async def test_ca_without_key_identifiers_and_tls_server_name_are_supported(tmp_path: Path) -> None:
     clusters = Clusters()
     clusters.add("demo")
     async with api_server(clusters.answer, authority(tmp_path, host="127.0.0.2")) as url:

@@ -34,7 +34,7 @@ async def test_awkward_name_selects_no_other_object(name: str, monkeypatch: pyte
     assert asked in ([], [f"/api/v1/namespaces/default/secrets/{name}", f"/api/v1/namespaces/{name}/secrets/three"])
 
 
-async def test_token_counts_as_revoked_only_if_the_member_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_revocation_accepts_a_404_only_with_the_code_token_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
     async def answer(request: web.Request) -> web.Response:
         if request.path != "/admin/tokens/web#2":
             return web.Response(status=404, text="<html>")

@@ -267,7 +267,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_doctor_finds_it_and_says_what_mends_it(case: str) -> None:
+def test_doctor_finds_each_fault_and_suggests_a_remedy(case: str) -> None:
     seen, code, remedy = CASES[case]
     found = {one.code: one for one in examine(seen)}
     assert code in found, f"found only {list(found)}"
@@ -283,7 +283,7 @@ def test_doctor_finds_nothing_on_a_healthy_cluster() -> None:
     assert examine(replace(HEALTHY, budgets=(budget("mine"),))) == [], "one budget permits evictions, whoever made it"
 
 
-def test_doctor_concludes_nothing_from_what_it_may_not_read() -> None:
+def test_doctor_reports_no_findings_about_objects_that_it_may_not_read() -> None:
     hidden = {what: f"you may not list {what}" for what in ("pods", "persistentvolumeclaims", "leases", "nodes")}
     assert examine(replace(HEALTHY, pods=(), claims=(), lease=None, around=OutsideNamespace(), denied=hidden)) == []
     members = [
@@ -295,7 +295,7 @@ def test_doctor_concludes_nothing_from_what_it_may_not_read() -> None:
     assert f"{NAME}-0 is the leader in term 7" in drawn(unasked), "the operator knows"
 
 
-def test_every_finding_has_a_case_and_a_place_in_the_manual() -> None:
+def test_every_finding_has_a_test_case_and_a_section_in_the_manual() -> None:
     codes, sections = set(), set()
     for path in (ROOT / "operator/oarlock_kubectl/doctor").glob("*_checks.py"):
         for call in ast.walk(ast.parse(path.read_text())):
@@ -321,7 +321,7 @@ def drawn(seen: ObservedCluster) -> str:
     return text.get()
 
 
-def test_status_shows_who_leads_who_lags_and_what_it_waits_for() -> None:
+def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:
     behind = {**HEALTHY.statuses, f"{NAME}-2": answer(2, THREE, 0, applied_index=40, state=State.LAGGING)}
     seen = replace(changed(status={"conditions": [condition("Progressing", "True", "CatchingUp")]}), statuses=behind)
     told = summary(seen)
@@ -332,7 +332,7 @@ def test_status_shows_who_leads_who_lags_and_what_it_waits_for() -> None:
     assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.2\.0 +node-2 +10Gi", text), text
 
 
-def test_status_works_without_operator_leader_and_rights() -> None:
+def test_status_works_without_an_operator_a_leader_or_permissions() -> None:
     alone = replace(HEALTHY, **NO_LEADER, **STALE)
     assert "no leader" in drawn(alone)
     assert "no operator has reconciled this cluster since" in drawn(alone)
@@ -342,7 +342,7 @@ def test_status_works_without_operator_leader_and_rights() -> None:
     assert "not shown: you may not list pods" in drawn(blind)
 
 
-def test_what_others_have_written_moves_no_cursor() -> None:
+def test_status_escapes_terminal_control_sequences_in_messages() -> None:
     evil = condition("Degraded", "True", "Bad") | {"message": "\x1b[2J[red]gone"}
     text = drawn(changed(status={"conditions": [evil]}))
     assert "\x1b" not in text
@@ -357,12 +357,12 @@ FORBIDDEN = (
 )
 
 
-def test_a_missing_right_is_named() -> None:
+def test_missing_permission_is_reported() -> None:
     assert denials(FORBIDDEN) == {"pods": "you may not list pods in namespace default"}
     assert kubectl_error(KubectlResult(1, "", FORBIDDEN)).reason == "forbidden"
 
 
-def test_an_error_of_a_member_keeps_its_code_and_its_words() -> None:
+def test_member_error_keeps_its_code_and_message() -> None:
     problem = {"code": "no_leader", "outcome": "unknown", "detail": "no leader is known"}
     errors = f"waiting for a leader\n{json.dumps(problem)}\ncommand terminated with exit code 3\n"
     error = told(KubectlResult(3, "", errors))
@@ -371,7 +371,7 @@ def test_an_error_of_a_member_keeps_its_code_and_its_words() -> None:
     assert told(KubectlResult(1, "", "error: no such container")) is None
 
 
-def test_a_kubernetes_without_the_operators_definitions_is_named_as_such() -> None:
+def test_missing_crd_is_reported_as_not_installed() -> None:
     error = kubectl_error(KubectlResult(1, "", 'error: the server doesn\'t have a resource type "raftbackups"'))
     assert (error.reason, str(error).partition(":")[0]) == (
         "not_installed",
@@ -379,7 +379,7 @@ def test_a_kubernetes_without_the_operators_definitions_is_named_as_such() -> No
     )
 
 
-def test_a_change_that_breaks_off_has_an_unknown_outcome() -> None:
+def test_interrupted_change_has_an_unknown_outcome() -> None:
     assert kubectl_error(KubectlResult(1, "", "error: connection reset by peer"), UNKNOWN).code == UNKNOWN
     assert (
         kubectl_error(KubectlResult(1, "", 'Error from server (NotFound): pods "three-0" not found'), UNKNOWN).code
@@ -387,7 +387,7 @@ def test_a_change_that_breaks_off_has_an_unknown_outcome() -> None:
     )
 
 
-def test_the_only_cluster_needs_no_name() -> None:
+def test_cluster_name_is_optional_if_there_is_only_one_cluster() -> None:
     other = thing("RaftCluster", "other", {}, {})
     assert chosen(FoundObjects((other,)), None) is other
     with pytest.raises(CommandError, match=f"specify one of them: {NAME}, other") as error:
@@ -397,20 +397,20 @@ def test_the_only_cluster_needs_no_name() -> None:
         chosen(FoundObjects(()), "x")
 
 
-def test_members_are_told_apart_by_pod_and_silent_ones_left_out() -> None:
+def test_member_statuses_are_keyed_by_pod_and_omit_unreachable_members() -> None:
     body = {"http://127.0.0.1:2380": json.loads(answer(0, THREE, 0).model_dump_json()), "http://gone:2380": None}
     assert list(understood(body)) == [f"{NAME}-0"]
     with pytest.raises(CommandError, match="cannot be parsed"):
         understood({"u": {"state": "Dancing"}})
 
 
-def test_a_member_with_tls_is_asked_under_the_name_of_its_certificate() -> None:
+def test_url_of_a_tls_member_uses_the_name_in_its_certificate() -> None:
     assert own_url(pod(1)) == "http://127.0.0.1:2380"
     tls = pod(1, annotations={names.TLS_ANNOTATION: "Required"})
     assert own_url(tls) == f"https://{NAME}-1.{NAME}-peers.{NAMESPACE}.svc:2380"
 
 
-def test_it_starts_without_the_packages_of_the_operator() -> None:
+def test_plugin_starts_without_the_dependencies_of_the_operator() -> None:
     """`pip install oarlock` alone gives `kubectl raft`."""
     code = (
         "import sys; sys.modules.update(dict.fromkeys(('kopf', 'kubernetes', 'yaml')));"
@@ -427,7 +427,7 @@ def scheduled(name: str, place: str) -> dict[str, Any]:
     return {"metadata": {"name": name}, "spec": {"cluster": {"name": NAME}, "destination": {"s3": {"bucket": place}}}}
 
 
-def test_a_backup_goes_where_the_schedule_keeps_them() -> None:
+def test_manual_backup_uses_the_destination_of_the_schedule() -> None:
     nightly, hourly = scheduled("nightly", "a"), scheduled("hourly", "a")
     assert destination([nightly, hourly], NAME) == {"s3": {"bucket": "a"}}
     with pytest.raises(CommandError, match="different destinations: use --schedule with one of nightly, weekly"):
@@ -436,7 +436,7 @@ def test_a_backup_goes_where_the_schedule_keeps_them() -> None:
         destination([nightly], "another")
 
 
-def test_the_end_of_a_backup_is_waited_for() -> None:
+def test_backup_command_waits_for_the_result_and_reports_failures() -> None:
     def ends(*statuses: tuple[str, str] | None) -> dict[str, Any]:
         told = [
             [{"status": {"location": "s3://a/b", "conditions": [condition("Succeeded", *one)]}}] if one else []

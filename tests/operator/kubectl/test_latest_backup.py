@@ -100,7 +100,7 @@ async def test_the_list_shows_the_state_of_each_directory(tmp_path: Path, monkey
     assert [(one.directory, one.state) for one in found] == [(f"raft/three/0{n + 1}", states[n]) for n in range(5)]
 
 
-async def test_the_program_records_the_spec_and_lists_it(
+async def test_backup_job_records_the_spec_and_the_listing_returns_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     class Closing(Members):
@@ -180,7 +180,7 @@ BROKEN = [
         ([entry(1), entry(2, "three")], "?/three", "", "three/02", ""),
     ],
 )
-def test_latest_chooses(
+def test_latest_chooses_the_expected_backup_and_warns_where_needed(
     entries: list[CatalogEntry], wanted: str, cluster_id: str, directory: str, warning: str
 ) -> None:
     choice = latest(entries, wanted, "prod", cluster_id)
@@ -200,7 +200,9 @@ def test_latest_chooses(
         ([], "no_backup", "no complete backup of three$"),
     ],
 )
-def test_latest_never_guesses(entries: list[CatalogEntry], reason: str, message: str) -> None:
+def test_latest_fails_if_the_choice_is_ambiguous_or_empty(
+    entries: list[CatalogEntry], reason: str, message: str
+) -> None:
     with pytest.raises(CommandError, match=message) as error:
         latest(entries, "three", "prod")
     assert error.value.reason == reason
@@ -233,7 +235,7 @@ def test_a_copy_keeps_tls_and_auth_but_not_the_originals_certificate(original: s
     assert "own client token" in " ".join(notes)
 
 
-def test_a_restore_says_when_the_spec_is_not_known() -> None:
+def test_restore_warns_if_the_backup_has_no_recorded_spec() -> None:
     made, notes = manifest("three", {}, None, entry(1).taken)
     assert list(made["spec"]) == ["bootstrap"]
     assert "no TLS" in notes[0]

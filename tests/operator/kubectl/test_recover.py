@@ -30,7 +30,7 @@ class Kubectl:
         self.sim.annotate(key.removesuffix("-"), value or None)
 
 
-def test_it_asks_follows_and_takes_the_request_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recover_sets_the_annotation_waits_for_the_result_and_removes_it(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = Sim(3)
     kubectl = Kubectl(sim)
     monkeypatch.setattr(recover, "connect", lambda *_: kubectl)
@@ -54,7 +54,7 @@ def test_it_asks_follows_and_takes_the_request_away(monkeypatch: pytest.MonkeyPa
     assert names.RECOVER_ANNOTATION not in sim.objects[(names.KIND, NAME)]["metadata"]["annotations"]
 
 
-def test_detach_waits_for_the_members_of_a_copy_and_refuses_anything_else(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detach_waits_for_the_members_of_a_copy_and_rejects_other_clusters(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = restore(asyncio.run(original(monkeypatch)))
     kubectl = Kubectl(sim)
     monkeypatch.setattr(recover, "connect", lambda *_: kubectl)

@@ -116,7 +116,7 @@ def run(monkeypatch: pytest.MonkeyPatch, namespace: Namespace, *arguments: str) 
     return CliRunner().invoke(app, ["restore", *arguments, "-o", "json"])
 
 
-def test_a_copy_is_as_large_as_what_was_backed_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restored_copy_gets_the_size_of_the_original_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     there = Namespace("three")
     done = run(monkeypatch, there, "copy", "--from", "one", "--prefix", "app/", "--keep-tokens")
     assert done.exit_code == 0, done.output
@@ -129,7 +129,7 @@ def test_a_copy_is_as_large_as_what_was_backed_up(monkeypatch: pytest.MonkeyPatc
     assert json.loads(done.stdout)["keys"] == 3
 
 
-def test_nothing_in_the_way_goes_unless_a_person_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_existing_cluster_and_volumes_are_deleted_only_after_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     there = Namespace("three", claims=("data-three-0",))
     there.late = "data-three-1"
     for arguments, said in ((("one",), "add --yes"), (("pvc://backups/no/such", "--yes"), "no RaftBackup")):
@@ -157,7 +157,7 @@ def test_nothing_in_the_way_goes_unless_a_person_says_so(monkeypatch: pytest.Mon
         ("None", False, "False", []),
     ],
 )
-def test_a_cluster_that_serves_is_backed_up_before_it_goes(
+def test_available_cluster_gets_its_final_backup_before_it_is_replaced(
     monkeypatch: pytest.MonkeyPatch, policy: str, held: bool, status: str, done: list[str]
 ) -> None:
     there = Namespace("three")
@@ -171,7 +171,7 @@ def test_a_cluster_that_serves_is_backed_up_before_it_goes(
     assert there.clusters["three"]["spec"]["finalBackup"] == policy, "the new one asks for it again"
 
 
-def test_a_restore_that_broke_off_goes_on_with_the_old_spec(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_restore_points_to_the_saved_manifest_of_the_old_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only a file has it, once the old RaftCluster is gone."""
     there = Namespace()
     file = pathlib.Path(tempfile.gettempdir()) / "three-abcd1234.json"
@@ -183,7 +183,7 @@ def test_a_restore_that_broke_off_goes_on_with_the_old_spec(monkeypatch: pytest.
     assert run(monkeypatch, there, "three", "--from", "one", "--yes").exit_code == 0
 
 
-def test_a_backup_that_is_gone_meanwhile_costs_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_deleted_if_the_backup_disappears_during_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     """Retention may delete it while a person thinks about the question."""
     there, looks = (
         Namespace("three"),
@@ -197,14 +197,14 @@ def test_a_backup_that_is_gone_meanwhile_costs_nothing(monkeypatch: pytest.Monke
     assert (done.exit_code, there.done) == (1, [])
 
 
-def test_somebody_else_deletes_the_old_cluster_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_continues_if_the_old_cluster_is_deleted_during_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     there = Namespace("three")
     monkeypatch.setattr(command, "_confirm", lambda *_, **__: there.clusters.clear())
     assert run(monkeypatch, there, "three", "--from", "one", "--yes").exit_code == 0
     assert there.done == ["create three"]
 
 
-def test_a_restore_that_has_begun_is_only_followed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repeated_command_follows_the_restore_that_is_already_in_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     there = Namespace()
     there.outcome = "RestoreFailed"
     done = run(monkeypatch, there, "three", "--from", "one")
@@ -216,7 +216,7 @@ def test_a_restore_that_has_begun_is_only_followed(monkeypatch: pytest.MonkeyPat
     assert there.cleaned == ["three"]
 
 
-def test_what_is_no_backup_is_refused() -> None:
+def test_failed_backups_and_invalid_locations_are_rejected() -> None:
     with pytest.raises(CommandError, match=r"not a complete backup. StorageFailed: It is full"):
         stored(backup("False"))
     for wrong in ("pvc://backups", "file:///a/b", "s3:///a"):

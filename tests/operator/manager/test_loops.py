@@ -85,7 +85,7 @@ async def test_a_cluster_gets_one_loop_however_often_it_is_seen() -> None:
     await house.loops.stop()
 
 
-async def test_only_what_counts_wakes_a_loop() -> None:
+async def test_only_relevant_changes_wake_a_loop() -> None:
     """Generation, annotations and deletion do; our own status writes, which change none of them, do not."""
     house = House(60.0)
     mark = (1, {}, None)
@@ -108,7 +108,7 @@ async def test_only_what_counts_wakes_a_loop() -> None:
     await house.loops.stop()
 
 
-async def test_an_error_never_ends_a_loop_and_the_next_pass_reads_anew() -> None:
+async def test_loop_survives_errors_and_rereads_its_objects() -> None:
     house = House(KubeError(500, "no"), RuntimeError("a bug"), TimeoutError(), 60.0)
     house.loops.cluster_seen("ns", "a", "uid-1", 1)
     await house.made[0].passed(4)
@@ -128,7 +128,7 @@ async def test_a_changed_spec_ends_the_wait_after_an_error() -> None:
     await house.loops.stop()
 
 
-async def test_a_cluster_that_is_gone_takes_its_loop_with_it() -> None:
+async def test_loop_stops_when_its_cluster_is_deleted() -> None:
     house = House(60.0)
     house.loops.cluster_seen("ns", "a", "uid-1", 1)
     await house.made[0].passed(1)
@@ -185,7 +185,7 @@ def lease(sim: Sim, identity: str) -> ClusterLease:
     return ClusterLease(FakeKube(sim), NAMESPACE, NAME, "uid", identity, lambda: sim.now)
 
 
-async def test_a_lease_is_taken_renewed_and_given_back() -> None:
+async def test_lease_is_acquired_renewed_and_released() -> None:
     sim = Sim()
     mine = lease(sim, "a")
     assert not mine.held
@@ -202,7 +202,7 @@ async def test_a_lease_is_taken_renewed_and_given_back() -> None:
     assert await lease(sim, "b").ensure()
 
 
-async def test_anothers_lease_is_judged_by_how_long_we_saw_it_stand_still() -> None:
+async def test_foreign_lease_expires_after_it_is_observed_unchanged_for_its_duration() -> None:
     """The times written in it are another machine's clock."""
     sim = Sim()
     assert await lease(sim, "a").ensure()
@@ -224,7 +224,7 @@ async def test_a_lease_that_is_renewed_is_never_taken() -> None:
         sim.now += RENEW_SECONDS + 1
 
 
-async def test_ours_ends_when_it_cannot_be_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_own_lease_expires_when_it_cannot_be_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = Sim()
     mine = lease(sim, "a")
     assert await mine.ensure()

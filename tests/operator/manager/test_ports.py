@@ -32,7 +32,7 @@ def members(handler: object) -> MemberClient:
     return MemberClient(httpx.AsyncClient(transport=httpx.MockTransport(handler)))  # type: ignore[arg-type]  # any callable
 
 
-async def test_a_member_is_asked_at_its_address_with_the_token() -> None:
+async def test_member_request_goes_to_the_pod_ip_with_the_bearer_token() -> None:
     asked: list[httpx.Request] = []
 
     def handler(request: httpx.Request) -> httpx.Response:
@@ -47,7 +47,7 @@ async def test_a_member_is_asked_at_its_address_with_the_token() -> None:
     assert str(asked[1].url) == "http://[fd00::7]:2380/admin/status"
 
 
-async def test_only_what_is_set_is_sent() -> None:
+async def test_unset_fields_are_omitted_from_the_request() -> None:
     """An absent note leaves the member's own alone; null would erase it."""
     sent: list[bytes] = []
 
@@ -59,7 +59,7 @@ async def test_only_what_is_set_is_sent() -> None:
     assert json.loads(sent[0]) == {"volume_uid": "v"}
 
 
-async def test_a_refusal_keeps_the_members_own_sentence() -> None:
+async def test_member_error_keeps_the_detail_code_and_status_of_the_response() -> None:
     problem = {
         "title": "Not the leader",
         "status": 421,
@@ -79,14 +79,14 @@ async def test_a_refusal_keeps_the_members_own_sentence() -> None:
 
 
 @pytest.mark.parametrize("body", ["<html>", "{}", '{"state": "Dancing"}', "[" * 10_000, ""])
-async def test_an_answer_that_is_none_is_an_error_and_nothing_else(body: str) -> None:
+async def test_invalid_response_body_raises_member_error(body: str) -> None:
     with pytest.raises(MemberError):
         await members(lambda _: httpx.Response(200, text=body)).status(Endpoint("10.0.0.7", "secret"))
     with pytest.raises(MemberError, match="responded with HTTP 502"):
         await members(lambda _: httpx.Response(502, text=body)).status(Endpoint("10.0.0.7", "secret"))
 
 
-async def test_silence_is_an_error() -> None:
+async def test_connect_timeout_raises_member_error() -> None:
     def handler(request: httpx.Request) -> httpx.Response:
         raise httpx.ConnectTimeout("nobody")
 
@@ -102,7 +102,7 @@ def get(port: int, path: str) -> tuple[int, str]:
         return refused.code, refused.read().decode()
 
 
-def test_liveness_fails_when_something_is_sick_and_metrics_are_served() -> None:
+def test_port_serves_metrics_and_reports_liveness_failures() -> None:
     metrics, why = Metrics(CollectorRegistry()), [""]
     metrics.introduce("default", "demo")
     port, stop = serve("127.0.0.1", 0, metrics.registry, lambda: why[0], lambda: "")
@@ -136,7 +136,7 @@ def test_the_operators_port_listens_on_every_address(monkeypatch: pytest.MonkeyP
         stop()
 
 
-def test_readiness_is_asked_for_apart_from_liveness() -> None:
+def test_readiness_and_liveness_are_reported_independently() -> None:
     """The chart's way to ask is one that an image without /readyz answers too."""
     (deployment,) = (m for m in yaml.safe_load_all(INSTALL.read_text()) if m["kind"] == "Deployment")
     (container,) = deployment["spec"]["template"]["spec"]["containers"]
@@ -154,7 +154,7 @@ def test_readiness_is_asked_for_apart_from_liveness() -> None:
         stop()
 
 
-def test_one_failure_among_successes_makes_nobody_unready() -> None:
+def test_single_failure_among_successes_keeps_the_operator_ready() -> None:
     now = 0.0
     readiness = Readiness(lambda: now)
     assert "has not responded recently" in readiness.unready()

@@ -75,14 +75,14 @@ def noted(answer: Callable[[web.Request], Awaitable[web.StreamResponse]], path: 
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-async def test_while_the_api_server_does_not_answer(tmp_path: Path, number: int) -> None:
+async def test_operator_exits_cleanly_while_the_api_server_does_not_respond(tmp_path: Path, number: int) -> None:
     answer, asked = noted(silence)
     async with api_server(answer) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
         await happens(asked)
         await ends(process, number)
 
 
-async def test_while_the_resource_is_not_served(tmp_path: Path) -> None:
+async def test_operator_is_unready_until_the_crd_is_served_and_then_exits_cleanly(tmp_path: Path) -> None:
     """It is not ready then, and goes on once the resource is there."""
     status, (port,) = [404], free_ports(1)
 
@@ -109,7 +109,7 @@ async def test_while_the_resource_is_not_served(tmp_path: Path) -> None:
             await ends(process)
 
 
-async def test_while_it_waits_for_credentials(tmp_path: Path) -> None:
+async def test_operator_exits_cleanly_while_it_waits_for_credentials(tmp_path: Path) -> None:
     plugin, runs = tmp_path / "plugin", tmp_path / "pid"
     plugin.write_text(f"#!/bin/sh\necho $$ > {runs}.new; mv {runs}.new {runs}; exec sleep 600\n")
     plugin.chmod(0o700)
@@ -122,7 +122,7 @@ async def test_while_it_waits_for_credentials(tmp_path: Path) -> None:
     assert not running(int(runs.read_text()))
 
 
-async def test_while_it_watches_and_the_api_server_answers_no_more(tmp_path: Path) -> None:
+async def test_operator_exits_cleanly_when_the_api_server_hangs_during_a_watch(tmp_path: Path) -> None:
     clusters, silent, watched = Clusters(), asyncio.Event(), asyncio.Event()
 
     async def answer(request: web.Request) -> web.StreamResponse:

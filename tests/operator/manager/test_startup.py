@@ -43,7 +43,7 @@ def said(capsys: pytest.CaptureFixture[str], code: int) -> str:
 
 
 @pytest.mark.parametrize("missing", ["kopf", "kubernetes"])
-def test_absence_of_the_extra_is_explained(missing: str) -> None:
+def test_missing_operator_extra_is_explained(missing: str) -> None:
     program = f"import sys; sys.modules[{missing!r}] = None; from oarlock_operator.__main__ import main; main()"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert done.returncode == 1

@@ -87,7 +87,7 @@ def decide(
         (seen(ROOT, ISSUED, users=(), unread=frozenset({"raftuser.default.web"})), True, None),
     ],
 )
-def test_a_step(access: ObservedAuth, on: bool, step: object) -> None:
+def test_planner_chooses_the_next_authentication_step(access: ObservedAuth, on: bool, step: object) -> None:
     decision = decide(access, on=on)
     assert (decision.step if isinstance(decision, KeepRights) else None) == step
     assert step is not None or decision == IDLE
@@ -106,7 +106,9 @@ def test_a_step(access: ObservedAuth, on: bool, step: object) -> None:
         ),
     ],
 )
-def test_a_refusal(reason: str, says: str, access: ObservedAuth | None, state: dict[str, Any]) -> None:
+def test_blocked_authentication_step_is_reported_and_does_not_block_snapshots(
+    reason: str, says: str, access: ObservedAuth | None, state: dict[str, Any]
+) -> None:
     decision = decide(access, **state)
     assert isinstance(decision, Wait)
     assert (decision.reason, decision.blocked) == (reason, True)
@@ -116,7 +118,7 @@ def test_a_refusal(reason: str, says: str, access: ObservedAuth | None, state: d
     assert asked.calm == decision
 
 
-def test_off_is_off_and_nothing_more() -> None:
+def test_disabled_authentication_is_switched_off_without_further_steps() -> None:
     off = Auth(enabled=False)
     decision = decide(seen(ROOT, ISSUED), off)
     assert isinstance(decision, KeepRights)
@@ -130,18 +132,18 @@ def test_off_is_off_and_nothing_more() -> None:
     [{"barrier": False}, {"founded": False}, {"config": configuration(range(3), min_voters=3)}],
     ids=["no leader", "not founded", "no writes yet"],
 )
-def test_nobody_is_asked_who_cannot_answer(parts: dict[str, Any]) -> None:
+def test_no_authentication_step_is_planned_while_the_cluster_cannot_respond(parts: dict[str, Any]) -> None:
     assert not isinstance(decide(seen(), on=False, **parts), KeepRights)
 
 
-def test_what_is_more_urgent_comes_first() -> None:
+def test_removing_a_lost_member_takes_precedence_over_issuing_tokens() -> None:
     """A lost member is removed before a token is made."""
     lost = world(answers={2: answer(2, None, None, node_id=f"{NAME}-2-{7:016x}")})
     both: ObservedState = replace(lost, cluster=lost.cluster.with_spec(auth=Auth()), access=seen(admin=None))
     assert type(plan(both, diagnose(both))) is type(plan(lost, diagnose(lost)))
 
 
-def test_a_secret_is_recognised() -> None:
+def test_token_is_read_only_from_the_matching_secret() -> None:
     assert token_in(ADMINS, None) == ADMIN
     assert token_in(ADMINS, USER) == "", "the token of another"
     assert token_in(secret(ObservedState(CLUSTER), USER, "raftuser.default.web.short"), USER) == ""
@@ -149,7 +151,7 @@ def test_a_secret_is_recognised() -> None:
     assert ADMINS["metadata"]["ownerReferences"][0]["uid"] == UID
 
 
-def test_a_secret_may_have_more_than_it_needs() -> None:
+def test_secret_with_extra_labels_owners_and_keys_is_accepted() -> None:
     """It would be written again in each pass."""
     meta = USERS["metadata"]
     more = {**meta, "ownerReferences": [*meta["ownerReferences"], {"uid": "x"}], "labels": {**meta["labels"], "a": "b"}}

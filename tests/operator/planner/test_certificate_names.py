@@ -64,7 +64,7 @@ def test_the_certificate_names_as_many_pods_as_a_cluster_can_have() -> None:
     assert Spec.model_json_schema()["properties"]["replicas"]["maximum"] == NAMED_PODS
 
 
-def test_two_cas_whose_names_are_cut_to_the_same_text_are_told_apart() -> None:
+def test_two_cas_with_the_same_truncated_name_are_distinguished() -> None:
     now = datetime.now(UTC)
     cas = [new_ca("x" + "é" * 40 + ending, now, 9) for ending in "ab"]
     for ca in cas:

@@ -56,7 +56,7 @@ def test_while_states_differ_nothing_is_added_removed_or_updated(changes: dict[s
     assert (progress.status, progress.reason) == (False, "StatesDiffer")
 
 
-def test_a_users_class_that_lets_them_differ_can_be_corrected() -> None:
+def test_image_update_for_a_custom_state_machine_proceeds_while_states_differ() -> None:
     """Its next version comes with an image; nothing else happens meanwhile."""
     found = differing(1, class_version=3, image="a:2", live_image="a:1")
     decision = decide(found)
@@ -66,21 +66,21 @@ def test_a_users_class_that_lets_them_differ_can_be_corrected() -> None:
         assert "raise the class's version" in conditions.degraded(other, diagnose(other)).message
 
 
-def test_a_volume_that_is_being_deleted_is_not_helped_on_its_way() -> None:
+def test_terminating_volume_is_not_replaced_while_states_differ() -> None:
     disks = [volume(0), volume(1), volume(2, terminating=True)]
     idle = {2: answer(2, None, None)}
     found = differing(1, spec=3, answers=idle, config=configuration([0, 1]), volumes=disks)
     assert reason(decide(found)) == "StatesDiffer"
 
 
-def test_while_they_are_alike_all_goes_on() -> None:
+def test_operations_proceed_while_states_match() -> None:
     assert isinstance(decide(differing(spec=1)), Configure)
     assert decide(differing()) is IDLE
     left = [volume(o) for o in range(3)]
     assert isinstance(decide(differing(volumes=left, storage={"retention": {"whenScaled": "Delete"}})), DeleteVolume)
 
 
-def test_who_is_judged_is_replaced_and_why_is_told() -> None:
+def test_member_found_to_have_diverged_is_replaced_and_the_reason_is_reported() -> None:
     config = configuration(range(3))
     why = "the state at index 512 differs from that of a majority of the voters: replace this member"
     odd = answer(2, config, None, state=State.CORRUPT, reason=why)
@@ -94,7 +94,7 @@ def given_up(found: ObservedState, ordinal: int) -> ObservedState:
     return replace(found, cluster=replace(found.cluster, annotations={names.REPLACE_ANNOTATION: node_id(ordinal)}))
 
 
-def test_a_cluster_that_is_not_whole_grows_once_the_wrong_one_is_given_up() -> None:
+def test_incomplete_cluster_grows_once_the_diverged_member_is_marked_to_replace() -> None:
     """The right one leads: what joins copies its state. Only then does the wrong one go."""
     found = differing(1, spec=3, idle=[2])
     assert reason(decide(found)) == "StatesDiffer"
@@ -104,14 +104,16 @@ def test_a_cluster_that_is_not_whole_grows_once_the_wrong_one_is_given_up() -> N
 
 
 @pytest.mark.parametrize(("right", "changes"), [(1, {"spec": 2}), (1, {"spec": 3, "idle": [2]}), (2, {"of": 3})])
-def test_a_leader_that_is_given_up_hands_over_to_who_differs_from_it(right: int, changes: dict[str, Any]) -> None:
+def test_leader_marked_to_replace_transfers_to_a_member_with_a_different_state(
+    right: int, changes: dict[str, Any]
+) -> None:
     """Whatever else is to be done: what joins would copy its state, and so may others have."""
     decision = decide(given_up(differing(right, **changes), 0))
     assert isinstance(decision, Transfer)
     assert decision.target == node_id(right)
 
 
-def test_a_member_that_was_removed_is_no_reason_to_hold() -> None:
+def test_differing_state_of_a_removed_member_blocks_nothing() -> None:
     """The leader still sees it for a moment."""
     config = configuration([0, 1], tombstones=[node_id(2)])
     found = differing(2, of=3, config=config, spec=2)
@@ -119,7 +121,7 @@ def test_a_member_that_was_removed_is_no_reason_to_hold() -> None:
     assert conditions.degraded(found, diagnose(found)).status is False
 
 
-def test_a_follower_that_is_given_up_is_replaced() -> None:
+def test_follower_marked_to_replace_is_removed() -> None:
     decision = decide(given_up(differing(1), 1))
     assert isinstance(decision, Configure)
     assert {m.id for m in decision.voters} == {node_id(0)}

@@ -80,7 +80,7 @@ def test_a_removed_member_does_not_bring_its_pod_back() -> None:
     assert diagnose(world(spec=3, live=3, config=now, answers=late, barrier=False)).replicas == 3
 
 
-def test_an_old_disk_gets_its_pod_until_somebody_leads() -> None:
+def test_old_volumes_get_pods_until_a_leader_is_known() -> None:
     """Before a cluster is adopted, only a member can say what is on its disk."""
     disks = [volume(o, cluster_uid="another") for o in range(5)]
     assert diagnose(world(spec=3, live=3, founded=False, leader=None, volumes=disks)).replicas == 5
@@ -89,19 +89,19 @@ def test_an_old_disk_gets_its_pod_until_somebody_leads() -> None:
 # ---- gates
 
 
-def test_nothing_without_a_leader_that_passed_the_barrier() -> None:
+def test_planner_waits_for_a_leader_that_passed_the_barrier() -> None:
     assert (
         reason(decide(world(spec=5, idle=[3, 4], config=configuration(range(3)), barrier=False))) == "WaitingForLeader"
     )
 
 
-def test_nothing_while_a_change_is_uncommitted() -> None:
+def test_planner_waits_while_a_membership_change_is_uncommitted() -> None:
     """Invariant 1."""
     pending = configuration(range(3), committed=False)
     assert reason(decide(world(spec=5, idle=[3, 4], config=pending))) == "ChangeInProgress"
 
 
-def test_two_identities_stop_everything() -> None:
+def test_two_cluster_ids_block_all_actions() -> None:
     other = {1: answer(1, configuration(range(3)), None, cluster_id="other+nonce")}
     undecided = world(founded=False, answers=other, leader=None)
     assert diagnose(undecided).verdict is ClusterHealth.SPLIT_IDENTITY
@@ -117,7 +117,7 @@ def idle_world(**changes: Any) -> ObservedState:
     return world(founded=False, leader=None, answers={**said, **changes.pop("answers", {})}, **changes)
 
 
-def test_founding_is_latched_before_it_is_asked_for() -> None:
+def test_bootstrap_intent_is_recorded_before_the_request_is_sent() -> None:
     """Invariant 19: the intent is written, on the version it was decided on, before the act."""
     latch = decide(idle_world())
     assert isinstance(latch, WriteLatch)
@@ -126,7 +126,7 @@ def test_founding_is_latched_before_it_is_asked_for() -> None:
     assert latch.latch.min_voters == 3
 
 
-def test_a_latch_for_another_disk_is_written_anew() -> None:
+def test_bootstrap_intent_is_rewritten_when_the_seed_has_a_new_disk() -> None:
     """The seed's disk vanished before it answered: its identity is part of the request."""
     before = decide(idle_world())
     assert isinstance(before, WriteLatch)
@@ -144,7 +144,7 @@ def test_a_latch_for_another_disk_is_written_anew() -> None:
 @pytest.mark.parametrize(
     "broken", ["silent", "no pod", "still reading", "no volume", "foreign volume", "not told its volume"]
 )
-def test_nothing_is_founded_unless_everybody_is_up_and_empty(broken: str) -> None:
+def test_bootstrap_waits_until_all_members_are_up_and_empty(broken: str) -> None:
     disks = [volume(0), volume(1), volume(2)]
     if broken == "silent":
         found = idle_world(answers={2: None})
@@ -183,25 +183,25 @@ def test_missing_members_are_added_together_as_learners_to_promote() -> None:
     assert action.if_config == "1.10"
 
 
-def test_one_pod_of_two_is_not_enough_for_an_even_size() -> None:
+def test_scale_out_waits_for_all_pods_rather_than_create_an_even_size() -> None:
     assert reason(decide(world(spec=5, idle=[3], config=configuration(range(3))))) == "WaitingForPods"
 
 
-def test_an_event_about_what_waits_ends_with_one_full_stop() -> None:
+def test_event_for_a_wait_ends_with_exactly_one_period() -> None:
     """What a decision says is a sentence where it waits, and a phrase where it acts."""
     found = world(spec=5, idle=[3], config=configuration(range(3)))
     (told,) = events.of(with_operation_record(found, diagnose(found), decide(found)))
     assert told.message.endswith(" before adding them.")
 
 
-def test_a_missing_place_is_filled_though_others_are_not_there_yet() -> None:
+def test_missing_member_is_added_without_waiting_for_the_scale_out_pods() -> None:
     """Two of three are left and five are wanted: the third comes back now, the others when their pods are there."""
     action = decide(world(spec=5, idle=[2], config=configuration(range(2))))
     assert isinstance(action, Configure)
     assert [m.id for m in action.learners] == [node_id(2)]
 
 
-def test_a_leftover_is_reset_before_it_is_added() -> None:
+def test_removed_member_is_reset_before_it_is_added_again() -> None:
     """Its id has a tombstone and may not return (rule 15)."""
     now = configuration([0], tombstones=[node_id(1), node_id(2)])
     left = {o: answer(o, configuration(range(3)), 0, state=State.REMOVED) for o in (1, 2)}
@@ -209,13 +209,13 @@ def test_a_leftover_is_reset_before_it_is_added() -> None:
     assert action == Reset(action.pod, node_id(1), action.why)  # type: ignore[union-attr]  # equal only to a Reset
 
 
-def test_a_leftover_above_the_target_is_left_to_go() -> None:
+def test_removed_member_above_the_target_size_is_not_reset() -> None:
     now = configuration([0], tombstones=[node_id(1)])
     left = {1: answer(1, configuration(range(2)), 0, state=State.REMOVED)}
     assert decide(world(spec=1, config=now, answers=left)) is IDLE
 
 
-def test_members_are_told_their_volume_before_they_are_added() -> None:
+def test_members_record_their_volume_uid_before_they_are_added() -> None:
     new = {o: answer(o, None, None, volume_uid=None) for o in (3, 4)}
     action = decide(world(spec=5, config=configuration(range(3)), answers=new))
     assert isinstance(action, Note)
@@ -225,29 +225,29 @@ def test_members_are_told_their_volume_before_they_are_added() -> None:
 # ---- shrinking
 
 
-def test_those_that_leave_go_in_one_change() -> None:
+def test_scale_in_removes_all_surplus_members_in_one_change() -> None:
     assert voters(decide(world(spec=1, config=configuration(range(3))))) == [0]
 
 
-def test_the_leader_moves_to_one_that_stays() -> None:
+def test_scale_in_transfers_leadership_to_a_remaining_member() -> None:
     action = decide(world(spec=3, config=configuration(range(5)), leader=4))
     assert isinstance(action, Transfer)
     assert action.target in {node_id(o) for o in range(3)}
 
 
 @pytest.mark.parametrize("state", [State.LAGGING, State.ISOLATED, State.REPLAYING, State.DRAINING])
-def test_nobody_leaves_while_one_that_stays_does_not_take_part(state: State) -> None:
+def test_scale_in_waits_until_all_remaining_members_participate(state: State) -> None:
     five = configuration(range(5))
     away = {1: answer(1, five, 0, state=state)}
     assert reason(decide(world(spec=3, config=five, answers=away))) == "WaitingForMembers"
     assert reason(decide(world(spec=3, config=five, answers={1: None}))) == "WaitingForMembers"
 
 
-def test_one_that_leaves_need_not_answer() -> None:
+def test_scale_in_removes_an_unresponsive_surplus_member() -> None:
     assert voters(decide(world(spec=3, config=configuration(range(5)), answers={4: None}))) == [0, 1, 2]
 
 
-def test_a_scale_out_that_was_taken_back_drops_its_learners() -> None:
+def test_reverted_scale_out_removes_its_learners() -> None:
     growing = configuration(range(3), learners=[member(3, promote=True), member(4, promote=True)])
     action = decide(world(spec=3, config=growing))
     assert voters(action) == [0, 1, 2]
@@ -266,14 +266,14 @@ def delete_world(**changes: Any) -> ObservedState:
     return world(spec=1, config=configuration([0]), storage=retention, live=changes.pop("live", 1), **changes)
 
 
-def test_a_volume_goes_after_its_member_and_its_pod() -> None:
+def test_volume_is_deleted_after_its_member_and_its_pod_are_gone() -> None:
     action = decide(delete_world(volumes=[volume(0), volume(1)]))
     assert isinstance(action, DeleteVolume)
     assert action.volume.name == "data-demo-1"
 
 
 @pytest.mark.parametrize("kept", ["pod exists", "foreign", "terminating", "replicas not lowered", "retain"])
-def test_a_volume_stays_while(kept: str) -> None:
+def test_volume_is_kept_unless_every_condition_for_deletion_holds(kept: str) -> None:
     """Invariant 5, and what else a volume may be worth."""
     if kept == "pod exists":
         left = {1: answer(1, configuration(range(2)), 0, state=State.REMOVED)}
@@ -298,25 +298,25 @@ def lost_world(lost: int, **changes: Any) -> ObservedState:
     return world(answers=said, **changes)
 
 
-def test_a_lost_identity_is_taken_out() -> None:
+def test_lost_member_is_removed() -> None:
     assert voters(decide(lost_world(1))) == [0, 1]
 
 
-def test_a_lost_identity_stays_when_the_rest_would_be_no_quorum() -> None:
+def test_lost_member_is_kept_if_the_remaining_members_would_lack_a_quorum() -> None:
     found = lost_world(1, config=configuration(range(3)))
     one_away = world(answers={1: None, 2: answer(2, None, None, node_id=node_id(2, 2))})
     assert voters(decide(found)) == [0, 1]
     assert reason(decide(one_away)) == "CannotReplace"
 
 
-def test_another_identity_with_data_is_no_proof() -> None:
+def test_foreign_disk_with_data_does_not_prove_that_a_member_is_lost() -> None:
     """Somebody else's disk in the place: the voter's own may come back."""
     three = configuration(range(3))
     stranger = answer(2, three, None, node_id=node_id(2, 2), cluster_id="other+nonce", state=State.ISOLATED)
     assert diagnose(world(answers={2: stranger})).lost == frozenset()
 
 
-def test_quorum_lost_is_told_from_quorum_uncertain() -> None:
+def test_quorum_lost_is_distinguished_from_quorum_uncertain() -> None:
     silent = world(leader=None, answers={1: None, 2: None})
     assert diagnose(silent).verdict is ClusterHealth.QUORUM_UNCERTAIN
     proven = lost_world(2, leader=None)
@@ -327,14 +327,14 @@ def test_quorum_lost_is_told_from_quorum_uncertain() -> None:
 
 
 @pytest.mark.parametrize(("size", "available"), [(1, None), (2, 1), (3, 2), (4, 3), (5, 3), (7, 4), (9, 5)])
-def test_the_budget_keeps_a_quorum(size: int, available: int | None) -> None:
+def test_disruption_budget_preserves_a_quorum(size: int, available: int | None) -> None:
     found = world(spec=size, config=configuration(range(size)))
     steps = [s.manifest for s in ensure(found, diagnose(found)) if isinstance(s, Apply)]
     budgets = [m["spec"]["minAvailable"] for m in steps if m["kind"] == "PodDisruptionBudget"]
     assert budgets == ([] if available is None else [available])
 
 
-def test_the_budget_counts_the_larger_half() -> None:
+def test_disruption_budget_uses_the_larger_set_of_a_joint_configuration() -> None:
     joint = configuration(range(3), committed=False, outgoing=[member(o) for o in range(5)])
     found = world(spec=3, live=5, config=joint)
     budgets = [
@@ -394,7 +394,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
 
 
 @given(worlds())
-def test_no_world_makes_the_planner_do_harm(found: ObservedState) -> None:
+def test_planner_invariants_hold_for_random_observed_states(found: ObservedState) -> None:
     """Invariants 1, 3, 5, 6 and 9 of one decision, whatever it was made from."""
     diagnosis = diagnose(found)
     decision = plan(found, diagnosis)

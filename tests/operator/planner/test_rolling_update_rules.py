@@ -69,7 +69,7 @@ def removed(decision: Decision) -> int:
 # ---- beginning
 
 
-def test_what_is_good_is_latched_then_the_operation_then_the_template_is_written() -> None:
+def test_good_template_and_operation_are_recorded_before_the_template_changes() -> None:
     """Invariant 19: each step is read back before the next."""
     found = world(image="a:2", live_image="a:1")
     first = decide(found)
@@ -87,7 +87,7 @@ def test_what_is_good_is_latched_then_the_operation_then_the_template_is_written
     assert "written" in waits(decide(found))
 
 
-def test_until_the_latch_a_pod_that_is_made_anew_comes_back_as_it_was() -> None:
+def test_statefulset_keeps_the_old_template_until_the_rollout_is_recorded() -> None:
     found = world(image="a:2", live_image="a:1", live=2, spec=3, gone=[2])
     made = [s.manifest for s in ensure(found, diagnose(found)) if isinstance(s, Apply)]
     (sts,) = [m for m in made if m["kind"] == "StatefulSet"]
@@ -95,7 +95,7 @@ def test_until_the_latch_a_pod_that_is_made_anew_comes_back_as_it_was() -> None:
     assert sts["metadata"]["annotations"][names.TEMPLATE_ANNOTATION] == hash_of("a:1")
 
 
-def test_a_template_that_waits_is_no_difference() -> None:
+def test_pending_template_causes_no_statefulset_write() -> None:
     """Kept as it stands, defaults and all: a cluster that waits for its turn causes no writes."""
     found = world(image="a:1")
     made = statefulset.statefulset(found.cluster, 3, pod_templates.to_write(found), found.statefulset)
@@ -106,7 +106,7 @@ def test_a_template_that_waits_is_no_difference() -> None:
 
 
 @pytest.mark.parametrize("away", [1, 2])
-def test_no_update_begins_while_a_quorum_hangs_on_everybody(away: int) -> None:
+def test_update_does_not_start_while_the_quorum_needs_every_remaining_member(away: int) -> None:
     found = world(image="a:2", live_image="a:1", answers={away: None})
     assert "a quorum needs 2" in waits(decide(found))
     assert pod_templates.to_write(found).hash == hash_of("a:1")
@@ -117,14 +117,14 @@ def test_five_members_are_updated_around_one_that_is_away() -> None:
     assert removed(decide(away)) == 2
 
 
-def test_other_clusters_come_first_when_as_many_are_under_way() -> None:
+def test_update_waits_when_the_limit_of_concurrent_updates_is_reached() -> None:
     full = replace(world(image="a:2", live_image="a:1"), may_roll=False)
     waits(decide(full), "WaitingForOtherClusters")
     begun = replace(rolling(), may_roll=False)
     assert removed(decide(begun)) == 2
 
 
-def test_turns_are_held_and_given_back() -> None:
+def test_rollout_slots_are_acquired_and_released() -> None:
     turns = RolloutLimiter(1)
     assert turns.free("a")
     turns.hold("a")
@@ -134,7 +134,7 @@ def test_turns_are_held_and_given_back() -> None:
     assert turns.free("b")
 
 
-def test_a_newer_operator_that_renders_otherwise_rolls() -> None:
+def test_template_change_by_a_newer_operator_starts_a_rollout() -> None:
     found = world()
     assert found.statefulset is not None
     found.statefulset["metadata"]["annotations"][names.TEMPLATE_ANNOTATION] = "of-an-older-operator"
@@ -144,7 +144,7 @@ def test_a_newer_operator_that_renders_otherwise_rolls() -> None:
 # ---- the next pod
 
 
-def test_followers_go_one_by_one_and_the_leader_last() -> None:
+def test_followers_are_restarted_one_by_one_and_the_leader_last() -> None:
     """Invariant 16."""
     assert removed(decide(rolling())) == 2
     assert removed(decide(rolling(2))) == 1
@@ -157,7 +157,7 @@ def test_followers_go_one_by_one_and_the_leader_last() -> None:
     assert isinstance(decide(rolling(0, 1, 2)), WriteOperation)  # done: the slot is cleared
 
 
-def test_the_leadership_goes_to_whoever_has_most_of_the_log() -> None:
+def test_leadership_is_transferred_to_the_member_with_the_longest_log() -> None:
     three = configuration(range(3))
     peers = answer(0, three, 0).peers
     behind = {**peers, node_id(1): peers[node_id(1)].model_copy(update={"match_index": 7})}
@@ -167,7 +167,7 @@ def test_the_leadership_goes_to_whoever_has_most_of_the_log() -> None:
 
 
 @pytest.mark.parametrize("state", [State.REPLAYING, State.LAGGING, State.ISOLATED, State.DRAINING])
-def test_nobody_is_disturbed_before_a_restarted_member_takes_part(state: State) -> None:
+def test_next_restart_waits_until_the_restarted_member_participates(state: State) -> None:
     back = {2: answer(2, configuration(range(3)), 0, state=state)}
     assert "must participate first" in waits(decide(rolling(2, answers=back)))
     assert "must participate first" in waits(decide(rolling(2, answers={2: None})))
@@ -175,7 +175,7 @@ def test_nobody_is_disturbed_before_a_restarted_member_takes_part(state: State) 
     waits(decide(rolling(4, size=5, answers=five)))
 
 
-def test_nobody_is_disturbed_before_a_restarted_member_is_ready_for_clients() -> None:
+def test_next_restart_waits_until_the_restarted_pod_is_ready() -> None:
     assert "must be Ready first" in waits(decide(rolling(2, pods={2: {"ready": False}})))
 
 
@@ -186,7 +186,7 @@ def test_a_restarted_member_must_stay_ready_for_half_a_minute_by_default(seconds
     assert isinstance(decide(found), RemovePod) is next_one
 
 
-def test_a_corrected_template_and_a_repair_do_not_wait_for_it() -> None:
+def test_corrected_template_and_repair_do_not_wait_for_min_ready_seconds() -> None:
     """The pod that has just become Ready is outdated itself by now, or is no part of what is broken."""
     fresh = {2: {"ready_since": NOW - 1, "revision": "demo-half-way"}}
     assert removed(decide(rolling(pods=fresh))) == 2
@@ -198,14 +198,14 @@ def test_a_corrected_template_and_a_repair_do_not_wait_for_it() -> None:
 CRASH = Crash(1, NOW - 5, "exit code 1")
 
 
-def test_a_first_member_that_crashes_takes_the_template_back_although_it_took_part() -> None:
+def test_crash_of_the_first_updated_member_causes_a_rollback_even_once_ready() -> None:
     action = decide(rolling(2, pods={2: {"ready_since": NOW - 5, "crash": CRASH}}))
     assert isinstance(action, WriteRollout)
     assert action.rollout.failed_hash == hash_of("a:2")
     assert "demo-2 crashed: exit code 1" in action.rollout.failed_reason
 
 
-def test_a_later_member_that_crashes_stops_the_update_and_takes_nothing_back() -> None:
+def test_crash_of_a_later_member_pauses_the_update_without_a_rollback() -> None:
     found = rolling(1, 2, pods={1: {"ready_since": NOW - 5, "crash": CRASH}})
     assert "must stay Ready for 30 s" in waits(decide(found))
     said = conditions.degraded(found, diagnose(found))
@@ -215,7 +215,7 @@ def test_a_later_member_that_crashes_stops_the_update_and_takes_nothing_back() -
 
 
 @pytest.mark.parametrize("broken", ["ending", "missing", "claim"])
-def test_nothing_is_removed_while_a_pod_is_on_its_way(broken: str) -> None:
+def test_no_pod_is_removed_while_a_pod_or_volume_is_terminating_or_missing(broken: str) -> None:
     if broken == "ending":
         found = rolling(size=5, pods={4: {"terminating": True}})
     elif broken == "missing":
@@ -226,14 +226,14 @@ def test_nothing_is_removed_while_a_pod_is_on_its_way(broken: str) -> None:
     assert not isinstance(decide(found), RemovePod | Transfer)
 
 
-def test_a_revision_is_believed_only_when_the_controller_has_seen_the_template() -> None:
+def test_update_waits_until_the_statefulset_controller_observes_the_template() -> None:
     found = rolling()
     assert found.statefulset is not None
     found.statefulset["metadata"]["generation"] = 2
     assert "has not seen" in waits(decide(found))
 
 
-def test_one_member_and_two_are_restarted_with_a_warning() -> None:
+def test_clusters_of_one_or_two_members_are_restarted_with_a_warning() -> None:
     only = decide(rolling(size=1))
     assert isinstance(only, RemovePod)
     assert "the cluster is unavailable" in only.warning
@@ -261,7 +261,7 @@ def test_a_corrected_template_reaches_a_cluster_that_a_bad_one_broke() -> None:
     assert not isinstance(decide(ending), RemovePod)
 
 
-def test_a_cluster_that_was_never_founded_takes_a_corrected_template() -> None:
+def test_cluster_that_was_never_bootstrapped_accepts_a_corrected_template() -> None:
     down = dict.fromkeys(range(3))
     never = world(
         image="a:2", live_image="bad:1", leader=None, answers=down, pods=dict.fromkeys(range(3), PULL), founded=False
@@ -269,26 +269,26 @@ def test_a_cluster_that_was_never_founded_takes_a_corrected_template() -> None:
     assert isinstance(decide(never), WriteOperation)
 
 
-def test_a_mended_cluster_does_not_wait_for_others() -> None:
+def test_corrected_template_for_a_broken_cluster_ignores_the_rollout_limit() -> None:
     down = dict.fromkeys(range(3))
     broken = world(image="a:2", live_image="bad:1", leader=None, answers=down, pods=dict.fromkeys(range(3), PULL))
     assert isinstance(decide(replace(broken, may_roll=False)), WriteOperation)
 
 
 @pytest.mark.parametrize("pod", [{"ready": True}, {"ready": False}])
-def test_a_member_that_is_only_silent_is_left_alone(pod: dict[str, Any]) -> None:
+def test_unresponsive_member_without_a_pod_error_is_not_restarted(pod: dict[str, Any]) -> None:
     """We may be the ones who are cut off: Kubernetes must name an error too."""
     silent = rolling(leader=None, answers=dict.fromkeys(range(3)), pods=dict.fromkeys(range(3), pod))
     assert not isinstance(decide(silent), RemovePod)
 
 
 @pytest.mark.parametrize("state", [State.REPLAYING, State.LAGGING, State.DRAINING, State.CORRUPT])
-def test_a_member_that_works_on_something_is_left_alone(state: State) -> None:
+def test_busy_member_is_not_restarted(state: State) -> None:
     busy = {2: answer(2, configuration(range(3)), 0, state=state)}
     assert not isinstance(decide(rolling(leader=None, answers=busy)), RemovePod)
 
 
-def test_isolated_members_are_restarted_only_where_nobody_leads() -> None:
+def test_isolated_members_are_restarted_only_if_there_is_no_leader() -> None:
     """A flag that keeps them apart leaves them all Ready and Isolated: the budget lets one go at a time."""
     apart = {o: answer(o, configuration(range(3)), None, state=State.ISOLATED) for o in range(3)}
     assert removed(decide(rolling(leader=None, barrier=False, answers=apart))) == 2
@@ -301,7 +301,7 @@ def test_isolated_members_are_restarted_only_where_nobody_leads() -> None:
 # ---- giving up
 
 
-def test_a_first_member_that_does_not_come_up_is_given_up() -> None:
+def test_template_is_marked_failed_if_the_first_member_does_not_start() -> None:
     late = {**PULL, "created": NOW - NAMED_SECONDS - 1}
     action = decide(rolling(2, answers={2: None}, pods={2: late}))
     assert isinstance(action, WriteRollout)
@@ -321,12 +321,12 @@ def test_a_first_member_that_does_not_come_up_is_given_up() -> None:
         ({"ready": True, "created": NOW - SILENT_SECONDS - 1}, False),
     ],
 )
-def test_the_bound_of_a_first_member(pod: dict[str, Any], given_up: bool) -> None:
+def test_template_is_marked_failed_only_after_the_first_members_deadline(pod: dict[str, Any], given_up: bool) -> None:
     found = rolling(2, answers={2: None}, pods={2: pod})
     assert isinstance(decide(found), WriteRollout) is given_up
 
 
-def test_a_member_that_answers_is_never_given_up_unless_it_cannot_read_its_log() -> None:
+def test_responding_member_fails_the_template_only_if_it_cannot_read_its_log() -> None:
     late = {"ready": False, "created": NOW - 3600}
     three = configuration(range(3))
     replaying = {2: answer(2, three, 0, state=State.REPLAYING)}
@@ -339,12 +339,12 @@ def test_a_member_that_answers_is_never_given_up_unless_it_cannot_read_its_log()
     assert why in decision.rollout.failed_reason
 
 
-def test_a_template_that_one_member_runs_is_not_given_up() -> None:
+def test_template_that_one_member_runs_successfully_is_not_rolled_back() -> None:
     late = {**PULL, "created": NOW - 3600}
     assert "must participate first" in waits(decide(rolling(1, 2, answers={1: None}, pods={1: late})))
 
 
-def test_with_nothing_to_go_back_to_nothing_is_given_up() -> None:
+def test_no_rollback_happens_without_a_last_good_template() -> None:
     late = {**PULL, "created": NOW - 3600}
     found = rolling(2, answers={2: None}, pods={2: late}, status={"rollout": RolloutStatus()})
     assert not isinstance(decide(found), WriteRollout)
@@ -365,12 +365,12 @@ def test_the_last_good_template_is_written_as_kubernetes_kept_it() -> None:
     assert pod_templates.to_write(back) == statefulset.Template(hash_of("a:1"), kept)
 
 
-def test_without_it_the_last_good_template_is_made_of_its_image_and_resources() -> None:
+def test_last_good_template_is_rebuilt_from_image_and_resources_if_not_stored() -> None:
     back = taken_back(status={"operation": operation("a:1")})
     assert pod_templates.to_write(back).body == statefulset.template(back.cluster.with_spec(image="a:1"), "").body
 
 
-def test_only_the_pod_that_failed_is_made_anew_and_then_it_is_said() -> None:
+def test_rollback_recreates_only_the_failed_pod_and_is_then_reported() -> None:
     status = {"rollout": good(failed_hash=hash_of("a:2"), failed_reason="demo-2 did not start")}
     pods: dict[int, dict[str, Any]] = {2: {**PULL, "revision": "demo-failed"}}
     back = world(
@@ -388,7 +388,7 @@ def test_only_the_pod_that_failed_is_made_anew_and_then_it_is_said() -> None:
     assert pod_templates.to_write(healed).hash == hash_of("a:1")
 
 
-def test_a_silent_pod_of_a_failed_template_is_made_anew() -> None:
+def test_unresponsive_pod_of_a_failed_template_is_recreated() -> None:
     """Kubernetes names no error; it was given up all the same, and nothing else may happen before it is gone."""
     status = {"rollout": good(failed_hash=hash_of("a:2"), failed_reason="x"), "operation": operation("a:1")}
     pods: dict[int, dict[str, Any]] = {0: {"revision": OLD}, 1: {"revision": OLD}, 2: {"ready": False}}
@@ -399,7 +399,7 @@ def test_a_silent_pod_of_a_failed_template_is_made_anew() -> None:
     assert removed(decide(written)) == 2
 
 
-def test_another_template_is_tried_at_once_and_the_failed_one_after_a_way_round() -> None:
+def test_changing_or_reverting_the_template_clears_the_failed_hash() -> None:
     failed = good(failed_hash=hash_of("a:2"), failed_reason="x")
     corrected = world(image="a:3", live_image="a:1", status={"rollout": failed})
     action = decide(corrected)
@@ -411,7 +411,7 @@ def test_another_template_is_tried_at_once_and_the_failed_one_after_a_way_round(
     assert action.rollout.failed_hash == ""
 
 
-def test_what_was_never_finished_is_no_template_to_go_back_to() -> None:
+def test_unfinished_template_never_becomes_the_rollback_target() -> None:
     """From a:1 over a half-done a:2 to a:3: back is a:1."""
     half = world(image="a:3", live_image="a:2", status={"operation": operation("a:2"), "rollout": good("a:1")})
     action = decide(half)
@@ -476,7 +476,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
 
 
 @given(worlds())
-def test_no_pod_is_removed_that_a_quorum_hangs_on(found: ObservedState) -> None:
+def test_pod_that_the_quorum_depends_on_is_never_removed(found: ObservedState) -> None:
     """Invariants 4, 16, 17 and 19 of one decision, whatever it was made from."""
     diagnosis = diagnose(found)
     decision = decide(found)

@@ -54,7 +54,7 @@ def removed(**changes: Any) -> ObservedState:
 # ---- evidence
 
 
-def test_a_member_that_does_not_answer_is_not_lost() -> None:
+def test_unresponsive_member_is_not_considered_lost() -> None:
     assert diagnose(silent()).lost == frozenset()
     assert not isinstance(decide(silent()), Configure)
 
@@ -69,7 +69,7 @@ def test_a_disk_on_a_node_that_is_gone_is_lost(how: str) -> None:
 
 
 @pytest.mark.parametrize("why", ["the node is there", "others can use it", "not permitted"])
-def test_a_node_that_is_gone_is_no_proof_while(why: str) -> None:
+def test_disk_is_not_lost_if_its_node_may_exist_or_other_nodes_can_mount_it(why: str) -> None:
     found = silent(nodes=NODES if why == "the node is there" else None if why == "not permitted" else NODES[::2])
     assert found.around is not None
     if why == "others can use it":
@@ -77,17 +77,17 @@ def test_a_node_that_is_gone_is_no_proof_while(why: str) -> None:
     assert diagnose(found).lost == frozenset()
 
 
-def test_what_cannot_be_seen_is_said() -> None:
+def test_unreadable_nodes_are_mentioned_in_the_degraded_condition() -> None:
     assert conditions.degraded(silent(nodes=None), diagnose(silent(nodes=None))).message.endswith("cannot be read.")
 
 
-def test_a_claim_that_is_gone_is_a_lost_disk_unless_its_member_answers() -> None:
+def test_missing_pvc_counts_as_a_lost_disk_unless_its_member_responds() -> None:
     left = [claim(0), claim(2)]
     assert diagnose(silent(volumes=left)).lost == {node_id(1)}
     assert diagnose(world(volumes=left)).lost == frozenset()
 
 
-def test_a_persons_word_is_proof_for_that_very_id() -> None:
+def test_replace_annotation_applies_only_to_the_exact_node_id() -> None:
     assert voters(decide(silent(replace_id=node_id(1)))) == [0, 2]
     assert diagnose(silent(replace_id=node_id(1, 7))).lost == frozenset()
 
@@ -99,7 +99,7 @@ def test_an_outdated_member_is_never_lost() -> None:
         assert diagnose(world(answers={1: old})).lost == frozenset()
 
 
-def test_two_lost_and_one_silent_is_uncertain_until_a_disk_is_gone() -> None:
+def test_quorum_is_uncertain_while_terminating_pvcs_are_still_mounted() -> None:
     ending = [claim(0), claim(1, terminating=True), claim(2, terminating=True)]
     found = silent(volumes=ending, leader=None, answers={2: None})
     assert diagnose(found).verdict is ClusterHealth.QUORUM_UNCERTAIN  # their pods hold the claims still
@@ -128,7 +128,7 @@ def affine(*terms: list[tuple[str, str, list[str]]], kind: str = "matchExpressio
         ({"spec": {}}, None),
     ],
 )
-def test_only_a_disk_that_names_one_single_node_is_lost_with_it(
+def test_disk_is_tied_to_a_node_only_if_it_names_exactly_one_node(
     disk: dict[str, Any], host: tuple[str, str] | None
 ) -> None:
     assert only_host(disk, {"node-1"}) == host
@@ -149,7 +149,7 @@ def test_a_mounted_claim_that_is_being_deleted_is_a_lost_disk() -> None:
     assert voters(decide(ending())) == [0, 2]
 
 
-def test_a_leader_whose_disk_goes_hands_over_first() -> None:
+def test_leader_with_a_terminating_pvc_transfers_leadership_first() -> None:
     action = decide(ending(leader=1))
     assert isinstance(action, Transfer)
     assert action.target in (node_id(0), node_id(2))
@@ -163,7 +163,7 @@ def test_all_claims_deleted_at_once_are_replaced_one_by_one() -> None:
 
 
 @pytest.mark.parametrize("how", ["foreign finalizer", "another pod", "one is away", "not seen"])
-def test_a_member_stays_on_its_ending_disk_while(how: str) -> None:
+def test_member_keeps_its_terminating_pvc_while_replacement_is_blocked(how: str) -> None:
     if how == "foreign finalizer":
         found = ending("example.com/hold")
     elif how == "another pod":
@@ -184,7 +184,7 @@ def test_a_member_stays_on_its_ending_disk_while(how: str) -> None:
     assert words.get(how, "has not yet checked") in decision.message
 
 
-def test_scaling_in_goes_past_a_claim_that_hangs() -> None:
+def test_scale_in_is_not_blocked_by_a_stuck_pvc() -> None:
     """It may be the way out: the place itself is given up."""
     five = configuration(range(5))
     disks = [claim(o, *(["example.com/hold"] if o == 4 else []), terminating=o == 4) for o in range(5)]
@@ -198,7 +198,7 @@ def test_scaling_in_goes_past_a_claim_that_hangs() -> None:
 
 
 @pytest.mark.parametrize("replace_id", ["", node_id(1)])
-def test_claim_first_then_pod(replace_id: str) -> None:
+def test_replacement_deletes_the_pvc_before_the_pod(replace_id: str) -> None:
     nodes = NODES if replace_id else NODES[::2]
     first = decide(removed(nodes=nodes, replace_id=replace_id))
     assert isinstance(first, DeleteVolume)
@@ -211,7 +211,7 @@ def test_claim_first_then_pod(replace_id: str) -> None:
     assert reason(third) == "WaitingForPods"
 
 
-def test_a_new_disk_is_not_condemned_for_the_old_ones_sake() -> None:
+def test_replace_annotation_for_the_old_member_does_not_affect_the_new_disk() -> None:
     """The annotation stands there still, and the new pod does not answer yet."""
     fresh = [claim(0), claim(1, member="nobody"), claim(2)]
     found = removed(replace_id=node_id(1), volumes=fresh)
@@ -219,7 +219,7 @@ def test_a_new_disk_is_not_condemned_for_the_old_ones_sake() -> None:
     assert reason(decide(found)) == "WaitingForPods"
 
 
-def test_what_answers_is_reset_and_its_claim_kept() -> None:
+def test_removed_member_that_responds_is_reset_and_keeps_its_pvc() -> None:
     left = {1: answer(1, configuration(range(3)), 0, state=State.REMOVED)}
     found = removed(nodes=NODES[::2], replace_id=node_id(1), answers=left)
     assert isinstance(decide(found), Reset)
@@ -235,7 +235,7 @@ def test_no_disk_is_replaced_while_another_voter_is_away() -> None:
     assert f"{node_id(4)} must participate" in decision.message
 
 
-def test_an_idle_member_on_an_ending_disk_is_not_added() -> None:
+def test_idle_member_on_a_terminating_pvc_is_not_added() -> None:
     gone = [claim(0), claim(1, "example.com/hold", terminating=True), claim(2)]
     fresh = {1: answer(1, None, None, node_id=node_id(1, 2))}
     decision = decide(removed(volumes=gone, answers=fresh))
@@ -246,7 +246,7 @@ def test_an_idle_member_on_an_ending_disk_is_not_added() -> None:
 
 
 @pytest.mark.parametrize(("nodes", "shared"), [("abc", False), ("aab", True), ("aabbc", False), ("aaabc", True)])
-def test_a_node_that_holds_the_quorum_is_told(nodes: str, shared: bool) -> None:
+def test_node_that_hosts_enough_members_to_break_the_quorum_is_reported(nodes: str, shared: bool) -> None:
     size = len(nodes)
     found = world(spec=size, config=configuration(range(size)), pods={o: {"node": n} for o, n in enumerate(nodes)})
     said = conditions.degraded(found, diagnose(found))
@@ -320,7 +320,7 @@ async def test_a_lost_disk_is_replaced(how: str, which: int) -> None:
     assert len(sim.writes) == writes, sim.writes[writes:]
 
 
-async def test_a_foreign_finalizer_stops_everything_and_its_end_heals() -> None:
+async def test_foreign_finalizer_blocks_replacement_until_it_is_removed() -> None:
     sim = await founded()
     before = ids(sim)
     sim.hold_claim(1)
@@ -344,7 +344,7 @@ async def test_claims_deleted_all_at_once_lose_nothing() -> None:
     healthy(sim)
 
 
-async def test_a_cluster_made_again_without_claim_0_is_adopted() -> None:
+async def test_cluster_recreated_without_pvc_0_is_adopted() -> None:
     sim = await founded()
     group = sim.group()
     sim.delete_cluster()
@@ -377,7 +377,7 @@ async def test_orphans_are_taken_over_without_a_restart() -> None:
     assert len(sim.writes) == writes, sim.writes[writes:]
 
 
-async def test_a_grown_volume_renews_the_statefulset_around_its_pods() -> None:
+async def test_volume_expansion_recreates_the_statefulset_without_restarting_pods() -> None:
     sim = await founded()
     pods = {key: pod["metadata"]["uid"] for key, pod in sim.objects.items() if key[0] == "Pod"}
     before = sim.objects[("StatefulSet", NAME)]["metadata"]["uid"]
@@ -409,7 +409,7 @@ async def test_full_disks_grow_without_a_leader() -> None:
 
 
 @pytest.mark.parametrize("said", ["", "waiting for the node"])
-def test_a_volume_that_has_not_grown_yet_is_told(said: str) -> None:
+def test_pending_volume_expansion_is_reported(said: str) -> None:
     status = {"capacity": {"storage": "1Gi"}, "conditions": [{"type": "FileSystemResizePending", "message": said}]}
     manifest = {**claim(1).manifest, "spec": {"resources": {"requests": {"storage": "2Gi"}}}, "status": status}
     found = world(volumes=[claim(0), volume(1, manifest=manifest), claim(2)], storage={"size": "2Gi"})
@@ -425,7 +425,7 @@ def test_a_statefulset_that_is_gone_does_not_come_back_smaller() -> None:
     assert diagnose(mute).replicas == 5
 
 
-def test_a_plan_on_an_ending_claim_names_no_other() -> None:
+def test_plan_for_a_terminating_pvc_affects_only_its_own_member() -> None:
     """What is planned for a claim is planned for the place of that claim alone."""
     found = ending()
     decision = plan(found, diagnose(found))

@@ -27,7 +27,7 @@ def sts(cluster: Cluster = CLUSTER, live: Manifest | None = None) -> Manifest:
     return statefulset.statefulset(cluster, 3, statefulset.template(cluster, "oarlock/node:test"), live)
 
 
-def test_names_are_what_they_were() -> None:
+def test_child_object_names_and_labels_are_stable() -> None:
     """Names are for ever."""
     assert sts()["metadata"]["name"] == NAME
     assert services.client_service(CLUSTER)["metadata"]["name"] == NAME
@@ -55,7 +55,7 @@ def test_pods_meet_pod_security_restricted() -> None:
     assert {next(iter(v.keys() - {"name"})) for v in pod["volumes"]} == {"secret", "emptyDir"}
 
 
-def test_the_statefulset_restarts_nobody_and_deletes_no_volume() -> None:
+def test_statefulset_never_restarts_pods_or_deletes_volumes() -> None:
     spec = sts()["spec"]
     assert spec["updateStrategy"] == {"type": "OnDelete"}
     assert spec["podManagementPolicy"] == "Parallel"
@@ -63,7 +63,7 @@ def test_the_statefulset_restarts_nobody_and_deletes_no_volume() -> None:
     assert spec["volumeClaimTemplates"][0]["metadata"]["labels"][names.CLUSTER_UID_LABEL] == UID
 
 
-def test_no_probe_asks_for_replay_or_a_quorum() -> None:
+def test_container_uses_the_health_probes_and_drains_within_the_grace_period() -> None:
     (container,) = sts()["spec"]["template"]["spec"]["containers"]
     paths = {kind: container[kind]["httpGet"]["path"] for kind in ("startupProbe", "readinessProbe", "livenessProbe")}
     assert paths == {
@@ -75,7 +75,7 @@ def test_no_probe_asks_for_replay_or_a_quorum() -> None:
     assert statefulset.DRAIN_SECONDS < statefulset.GRACE_SECONDS
 
 
-def test_pods_say_where_their_metrics_are() -> None:
+def test_pods_have_prometheus_scrape_annotations() -> None:
     template = sts()["spec"]["template"]
     (container,) = template["spec"]["containers"]
     (ops,) = [port["containerPort"] for port in container["ports"] if port["name"] == "ops"]
@@ -87,7 +87,7 @@ def test_pods_say_where_their_metrics_are() -> None:
     }
 
 
-def test_everything_selects_template_labels_only() -> None:
+def test_selectors_use_only_labels_of_the_pod_template() -> None:
     """Labels that an operator writes are missing on a recreated pod."""
     template = sts()["spec"]["template"]["metadata"]["labels"]
     for selector in (
@@ -100,7 +100,7 @@ def test_everything_selects_template_labels_only() -> None:
     assert services.peers_service(CLUSTER)["spec"]["clusterIP"] == "None"
 
 
-def test_what_cannot_be_changed_is_copied_from_the_live_object() -> None:
+def test_immutable_statefulset_fields_are_copied_from_the_live_object() -> None:
     live = copy.deepcopy(sts())
     live["spec"]["serviceName"] = "older"
     live["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = "5Gi"
@@ -142,18 +142,18 @@ def test_image_and_resources_are_taken_from_the_spec() -> None:
         (None, {"a": 1}, False),
     ],
 )
-def test_covers(live: Any, wanted: Any, same: bool) -> None:
+def test_covers_checks_that_the_live_object_contains_the_desired_fields(live: Any, wanted: Any, same: bool) -> None:
     assert covers(live, wanted) is same
 
 
-def test_a_field_that_we_stop_wanting_is_noticed() -> None:
+def test_field_removed_from_the_desired_object_is_detected() -> None:
     """Everything we want is in the live object; the hash of what we wanted is not."""
     limited = sts(with_spec(resources={"limits": {"memory": "1Gi"}}))
     assert not covers(limited, sts(with_spec(resources={"limits": {}})))
     assert covers(limited, limited)
 
 
-def test_only_what_differs_is_applied() -> None:
+def test_only_missing_or_changed_children_are_applied() -> None:
     found = world(pods={ordinal: {"ip": ""} for ordinal in range(3)})
     steps = ensure(found, diagnose(found))
     assert isinstance(steps[0], MakeSecret)
@@ -170,7 +170,7 @@ def test_only_what_differs_is_applied() -> None:
     assert [s.manifest["kind"] for s in ensure(gone, diagnose(gone)) if isinstance(s, Apply)] == ["Service"]
 
 
-def test_nothing_is_made_while_the_cluster_is_deleted() -> None:
+def test_no_children_are_created_while_the_cluster_is_being_deleted() -> None:
     found = world()
     assert ensure(replace(found, cluster=replace(found.cluster, deleting=True)), diagnose(found)) == []
 
@@ -198,7 +198,7 @@ def test_a_volume_grows_and_never_shrinks() -> None:
     assert pvc.shrinks(bigger, claim("3Gi"))
 
 
-def test_a_volume_is_owned_only_if_it_shall_go_with_the_cluster() -> None:
+def test_pvc_has_an_owner_only_with_the_delete_retention_policy() -> None:
     delete = with_spec(storage={"size": "1Gi", "retention": {"whenDeleted": "Delete"}})
     keep = with_spec(storage={"size": "1Gi"})
     applied = pvc.marked(delete, claim())
@@ -211,7 +211,7 @@ def test_a_volume_is_owned_only_if_it_shall_go_with_the_cluster() -> None:
     assert "ownerReferences" not in freed["metadata"]
 
 
-def test_anothers_volume_is_not_touched() -> None:
+def test_pvc_of_another_cluster_is_not_expanded() -> None:
     assert pvc.grown(with_spec(storage={"size": "9Gi"}), claim(cluster_uid="another")) is None
 
 
@@ -222,13 +222,13 @@ def test_anothers_volume_is_not_touched() -> None:
     ("name", "ordinal"),
     [("demo-0", 0), ("demo-12", 12), ("demo-01", None), ("demo-", None), ("demo-x", None), ("other-1", None)],
 )
-def test_ordinals(name: str, ordinal: int | None) -> None:
+def test_ordinals_are_parsed_from_pod_member_and_pvc_names(name: str, ordinal: int | None) -> None:
     assert names.ordinal_of_pod(NAME, name) == ordinal
     assert names.ordinal_of_member(NAME, f"{name}-0123456789abcdef") == ordinal
     assert names.ordinal_of_claim(NAME, f"data-{name}") == ordinal
 
 
-def test_a_cluster_whose_name_ends_like_an_ordinal() -> None:
+def test_ordinal_is_parsed_correctly_if_the_cluster_name_ends_in_a_number() -> None:
     assert names.ordinal_of_pod("demo", "demo-1-0") is None
     assert names.ordinal_of_pod("demo-1", "demo-1-0") == 0
 
@@ -240,7 +240,7 @@ def test_urls_name_the_pod() -> None:
 # ---- the CRD
 
 
-def test_the_crd_is_a_structural_schema_of_a_fit_size() -> None:
+def test_crd_has_a_structural_schema_and_is_under_200_kib() -> None:
     text = crd.render()
     assert len(text) < 200 * 1024
     assert "$ref" not in text
@@ -256,7 +256,7 @@ def test_the_crd_is_a_structural_schema_of_a_fit_size() -> None:
     walk(crd.definition()["spec"]["versions"][0]["schema"], "schema")
 
 
-def test_spec_has_these_fields_and_nothing_more() -> None:
+def test_crd_has_exactly_the_expected_spec_fields_and_columns() -> None:
     version = crd.definition()["spec"]["versions"][0]
     schema = version["schema"]["openAPIV3Schema"]["properties"]
     assert list(schema["spec"]["properties"]) == [
@@ -272,7 +272,7 @@ def test_spec_has_these_fields_and_nothing_more() -> None:
     assert version["subresources"]["scale"]["specReplicasPath"] == ".spec.replicas"
 
 
-def test_every_spec_field_says_what_it_is_for() -> None:
+def test_every_spec_field_has_a_description() -> None:
     def walk(node: Any, path: str) -> None:
         for name, field in node.get("properties", {}).items():
             assert field.get("description"), f"{path}.{name}"

@@ -56,12 +56,12 @@ def admits(spec: dict[str, Any], port: int, source: Source) -> bool:
         (OUTSIDE, {2379}),
     ],
 )
-def test_who_may_open_which_port(source: Source, ports: set[int]) -> None:
+def test_policy_admits_each_source_to_the_expected_ports(source: Source, ports: set[int]) -> None:
     spec = policy(world().cluster, "oarlock-system")["spec"]
     assert {port for port in (2379, 2380, 2381, 22) if admits(spec, port, source)} == ports
 
 
-def test_it_covers_the_members_and_only_what_comes_in() -> None:
+def test_policy_selects_only_the_members_and_restricts_only_ingress() -> None:
     cluster = world().cluster
     spec = policy(cluster, "oarlock-system")["spec"]
     assert matches(spec["podSelector"], template(cluster, "image").body["metadata"]["labels"])
@@ -69,7 +69,7 @@ def test_it_covers_the_members_and_only_what_comes_in() -> None:
     assert spec["policyTypes"] == ["Ingress"]
 
 
-def test_an_operator_outside_of_any_pod_is_known_by_its_label_alone() -> None:
+def test_operator_without_a_known_namespace_is_admitted_by_its_label_alone() -> None:
     spec = policy(world().cluster, "")["spec"]
     assert admits(spec, 2380, ("anywhere", OPERATOR))
     assert not admits(spec, 2380, ("anywhere", PROMETHEUS))

@@ -42,7 +42,7 @@ def test_empty_settings_do_not_change_the_template() -> None:
     assert statefulset.template(cluster(pod={}, service={"type": "NodePort"}), "image") == plain
 
 
-def test_each_setting_stands_where_kubernetes_looks_for_it() -> None:
+def test_each_pod_setting_is_rendered_into_the_right_template_field() -> None:
     zone = {"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone", "whenUnsatisfiable": "DoNotSchedule"}
     asked: dict[str, Any] = {
         "nodeSelector": {"disk": "fast"},
@@ -78,7 +78,7 @@ def test_each_setting_stands_where_kubernetes_looks_for_it() -> None:
     assert made["metadata"]["annotations"].items() >= {"note": "b", "prometheus.io/scrape": "false"}.items()
 
 
-async def test_pods_are_renewed_one_by_one() -> None:
+async def test_changed_pod_settings_restart_the_pods_one_by_one() -> None:
     sim, reconciler = await running(3)
     before = pods(sim)
     sim.edit(pod={"labels": {"team": "a"}})
@@ -88,7 +88,7 @@ async def test_pods_are_renewed_one_by_one() -> None:
     assert progressing(sim) == ("False", "Idle")
 
 
-async def test_a_template_whose_pods_are_refused_restarts_nobody_and_is_told() -> None:
+async def test_template_whose_pods_are_rejected_is_reported_and_restarts_no_pod() -> None:
     sim, reconciler = await running(3)
     before = pods(sim)
     sim.edit(pod={"priorityClassName": "missing"}, replicas=5)
@@ -105,7 +105,7 @@ async def test_a_template_whose_pods_are_refused_restarts_nobody_and_is_told() -
 
 
 @pytest.mark.parametrize(("limit", "refused"), [("3", False), ("6", False), ("5", True)])
-async def test_a_full_quota_is_no_refusal_if_new_pods_fit_in_the_place_of_the_old(limit: str, refused: bool) -> None:
+async def test_full_quota_is_accepted_if_the_new_pods_fit_in_place_of_the_old_pods(limit: str, refused: bool) -> None:
     """Three pods with a CPU each, in a quota of so many; at 3, the new ones ask for as much, else for two."""
     sim = Sim(3, spec={"resources": {"requests": {"cpu": "1"}}})
     reconciler = await sim.run(30)
@@ -121,7 +121,7 @@ async def test_a_full_quota_is_no_refusal_if_new_pods_fit_in_the_place_of_the_ol
 # ---- spec.service
 
 
-async def test_services_change_and_restart_nobody() -> None:
+async def test_service_changes_restart_no_pod() -> None:
     sim, reconciler = await running(3)
     before, plain = pods(sim), sim.objects[("Service", NAME)]["spec"]
     sim.edit(service={"type": "LoadBalancer", "annotations": {"a": "b"}, "perPod": {"type": "NodePort"}})
@@ -145,7 +145,7 @@ async def test_services_change_and_restart_nobody() -> None:
     assert pods(sim) == before
 
 
-async def test_services_come_and_go_with_their_members() -> None:
+async def test_per_pod_services_follow_scaling_and_survive_hibernation() -> None:
     sim = Sim(3, spec={"service": {"perPod": {}}})
     reconciler = await sim.run(30)
     for size in (5, 1):
@@ -162,7 +162,7 @@ async def test_services_come_and_go_with_their_members() -> None:
     assert sim.writes == []
 
 
-async def test_a_service_of_somebody_else_is_left_alone() -> None:
+async def test_foreign_service_is_left_unchanged() -> None:
     """People expose members by hand, under the very names; that matters only to who asks for ours."""
     sim, reconciler = await running(3)
     theirs = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": f"{NAME}-1"}, "spec": {"ports": []}}
@@ -178,5 +178,5 @@ async def test_a_service_of_somebody_else_is_left_alone() -> None:
     assert pod_services(sim) == [f"{NAME}-{n}" for n in range(3)]
 
 
-def test_without_settings_the_service_is_as_it_was() -> None:
+def test_empty_service_settings_do_not_change_the_service() -> None:
     assert services.client_service(cluster(service={})) == services.client_service(world().cluster)

@@ -291,7 +291,7 @@ async def test_no_message_contains_the_name_of_an_action() -> None:
     assert [one for one in messages if re.search(rf"\b({raw})\b", one)] == []
 
 
-def test_every_action_and_operation_has_plain_words() -> None:
+def test_every_action_and_operation_has_a_readable_description() -> None:
     fallback = action_descriptions.activity(actions.IDLE)
     assert [one for one in ACTIONS if action_descriptions.activity(object.__new__(one)) == fallback] == []
     for type_ in typing.get_args(OperationType):

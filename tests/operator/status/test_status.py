@@ -31,7 +31,7 @@ def condition(found: Status, kind: str) -> tuple[str, str, str]:
     return one.status, one.reason, one.message
 
 
-def test_a_healthy_cluster() -> None:
+def test_status_of_a_healthy_cluster_lists_its_leader_members_and_conditions() -> None:
     found = told(world())
     assert (found.replicas, found.ready_replicas, found.leader, found.term, found.version) == (
         3,
@@ -56,14 +56,14 @@ def test_available_means_that_a_barrier_was_passed() -> None:
     assert condition(told(world(barrier=False)), "Available")[:2] == ("False", "QuorumUncertain")
 
 
-def test_not_available_while_writes_are_refused() -> None:
+def test_cluster_is_not_available_while_writes_are_rejected() -> None:
     growing = told(world(config=configuration([0], min_voters=3), idle=[1, 2]))
     kind, reason, message = condition(growing, "Available")
     assert (kind, reason) == ("False", "WaitingForVoters")
     assert "3 voters" in message
 
 
-def test_whether_clients_are_served_is_told_only_where_somebody_expects_it() -> None:
+def test_served_is_reported_only_for_clusters_that_are_expected_to_serve() -> None:
     """An alert hangs on it: what is being founded, paused or deleted must not wake anybody."""
 
     def served(found: ObservedState, **changes: Any) -> bool | None:
@@ -88,16 +88,16 @@ def test_a_member_that_is_away_is_named() -> None:
     )
 
 
-def test_an_error_is_told() -> None:
+def test_reconcile_error_is_reported_in_the_progressing_condition() -> None:
     assert condition(told(world(), error="It failed."), "Progressing") == ("False", "ReconcileError", "It failed.")
 
 
-def test_a_claim_that_cannot_go_blocks_pods() -> None:
+def test_terminating_pvc_is_reported_as_pod_creation_blocked() -> None:
     disks = [volume(0), volume(1, terminating=True), volume(2)]
     assert condition(told(world(volumes=disks)), "Degraded")[1] == "PodCreationBlocked"
 
 
-def test_a_transition_time_moves_with_the_status_alone() -> None:
+def test_transition_time_changes_only_when_the_condition_status_changes() -> None:
     from dataclasses import replace
 
     first = told(world())
@@ -118,21 +118,21 @@ def test_a_transition_time_moves_with_the_status_alone() -> None:
         (PeerModel(match_index=10, contact_age_seconds=None, progress="probe"), CatchUp.UNKNOWN),
     ],
 )
-def test_how_far_a_member_is(peer: PeerModel, expected: CatchUp) -> None:
+def test_catch_up_state_is_derived_from_the_leaders_view_of_the_member(peer: PeerModel, expected: CatchUp) -> None:
     three = configuration(range(3))
     leading = answer(0, three, 0, commit_index=50_000, peers={node_id(1): peer})
     found = told(world(answers={0: leading}))
     assert found.members[1].catch_up is expected
 
 
-def test_nothing_in_status_moves_with_a_write() -> None:
+def test_client_writes_do_not_change_the_status() -> None:
     """Else every write to the store would be a write to the API server."""
     three = configuration(range(3))
     busy = {o: answer(o, three, 0, commit_index=999, applied_index=990, last_index=1001, revision=7) for o in range(3)}
     assert told(world(answers=busy)) == told(world())
 
 
-def test_the_latch_is_not_in_what_is_applied() -> None:
+def test_applied_status_omits_the_bootstrap_record() -> None:
     """It has a field manager of its own: no status write can take it away."""
     found = world()
     assert "bootstrap" not in cluster_status.manifest(found, told(found))["status"]  # type: ignore[operator]  # a dict, as JSON
@@ -162,13 +162,13 @@ def test_each_membership_change_and_each_change_of_leader_is_an_event() -> None:
     ]
 
 
-def test_no_news_is_no_event() -> None:
+def test_unchanged_status_emits_no_event() -> None:
     same = seen((0, "Voter"))
     assert cluster_status.status_changes(same, same) == []
     assert cluster_status.status_changes(same, seen(leader="")) == []
 
 
-def test_the_lowest_version_of_a_voter_is_told() -> None:
+def test_status_reports_the_lowest_version_among_the_voters() -> None:
     three = configuration(range(3))
     mixed = {1: answer(1, three, 0, version="0.10.0"), 2: answer(2, three, 0, version="0.9.1")}
     assert told(world(answers=mixed)).version == "0.2.0"
@@ -176,7 +176,7 @@ def test_the_lowest_version_of_a_voter_is_told() -> None:
     assert told(world(answers=newer)).version == "0.9.1"
 
 
-def test_a_lost_member_is_told_as_lost() -> None:
+def test_status_reports_lost_lagging_and_learner_members() -> None:
     gone = {2: answer(2, None, None, node_id=node_id(2, 2))}
     assert told(world(answers=gone)).members[2].state == "Lost"
     growing = configuration(range(3), learners=[member(3, promote=True)])
@@ -198,7 +198,9 @@ def test_a_lost_member_is_told_as_lost() -> None:
         ({"restartCount": 1, "lastState": {"terminated": {"exitCode": 255, "reason": "Unknown"}}}, None),  # its Node
     ],
 )
-def test_only_a_containers_own_end_is_a_crash(container: dict[str, Any], crash: tuple[int, str] | None) -> None:
+def test_container_exit_counts_as_a_crash_but_a_node_restart_does_not(
+    container: dict[str, Any], crash: tuple[int, str] | None
+) -> None:
     meta = {"name": "demo-0", "uid": "u"}
     found = observe.pod("demo", {"metadata": meta, "status": {"containerStatuses": [container]}})
     assert found is not None

@@ -66,7 +66,7 @@ def changed(rng: random.Random) -> bytes:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_they_agree(seed: int) -> None:
+def test_header_cache_agrees_with_the_http_parser(seed: int) -> None:
     rng, heads = random.Random(seed), HeaderCache()
     known = {}
     for data in KNOWN:
@@ -88,7 +88,7 @@ def test_they_agree(seed: int) -> None:
     assert taken > 50
 
 
-def test_a_length_without_a_number_is_none() -> None:
+def test_empty_content_length_is_a_cache_miss() -> None:
     heads = HeaderCache()
     for data in KNOWN:
         heads.remember(data, {"method": "", "headers": []})
@@ -105,7 +105,7 @@ def test_a_length_without_a_number_is_none() -> None:
         (b"Accept: */*\r\n\r\n", b"Accept: */*\r\n\r\nGET"),
     ],
 )
-def test_only_the_whole_content_length_says_how_long_a_body_is(seen: bytes, other: bytes) -> None:
+def test_only_an_exact_content_length_header_determines_the_body_length(seen: bytes, other: bytes) -> None:
     heads, line = HeaderCache(), b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\n"
     heads.remember(line + seen, {"headers": Parsed(line + seen).headers})
     assert heads.find(line + other) is None

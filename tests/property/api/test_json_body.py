@@ -62,7 +62,9 @@ REFUSALS = {None, (400, "invalid_argument"), (400, "empty_key"), (400, "duplicat
 @pytest.mark.parametrize("name", READERS)
 @settings(max_examples=300, deadline=None)
 @given(how=bends, noise=st.one_of(st.none(), st.binary(max_size=100)))
-def test_a_body_is_understood_or_refused(name: str, how: list[tuple[str, int, int]], noise: bytes | None) -> None:
+def test_any_body_is_parsed_or_rejected_with_a_known_error(
+    name: str, how: list[tuple[str, int, int]], noise: bytes | None
+) -> None:
     body, read = READERS[name]
     rejection = None
     try:
@@ -73,7 +75,7 @@ def test_a_body_is_understood_or_refused(name: str, how: list[tuple[str, int, in
 
 
 @pytest.mark.parametrize("name", READERS)
-def test_what_is_bent_was_sound_before(name: str) -> None:
+def test_fuzz_seed_inputs_are_valid(name: str) -> None:
     body, read = READERS[name]
     read(body)
 
@@ -117,7 +119,7 @@ def rejects(check: Any, body: bytes) -> bool:
 
 @settings(max_examples=300, deadline=None)
 @given(tree=trees)
-def test_what_an_object_names_twice_is_found(tree: Any) -> None:
+def test_duplicate_keys_in_an_object_are_detected(tree: Any) -> None:
     body = written(tree).encode()
     msgspec.json.decode(body)
     twice = any(len({name for name, _ in one}) < len(one) for one in objects(tree))

@@ -150,13 +150,13 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
 @pytest.mark.parametrize("name", CALLS)
 @settings(max_examples=200, deadline=None)
 @given(query=strings)
-def test_a_query_string_is_answered_or_refused(world: World, name: str, query: bytes) -> None:
+def test_any_query_string_gets_a_result_or_a_documented_error(world: World, name: str, query: bytes) -> None:
     """Rule 31: 400 with a code, never a 500, nor an exception that leaves the application."""
     assert world.ask(name, query) in ANSWERED | REFUSED | LATE
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_each_parameter_is_read_where_it_is_known(world: World, name: str) -> None:
+def test_each_parameter_is_validated_where_known_and_rejected_elsewhere(world: World, name: str) -> None:
     """Else the property above would hold of a call that refuses all of them, or ignores them."""
     for parameter in NAMES:
         known = parameter in CALLS[name].parameters
@@ -171,7 +171,7 @@ def test_each_parameter_is_read_where_it_is_known(world: World, name: str) -> No
             assert found <= REFUSED, parameter
 
 
-def test_a_parameter_of_the_documentation_is_asked_for(world: World) -> None:
+def test_tested_parameters_match_the_openapi_description(world: World) -> None:
     """A new one is not forgotten here."""
     told = {"timeout_seconds"}  # the admin port does not describe itself
 

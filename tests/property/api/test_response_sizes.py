@@ -73,7 +73,7 @@ async def check_listings(member: RunningMember, wanted: dict[str, str], query: s
 
 
 @pytest.mark.parametrize("count", [*around(MAX_PAGE_KEYS), 2 * PAGE_STEPS + 1])
-async def test_listings_of_many_keys(member: RunningMember, count: int) -> None:
+async def test_listings_of_many_keys_are_complete(member: RunningMember, count: int) -> None:
     await put(member, ["k", *names(count), "k0"])
     revision = member.node.revision
     await check_listings(member, dict.fromkeys(names(count), "v"))
@@ -89,7 +89,7 @@ async def test_listings_continue_after_pages_of_deleted_keys(member: RunningMemb
 
 
 @pytest.mark.parametrize("size", [PAGE_BYTES // 2 - 7, PAGE_BYTES // 2 - 6, PAGE_BYTES + 1])
-async def test_listings_of_large_values(member: RunningMember, size: int) -> None:
+async def test_listings_of_large_values_are_complete(member: RunningMember, size: int) -> None:
     wanted = {key: key[-1] * size for key in names(4)}
     for key, value in wanted.items():
         await put(member, [key], value)
@@ -108,7 +108,7 @@ async def test_later_pages_do_not_show_later_writes(member: RunningMember) -> No
 
 
 @pytest.mark.parametrize("count", around(PAGE_SIZE))
-async def test_many_leases_and_a_lease_with_many_keys(member: RunningMember, count: int) -> None:
+async def test_many_leases_and_a_lease_with_many_keys_are_listed_and_revoked(member: RunningMember, count: int) -> None:
     await apply(member, (GrantLease(lease, 3_600_000) for lease in range(1, count + 1)))
     found = await pages(member, "/v1/leases", "leases")
     assert [int(one["lease"], 16) for one in found] == list(range(1, count + 1))
@@ -147,7 +147,9 @@ async def test_values_that_do_not_fit_a_transaction_response_are_marked(member: 
 
 
 @pytest.mark.parametrize(("count", "status"), [(txn_parser.MAX_OPERATIONS, 200), (txn_parser.MAX_OPERATIONS + 1, 400)])
-async def test_the_largest_transaction(member: RunningMember, count: int, status: int) -> None:
+async def test_transaction_is_accepted_only_up_to_the_operation_limit(
+    member: RunningMember, count: int, status: int
+) -> None:
     body = {
         "if": [{"key": key, "version": 0} for key in names(count)],
         "then": [{"put": key, "value": key} for key in names(count)],
@@ -170,7 +172,7 @@ async def test_a_batch_that_spans_log_entries_is_applied_once_and_in_order(membe
 
 
 @pytest.mark.parametrize("count", [MAX_LISTED - 1, MAX_LISTED + 1])
-async def test_a_long_lock_queue_is_shown_from_its_holder_on(member: RunningMember, count: int) -> None:
+async def test_long_lock_queue_is_listed_starting_with_its_holder(member: RunningMember, count: int) -> None:
     leases = range(count, 0, -1)
     await apply(member, (Enter(b"job", b"%d" % one, one, True, 3_600_000, 3_600_000) for one in leases))
     shown = await get(member, "/v1/locks/job")

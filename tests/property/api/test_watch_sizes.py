@@ -165,7 +165,9 @@ async def test_every_watcher_receives_the_events_of_the_model(watches: Watches, 
 @pytest.mark.parametrize(
     ("count", "size"), [(1, 3 * PIECE_BYTES), (3, PART_BYTES // 2), *((n, 200) for n in COUNTS[2:])]
 )
-async def test_two_large_revisions_in_flight(watches: Watches, count: int, size: int) -> None:
+async def test_watchers_receive_two_large_revisions_in_flight_correctly(
+    watches: Watches, count: int, size: int
+) -> None:
     """Two watchers are at the same offset of different revisions, and two others want `prev` as well."""
     await watches.write(puts("a/", count, "old"), puts("b/", count, "old"))
     for before in (False, True):
@@ -191,7 +193,7 @@ async def test_a_watcher_that_leaves_during_a_large_message_does_not_disturb_the
 
 
 @pytest.mark.parametrize("size", [1, PIECE_BYTES // 2, 2 * PIECE_BYTES])
-async def test_more_watchers_than_one_turn_serves(watches: Watches, size: int) -> None:
+async def test_all_watchers_are_served_even_if_one_iteration_is_not_enough(watches: Watches, size: int) -> None:
     for _ in range(2 * watch_hub.ITERATION_BYTES // (watch_hub.WRITE_COST_BYTES + size) + 3):
         watches.watch()
     await watches.write(*(puts("a/", 1, letter * size) for letter in "xyz"))

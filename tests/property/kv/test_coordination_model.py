@@ -107,7 +107,7 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
 @example([[GrantLease(1, 5000), Txn((), tuple(PutKey(key, b"x", 1) for key in KEYS[:5]))], [RevokeLease(1)]], True)
 @settings(max_examples=400, deadline=None)
 @given(batches, st.booleans())
-def test_coordination_is_its_model(run: list[list[Any]], sliced: bool) -> None:
+def test_transactions_leases_and_locks_match_the_model(run: list[list[Any]], sliced: bool) -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
         patch.object(apply_session, "PART", 2),

@@ -23,7 +23,7 @@ def pause_between_slices(cluster: Cluster, seconds: float) -> None:
 
 @pytest.mark.parametrize("leader_changes", [False, True])
 @pytest.mark.parametrize("seed", range(2))
-def test_holders_and_waiters_keep_their_places(seed: int, leader_changes: bool) -> None:
+def test_heavy_transactions_do_not_evict_lock_holders_or_waiters(seed: int, leader_changes: bool) -> None:
     with running_cluster(seed) as cluster:
         first, (follower, successor) = cluster.leader, cluster.followers
         held = cluster.call(follower, "POST", "/v1/locks/job", {"ttl_seconds": TTL}).json

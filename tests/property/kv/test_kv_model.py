@@ -124,7 +124,7 @@ def check(environment: Environment, model: Model) -> None:
 @example([("batch", [BORN]), ("batch", [DEAD]), ("forget",), ("batch", [BORN])], 1)  # the revision goes on from there
 @settings(max_examples=300, deadline=None)
 @given(st.lists(steps, max_size=10), st.integers(1, 5))
-def test_the_store_is_its_model(run: list[tuple], grouping: int) -> None:  # type: ignore[type-arg]
+def test_store_matches_the_model(run: list[tuple], grouping: int) -> None:  # type: ignore[type-arg]
     """Rules 22, 24, 26 and 27: model equality, and one state hash however the log is grouped and swept."""
     with tempfile.TemporaryDirectory() as directory:
         driver, model = Driver(Path(directory) / "state.mdb", KvMachine()), Model()
@@ -162,7 +162,7 @@ def test_the_store_is_its_model(run: list[tuple], grouping: int) -> None:  # typ
 
 
 @given(st.binary(min_size=1, max_size=MAX_KEY_BYTES), st.binary(min_size=1, max_size=40))
-def test_escape_keeps_any_order(one: bytes, other: bytes) -> None:
+def test_key_escaping_round_trips_and_preserves_order(one: bytes, other: bytes) -> None:
     """Rule 22."""
     assert unescape(escape(one)) == one
     for a, b in ((one, other), (one, one + other), (one[: len(other)], other)):

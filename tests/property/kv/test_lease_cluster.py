@@ -51,7 +51,7 @@ def check_expiry(cluster: Cluster, key: str, earliest: float, latest: float) -> 
 
 
 @pytest.mark.parametrize("pause", [0.9, 4.0, 30.0])
-def test_a_pause_of_the_only_member_does_not_count(pause: float) -> None:
+def test_pause_of_the_only_member_does_not_count_against_a_lease(pause: float) -> None:
     with running_cluster(0, size=1) as cluster:
         (member,) = cluster.members
         start = cluster.now
@@ -268,9 +268,7 @@ def test_wait_seconds_count_from_the_request(cluster: Cluster, delay: float) -> 
 
 
 @pytest.mark.parametrize("phase", [0.2, 2.8, 3.5])
-def test_an_isolated_member_sends_its_waiter_away_before_the_queue_entry_expires(
-    cluster: Cluster, phase: float
-) -> None:
+def test_isolated_member_fails_a_waiting_request_before_its_queue_entry_expires(cluster: Cluster, phase: float) -> None:
     """The waiter can then retry on another member with the same Idempotency-Key and keep its position."""
     cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=60))
     body = {"ttl_seconds": 5, "wait_seconds": 60}

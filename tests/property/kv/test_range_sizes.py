@@ -151,7 +151,7 @@ def test_every_operator_finds_the_one_key_that_differs(store: Store, size: int, 
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_deleting_a_prefix_ends_the_lease_of_each_key(store: Store, size: int) -> None:
+def test_deleting_a_prefix_revokes_the_lease_of_each_key(store: Store, size: int) -> None:
     store.apply(Txn((), tuple(PutKey(key(number), b"", 1 + number, 5000) for number in range(size))))
     store.apply(Txn((), (DeleteKeys(PREFIX, prefix=True),)))
     store.check()
@@ -171,7 +171,7 @@ def test_commands_look_past_whole_parts_of_deleted_keys(store: Store, dead: int)
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_deleting_a_prefix_with_versions_tombstones_and_leases(store: Store, size: int) -> None:
+def test_prefix_deletion_handles_versions_tombstones_and_leases(store: Store, size: int) -> None:
     rng, keys = random.Random(size), list(map(key, range(size)))
     store.apply(GrantLease(1, 5000))
     store.put(*keys)

@@ -32,7 +32,7 @@ def seen(trees: Trees, prefix: bytes) -> list[Any]:
 
 @settings(max_examples=100, deadline=None)
 @given(batches, st.sampled_from(PREFIXES), st.booleans())
-def test_what_was_saved_is_restored(run: list[list[Any]], prefix: bytes, compacted: bool) -> None:
+def test_backup_of_any_state_restores_the_same_keys(run: list[list[Any]], prefix: bytes, compacted: bool) -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
         closing(Driver(Path(directory) / "state.mdb", KvMachine())) as driver,

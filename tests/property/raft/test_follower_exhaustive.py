@@ -60,7 +60,7 @@ def appended(ours: list[int], after: int, entries: list[int]) -> list[int]:
     return ours if agree and len(ours) >= end else ours[:after] + entries
 
 
-def test_every_append_to_every_small_log() -> None:
+def test_follower_handles_every_append_to_every_small_log_correctly() -> None:
     met = {"refused": 0, "extended": 0, "truncated": 0, "kept a longer tail": 0, "committed": 0, "late": 0}
     for ours, commit, theirs in pairs():
         for after in range(1, len(theirs) + 1):
@@ -86,7 +86,7 @@ def test_every_append_to_every_small_log() -> None:
     assert all(met.values()), met
 
 
-def test_no_append_replaces_what_is_committed() -> None:
+def test_append_never_replaces_committed_entries() -> None:
     """Whatever a broken leader sends."""
     halted = 0
     for ours in logs(TERM - 1):
@@ -103,7 +103,7 @@ def test_no_append_replaces_what_is_committed() -> None:
     assert halted
 
 
-def test_every_snapshot_over_every_small_log() -> None:
+def test_follower_installs_a_snapshot_only_if_its_log_does_not_match() -> None:
     """A fetched file is installed if the log is not right up to its place, and then nothing of the
     log stays; else the log is enough."""
     met = {"installed": 0, "overtaken": 0, "proof of a commit": 0, "a longer log goes": 0}

@@ -22,7 +22,7 @@ TERM = 2
 CHANGES = (("abc", "d"), ("abc", ""), ("ab", "d"), ("abe", "d"), ("bc", ""), ("abc", "de"))  # voters, learners
 
 
-def test_every_start_with_a_commit_index_of_its_own() -> None:
+def test_stored_commit_index_is_capped_at_the_log_length_on_startup() -> None:
     """The stored commit index may be beyond the log, whose end was cut; never beyond what is there."""
     for length, stored in product(range(4), range(8)):
         solo = Solo(terms=[1] * length, commit=stored)
@@ -31,7 +31,7 @@ def test_every_start_with_a_commit_index_of_its_own() -> None:
         assert [entry.index for entry in solo.committed] == list(range(1, min(stored, held) + 1))
 
 
-def test_every_run_of_a_small_log() -> None:
+def test_log_batch_is_the_longest_that_fits_and_has_at_least_one_entry() -> None:
     """The longest one that fits, one entry at least, wherever the log begins."""
     met = {"all": 0, "cut": 0, "too large alone": 0}
     for start, sizes in product((0, 6), product((0, 90, 400), repeat=4)):
@@ -48,7 +48,7 @@ def test_every_run_of_a_small_log() -> None:
     assert all(met.values()), met
 
 
-def test_every_vote_beside_a_leader() -> None:
+def test_vote_is_denied_while_a_leader_is_active_except_for_a_transfer() -> None:
     """Thesis 4.2.3: while a leader was heard of within the least election time-out, nobody else
     gets a vote, nor is its term taken; but for whom that leader itself hands over to."""
     granted = 0
@@ -73,7 +73,7 @@ def test_every_vote_beside_a_leader() -> None:
     assert granted
 
 
-def test_every_election_timeout() -> None:
+def test_leader_without_a_quorum_steps_down_within_two_election_timeouts() -> None:
     """A leader with its quorum stays, one without it steps down between one time-out and two; with those
     of less than a second, too."""
     for timeout in (0.05, 0.1, 0.2, 0.5, 0.9, 1.0, 1.5, 2.0, 5.0):
@@ -90,7 +90,7 @@ def test_every_election_timeout() -> None:
         assert solo.core.role is not Role.LEADER, timeout
 
 
-def test_nobody_who_was_away_deposes_a_leader() -> None:
+def test_returning_member_never_deposes_the_leader() -> None:
     """Thesis 9.6: whoever was away, for however long, deaf, dumb or both."""
     for who, seconds, deaf, dumb in product("bc", (0.5, 1.2, 2.5, 6.0), (False, True), (False, True)):
         cluster = Cluster("abc")
@@ -121,7 +121,7 @@ def accepted(solo: Solo, voters: str, learners: str) -> bool:
     return code != "precondition_failed"  # another reason than what is under way
 
 
-def test_every_change_of_members_after_every_other() -> None:
+def test_membership_change_is_accepted_only_after_the_previous_one_commits() -> None:
     """Rule 12: none before the leader has committed an entry of its term, none while one is not
     committed whole; the next at once after that."""
     met = {"in two steps": 0, "in one": 0}
@@ -147,7 +147,7 @@ def test_every_change_of_members_after_every_other() -> None:
     assert all(met.values()), met
 
 
-def test_every_lag_of_a_successor() -> None:
+def test_transfer_target_gets_timeout_now_once_and_only_when_caught_up() -> None:
     """Thesis 3.10: it is told when it has the last entry, not before, and once; nothing is taken
     meanwhile that it would not have."""
     for entries, behind, other_behind in product(range(4), range(4), range(4)):

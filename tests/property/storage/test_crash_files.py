@@ -417,7 +417,7 @@ KILLED = [False, True]
 
 
 @pytest.mark.parametrize("killed", KILLED)
-def test_snapshots_and_log_at_every_crash(killed: bool) -> None:
+def test_snapshots_and_log_survive_a_crash_at_every_operation(killed: bool) -> None:
     """Rules 4, 6, 18 and 19: publication, transfer, installation, and what is let go behind them."""
     found, stops = explore(member_life, check_member, killed)
     assert found == set(range(len(STAGES)))
@@ -425,7 +425,7 @@ def test_snapshots_and_log_at_every_crash(killed: bool) -> None:
 
 
 @pytest.mark.parametrize("killed", KILLED)
-def test_an_identity_at_every_crash(killed: bool) -> None:
+def test_identity_survives_a_crash_at_every_operation(killed: bool) -> None:
     """Rules 15, 16 and 21."""
     found, stops = explore(identity_life, check_identity, killed)
     assert found == {2, 5, 6, 7}
@@ -433,7 +433,7 @@ def test_an_identity_at_every_crash(killed: bool) -> None:
 
 
 @pytest.mark.parametrize("killed", KILLED)
-def test_a_succession_at_every_crash(killed: bool) -> None:
+def test_quorum_recovery_is_atomic_across_a_crash_at_every_operation(killed: bool) -> None:
     """Rule 37: the lost cluster's frozen member, or the first one of the new cluster; never half of each."""
     found, stops = explore(succession_life, check_succession, killed)
     assert found == {0, 1, 2}
@@ -441,7 +441,7 @@ def test_a_succession_at_every_crash(killed: bool) -> None:
 
 
 @pytest.mark.parametrize("killed", KILLED)
-def test_a_restore_at_every_crash(killed: bool) -> None:
+def test_restore_is_atomic_across_a_crash_at_every_operation(killed: bool) -> None:
     """Rule 35: Idle, or in the new cluster with all that was restored."""
     found, stops = explore(restore_life, check_restore, killed)
     assert found == {0, 1}
@@ -449,7 +449,7 @@ def test_a_restore_at_every_crash(killed: bool) -> None:
 
 
 @pytest.mark.parametrize("killed", KILLED)
-def test_damaged_snapshots_at_every_crash(killed: bool) -> None:
+def test_damaged_snapshot_handling_survives_a_crash_at_every_operation(killed: bool) -> None:
     """Rule 18: one that was set aside counts no longer, and one made anew is there."""
     found, stops = explore(damage_life, check_damage, killed)
     assert found == set(DAMAGED_LATER)
@@ -457,13 +457,13 @@ def test_damaged_snapshots_at_every_crash(killed: bool) -> None:
 
 
 @pytest.mark.parametrize("killed", KILLED)
-def test_a_ballast_at_every_crash(killed: bool) -> None:
+def test_ballast_stays_consistent_across_a_crash_at_every_operation(killed: bool) -> None:
     """Rule 5: whatever is found can be reserved again, and what was given back does not come again."""
     found, _ = explore(ballast_life, check_ballast, killed)
     assert found >= {0, 1500, 3000}
 
 
-def test_a_new_directory_of_a_killed_process() -> None:
+def test_directory_created_by_a_killed_process_is_synced_by_the_next_start() -> None:
     """The directory itself was made, and its name not synced, when the first process was killed."""
     disk = SimulatedFiles(random.Random(3))
     disk.fail = crash_at(3)  # after mkdir /data, sync /, mkdir /data/m
@@ -487,7 +487,7 @@ def test_a_new_directory_of_a_killed_process() -> None:
         (restore_life, check_restore),
     ],
 )
-def test_a_sync_that_is_left_out_is_found(life, check, without: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_an_omitted_sync(life, check, without: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires."""
     disk = begin()
     monkeypatch.setattr(sys.modules[__name__], "begin", lambda: copy.deepcopy(disk))
@@ -499,7 +499,7 @@ def test_a_sync_that_is_left_out_is_found(life, check, without: str, monkeypatch
         explore(life, check, killed=False)
 
 
-def test_a_ballast_that_comes_again_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_released_ballast_that_reappears(monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires."""
     disk = begin()
     monkeypatch.setattr(sys.modules[__name__], "begin", lambda: copy.deepcopy(disk))
@@ -508,7 +508,7 @@ def test_a_ballast_that_comes_again_is_found(monkeypatch: pytest.MonkeyPatch) ->
         explore(ballast_life, check_ballast, killed=False)
 
 
-def test_a_marker_before_its_snapshot_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_log_marker_written_before_its_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 18, and the oracle fires: published in another order, a log may begin after a snapshot that is not there."""
     real = SnapshotStore.publish
 

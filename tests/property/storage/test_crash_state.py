@@ -92,7 +92,7 @@ def hashes(directory: Path) -> list[str]:
     return found
 
 
-def test_a_power_loss_around_a_clean_stop_brings_no_other_state_back() -> None:
+def test_power_loss_around_a_clean_stop_never_yields_a_wrong_state() -> None:
     reused, stops = set(), 0
     with tempfile.TemporaryDirectory(dir=MEMORY) as home:
         model = hashes(Path(home))

@@ -133,14 +133,14 @@ def explore(killed: bool) -> tuple[int, set[int], set[int]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True])
-def test_every_subset_at_every_crash(killed: bool) -> None:
+def test_log_survives_every_crash_with_every_subset_of_unsynced_writes(killed: bool) -> None:
     disks, stops, found = explore(killed)
     assert found == set(range(len(FRAMES) + 1)), "some number of frames was never what was left"
     assert disks > 500
     assert len(stops) > 40
 
 
-def test_the_name_that_a_killed_recovery_gave() -> None:
+def test_segment_name_left_unsynced_by_a_killed_recovery_survives_a_power_loss() -> None:
     """Rule 4, of names: a recovery is killed before it syncs the directory; the next one publishes another segment,
     which follows that one, and the power fails. Of the two names the later alone may survive."""
     disk = begin()
@@ -161,7 +161,7 @@ def test_the_name_that_a_killed_recovery_gave() -> None:
 
 
 @pytest.mark.parametrize("without", ["write_durably", "sync", "sync_directory"])
-def test_a_log_that_leaves_a_sync_out_is_found(without: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_log_that_omits_a_sync(without: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires, for each kind of sync."""
     disk = begin()
     monkeypatch.setattr(sys.modules[__name__], "begin", lambda: copy.deepcopy(disk))
@@ -171,7 +171,7 @@ def test_a_log_that_leaves_a_sync_out_is_found(without: str, monkeypatch: pytest
         explore(killed=False)
 
 
-def test_a_recovery_that_does_not_write_again_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_recovery_that_does_not_rewrite_the_tail(monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 4, and the oracle fires: what a killed process left readable is lost with the next power loss."""
 
     def untouched(self: Wal, found: LogScan) -> None:

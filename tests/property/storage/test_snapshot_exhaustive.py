@@ -147,7 +147,7 @@ def other_lengths(whole: bytes, step: int) -> list[int]:
 
 
 @pytest.mark.slow
-def test_every_byte_of_the_only_snapshot() -> None:
+def test_damage_to_any_byte_of_the_only_snapshot_is_reported_as_corrupt() -> None:
     """It is the snapshot that was published, or the start is Corrupt; never an empty member, never another
     state. All bits of the meta file, one of each byte of the state."""
     published = Published(both=False)
@@ -159,7 +159,7 @@ def test_every_byte_of_the_only_snapshot() -> None:
     assert published.outcomes(flips(published, published.state, one_bit)) == {"corrupt": len(whole)}
 
 
-def test_every_length_of_the_only_snapshot() -> None:
+def test_any_wrong_length_of_the_only_snapshot_is_reported_as_corrupt() -> None:
     published = Published(both=False)
     for path, step in ((published.meta, 1), (published.state, 4)):
         lengths = other_lengths(published.whole[path], step)
@@ -178,7 +178,7 @@ def test_a_damaged_snapshot_is_replaced_by_the_one_before_it() -> None:
 
 
 @pytest.mark.parametrize("broken", ["verify", "digest of a page", "meta"])
-def test_a_start_that_looks_less_closely_is_found(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_startup_with_weaker_snapshot_checks(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires: without the digest, with one of the first page alone, and without the meta file's CRC."""
     published = Published(both=False)
     if broken == "verify":

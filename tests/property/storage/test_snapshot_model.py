@@ -245,7 +245,7 @@ WANTED = {
 }
 
 
-def test_the_store_is_its_model() -> None:
+def test_store_matches_the_model() -> None:
     StoreOnBadDisk.seen.clear()
     run_state_machine_as_test(StoreOnBadDisk, settings=LIMITS)
     missed = WANTED - {what for what, times in StoreOnBadDisk.seen.items() if times}
@@ -253,7 +253,7 @@ def test_the_store_is_its_model() -> None:
 
 
 @pytest.mark.parametrize("without", ["sync", "sync_directory", "verify", "pins"])
-def test_the_model_notices(without: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_model_detects_injected_bugs(without: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires: syncs left out, damage not looked for, pins not heeded."""
     if without == "verify":
         monkeypatch.setattr(SnapshotStore, "verify", lambda self, one: True)

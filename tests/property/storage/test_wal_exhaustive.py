@@ -82,7 +82,7 @@ def outcome_of_every_flip(disk: SimulatedFiles, shortest: int) -> dict[str, int]
     return seen
 
 
-def test_every_flipped_bit_of_a_settled_log() -> None:
+def test_bit_flip_in_a_settled_log_is_harmless_or_reported_as_corrupt() -> None:
     """Rules 2 and 3: once it is settled, no flip makes the log shorter; it is whole, or the member says Corrupt."""
     seen = outcome_of_every_flip(small_log(settled=True), len(FRAMES))
     assert seen["cut"] == 0
@@ -90,7 +90,7 @@ def test_every_flipped_bit_of_a_settled_log() -> None:
     assert seen["harmless"] > 1000
 
 
-def test_every_flipped_bit_before_the_last_group_is_vouched_for() -> None:
+def test_bit_flip_in_an_unsettled_log_loses_at_most_the_last_group_commit() -> None:
     """Rule 3: the last group commit alone has no successor yet, and is protected by replication."""
     seen = outcome_of_every_flip(small_log(settled=False), len(FRAMES) - 1)
     assert seen["cut"] > 1000
@@ -117,12 +117,12 @@ def starts_refused(disk: SimulatedFiles) -> int:
     return refused
 
 
-def test_a_start_refuses_what_is_corrupt_and_touches_nothing() -> None:
+def test_startup_rejects_a_corrupt_log_without_changing_it() -> None:
     """Rule 2: what is there is kept for whoever looks into it, and for the next start."""
     assert starts_refused(small_log(settled=True)) > 500
 
 
-def test_the_sample_notices_a_start_that_writes_before_it_judges(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_startup_that_writes_before_it_validates(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = small_log(settled=True)
 
     def cut_the_end(directory: Path, files: SimulatedFiles) -> None:
@@ -134,14 +134,14 @@ def test_the_sample_notices_a_start_that_writes_before_it_judges(monkeypatch: py
         starts_refused(disk)
 
 
-def test_the_flips_notice_a_recovery_that_cuts_what_is_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_recovery_that_truncates_damaged_frames(monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 2, and the oracle fires: a recovery that does not look for later frames is found out."""
     monkeypatch.setattr(recovery, "headers_after", lambda *_: [])
     with pytest.raises(AssertionError, match="silently"):
         outcome_of_every_flip(small_log(settled=True), len(FRAMES))
 
 
-def test_the_flips_notice_a_missing_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oracle_detects_a_missing_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires: damaged client bytes are not taken for the client's."""
     real = recovery.decode_frame
 
@@ -157,7 +157,7 @@ def test_the_flips_notice_a_missing_checksum(monkeypatch: pytest.MonkeyPatch) ->
         outcome_of_every_flip(small_log(settled=True), len(FRAMES))
 
 
-def test_the_end_cut_at_every_byte() -> None:
+def test_log_truncated_at_any_byte_keeps_all_frames_up_to_the_watermark() -> None:
     """Rules 1-3: a file that ends early is a torn tail down to the highest watermark that is left, never below it."""
     whole = small_log(settled=True)
     last = segments(whole)[-1]
@@ -207,7 +207,9 @@ def life(disk: FileSystem) -> None:
 
 
 @pytest.mark.parametrize("survives", [0.0, 0.5, 1.0])
-def test_a_crash_at_every_operation(survives: float, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_acknowledged_frames_survive_a_crash_at_every_operation(
+    survives: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Rules 2-4 and 6: whatever was acknowledged before a crash is there after it, and after
     another crash at every operation of the recovery."""
     acknowledged = 0

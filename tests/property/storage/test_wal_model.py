@@ -241,7 +241,7 @@ def test_wal_agrees_with_its_model() -> None:
     assert not missed, f"never happened: {missed}"
 
 
-def test_the_model_notices_a_disk_that_lies() -> None:
+def test_model_detects_a_disk_that_ignores_syncs() -> None:
     """The oracle fires: without syncs acknowledged frames are lost."""
 
     class OnLyingDisk(LogOnBadDisk):
@@ -251,7 +251,7 @@ def test_the_model_notices_a_disk_that_lies() -> None:
         run_state_machine_as_test(OnLyingDisk, settings=settings(LIMITS, max_examples=40, phases=[Phase.generate]))
 
 
-def test_the_model_notices_a_recovery_that_does_not_write_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_model_detects_a_recovery_that_does_not_rewrite_the_tail(monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 4, and the oracle fires: what was only readable after a failed sync is lost with the next power loss."""
     real = Wal._resume
 

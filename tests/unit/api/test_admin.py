@@ -26,7 +26,7 @@ def code(answer: httpx.Response) -> tuple[int, str]:
     return answer.status_code, answer.json()["code"]
 
 
-async def test_idle_member_says_so_and_is_not_ready(tmp_path: Path) -> None:
+async def test_idle_member_reports_its_state_and_is_not_ready(tmp_path: Path) -> None:
     """Rule 16: an Idle member has no cluster, and guesses none."""
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         answer = await status(member)
@@ -39,7 +39,7 @@ async def test_idle_member_says_so_and_is_not_ready(tmp_path: Path) -> None:
         assert (await member.ops.get("/healthz/ready")).status_code == 503
 
 
-async def test_bootstrap_answers_the_same_request_alike_and_another_with_409(tmp_path: Path) -> None:
+async def test_bootstrap_is_idempotent_and_rejects_a_different_request_with_409(tmp_path: Path) -> None:
     request = {"request_id": "r1", "cluster_id": "prod"}
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         first = await member.peer.post("/admin/bootstrap", json=request)
@@ -66,7 +66,7 @@ async def test_writes_wait_for_min_voters(tmp_path: Path) -> None:
         assert (await member.client.get("/v1/kv/a")).status_code == 404
 
 
-async def test_configuration_needs_the_latest_id(tmp_path: Path) -> None:
+async def test_configuration_change_requires_the_latest_configuration_id(tmp_path: Path) -> None:
     """Rule 12: the precondition is the place of the latest configuration entry."""
     async with running_member(tmp_path / "data") as member:
         now = (await status(member)).configuration
@@ -85,7 +85,7 @@ async def test_configuration_needs_the_latest_id(tmp_path: Path) -> None:
         assert code(await member.peer.put("/admin/configuration", json=change)) == (412, "precondition_failed")
 
 
-async def test_newcomer_that_does_not_answer_is_not_written_into_the_log(tmp_path: Path) -> None:
+async def test_unreachable_new_member_is_not_added_to_the_configuration(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         now = (await status(member)).configuration
         assert now is not None
@@ -96,14 +96,14 @@ async def test_newcomer_that_does_not_answer_is_not_written_into_the_log(tmp_pat
         assert (await status(member)).configuration == now
 
 
-async def test_transfer_to_a_stranger_is_refused(tmp_path: Path) -> None:
+async def test_transfer_to_a_non_member_is_rejected_with_409(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         assert code(await member.peer.post("/admin/transfer", json={"target": NEW["id"]}))[0] == 409
         me = await member.peer.post("/admin/transfer", json={"target": member.node.node_id})
         assert me.json() == {"leader": member.node.node_id, "term": member.node.term}
 
 
-async def test_what_only_the_leader_does_is_421_elsewhere(tmp_path: Path) -> None:
+async def test_leader_only_requests_return_421_on_a_non_leader(tmp_path: Path) -> None:
     """An Idle member leads nothing, and knows nobody who does."""
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         change = {"voters": [NEW], "learners": [], "if_config": "1.1"}
@@ -116,7 +116,7 @@ async def test_what_only_the_leader_does_is_421_elsewhere(tmp_path: Path) -> Non
             assert answer.json()["outcome"] == "not_applied"
 
 
-async def test_barrier_moves_with_the_writes_before_it(tmp_path: Path) -> None:
+async def test_barrier_index_advances_after_a_write(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         first = (await member.peer.get("/admin/barrier")).json()
         await member.client.put("/v1/kv/a", content=b"")
@@ -125,7 +125,7 @@ async def test_barrier_moves_with_the_writes_before_it(tmp_path: Path) -> None:
         assert second["term"] == member.node.term
 
 
-async def test_barrier_without_a_leader_is_refused(tmp_path: Path) -> None:
+async def test_barrier_without_a_leader_fails_as_not_applied(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         answer = await member.peer.get("/admin/barrier?timeout_seconds=0.2")
         assert answer.status_code in (503, 504)
@@ -162,7 +162,7 @@ async def test_snapshot_is_taken_and_served_with_its_digest(tmp_path: Path) -> N
         assert backup.content == (await member.client.get("/v1/snapshot")).content
 
 
-async def test_a_first_snapshot_that_fails_is_told(tmp_path: Path) -> None:
+async def test_failure_of_the_first_snapshot_is_reported_in_the_status(tmp_path: Path) -> None:
     """There is none yet to hang the failure on; until one is taken the log only grows."""
     async with running_member(tmp_path / "data") as member:
         assert (await status(member)).snapshot is None
@@ -183,7 +183,7 @@ async def test_a_first_snapshot_that_fails_is_told(tmp_path: Path) -> None:
         assert taken.failure is None
 
 
-async def test_reset_is_refused_for_a_member_and_for_another_id(tmp_path: Path) -> None:
+async def test_reset_is_rejected_for_a_participating_member_or_a_wrong_node_id(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         mine = {"request_id": "r", "node_id": member.node.node_id}
         assert code(await member.peer.post("/admin/reset", json=mine))[0] == 409
@@ -192,7 +192,7 @@ async def test_reset_is_refused_for_a_member_and_for_another_id(tmp_path: Path) 
         assert (await status(member)).state == "Participating"
 
 
-async def test_reset_of_an_idle_member_sets_its_data_aside(tmp_path: Path) -> None:
+async def test_reset_of_an_idle_member_quarantines_its_data(tmp_path: Path) -> None:
     """Nothing is deleted, the id is new, and the same request gets the same answer."""
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         old = member.node.node_id
@@ -216,7 +216,7 @@ async def test_notes_are_kept_over_a_restart(tmp_path: Path) -> None:
         assert (answer.pod_uid, answer.volume_uid) == ("p2", "v1")
 
 
-async def test_several_backups_may_begin_at_once(tmp_path: Path) -> None:
+async def test_concurrent_backup_downloads_all_succeed(tmp_path: Path) -> None:
     """They read the same file, and LMDB opens none twice."""
     async with running_member(tmp_path / "data") as member:
         for value in (b"1", b"2", b"3"):
@@ -225,7 +225,7 @@ async def test_several_backups_may_begin_at_once(tmp_path: Path) -> None:
             assert [answer.status_code for answer in answers] == [200] * 4
 
 
-async def test_the_status_is_read_without_parameters(tmp_path: Path) -> None:
+async def test_status_accepts_only_an_authenticated_get_without_parameters(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         assert code(await member.peer.get("/admin/status?fresh=1")) == (400, "unknown_parameter")
         refused = await member.peer.post("/admin/status")
@@ -235,7 +235,7 @@ async def test_the_status_is_read_without_parameters(tmp_path: Path) -> None:
         assert 'route="GET /admin/status"' in (await member.ops.get("/metrics")).text
 
 
-async def test_a_stopping_member_refuses_with_not_applied(tmp_path: Path) -> None:
+async def test_stopping_member_rejects_requests_as_not_applied(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         await member.client.put("/v1/kv/a", content=b"1")
         stopping = asyncio.ensure_future(member.node.stop())
@@ -247,7 +247,7 @@ async def test_a_stopping_member_refuses_with_not_applied(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(("path", "stays"), [("/raft/stream", False), ("/admin/barrier", True)])
-async def test_a_stream_ends_with_the_member_that_opened_it(
+async def test_half_close_ends_a_raft_stream_but_not_an_admin_request(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, path: str, stays: bool
 ) -> None:
     """One that dies closes its connections, and is missed at once; a caller that only closes its sending side waits."""

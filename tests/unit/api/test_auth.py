@@ -122,7 +122,7 @@ async def asked(member: RunningMember, call: Call, headers: dict[str, str]) -> h
 
 
 @module_loop
-async def test_no_route_is_forgotten(member: RunningMember) -> None:
+async def test_permission_table_covers_every_route(member: RunningMember) -> None:
     routes = KvApp(member.node, member.limits, HttpCounts()).routes
     known = {template: set(methods) for template, methods in routes.items()}
     for call in CALLS:
@@ -138,7 +138,7 @@ async def test_no_route_is_forgotten(member: RunningMember) -> None:
 
 @module_loop
 @pytest.mark.parametrize("call", CALLS, ids=lambda call: f"{call.method} {call.path}")
-async def test_a_route_wants_a_token_with_its_right(
+async def test_each_route_requires_a_token_with_the_matching_permission(
     member: RunningMember, tokens: dict[str, dict[str, str]], call: Call
 ) -> None:
     for headers in ({}, bearer("reader.x"), bearer("nobody"), {"authorization": "Basic YTpi"}):
@@ -151,7 +151,7 @@ async def test_a_route_wants_a_token_with_its_right(
 
 
 @module_loop
-async def test_an_unknown_name_and_a_wrong_secret_are_told_alike(
+async def test_unknown_expired_and_wrong_tokens_get_identical_401_responses(
     member: RunningMember, tokens: dict[str, dict[str, str]]
 ) -> None:
     """Nor does the answer say that a token is another cluster's, or has expired."""
@@ -173,7 +173,7 @@ async def test_an_unknown_name_and_a_wrong_secret_are_told_alike(
     "path",
     ["a", "a0", "A/x", "%61", "b/%2E%2E/a/x", "%00a/x", "/a/x", "?key_b64=YQ", "?prefix=a", "?prefix=a.%2F"],
 )
-async def test_a_right_ends_where_its_prefix_does(
+async def test_permission_does_not_cover_keys_outside_its_prefix(
     member: RunningMember, tokens: dict[str, dict[str, str]], path: str
 ) -> None:
     """Whichever way a key is spelt: the bytes count, and nobody resolves dots."""
@@ -183,7 +183,7 @@ async def test_a_right_ends_where_its_prefix_does(
 
 
 @module_loop
-async def test_a_fence_tells_nothing_of_a_lock_to_strangers(
+async def test_fence_header_requires_permission_on_the_lock(
     member: RunningMember, tokens: dict[str, dict[str, str]]
 ) -> None:
     headers = {**tokens["stranger"], "oarlock-fence": "a%2Fn;1"}
@@ -193,13 +193,15 @@ async def test_a_fence_tells_nothing_of_a_lock_to_strangers(
 
 
 @module_loop
-async def test_the_documentation_is_for_everybody(member: RunningMember, tokens: dict[str, dict[str, str]]) -> None:
+async def test_api_documentation_needs_no_token(member: RunningMember, tokens: dict[str, dict[str, str]]) -> None:
     assert (await member.client.get("/docs")).status_code == 200
     assert (await member.client.get("/openapi.json")).status_code == 200
 
 
 @module_loop
-async def test_a_token_that_the_caller_has_made(member: RunningMember, tokens: dict[str, dict[str, str]]) -> None:
+async def test_caller_generated_token_is_registered_by_its_hash(
+    member: RunningMember, tokens: dict[str, dict[str, str]]
+) -> None:
     made = "mine.a-secret"
     body = {"name": "mine", "read": [""], "sha256": hashlib.sha256(made.encode()).hexdigest()}
     for _ in range(2):
@@ -211,7 +213,7 @@ async def test_a_token_that_the_caller_has_made(member: RunningMember, tokens: d
 
 
 @module_loop
-async def test_a_revocation_that_was_put_off_is_applied_before_a_watch_begins(
+async def test_deferred_revocation_is_applied_before_a_watch_starts(
     member: RunningMember, tokens: dict[str, dict[str, str]]
 ) -> None:
     late = bearer(await issued(member, "late", read=["a/"]))
@@ -224,7 +226,9 @@ async def test_a_revocation_that_was_put_off_is_applied_before_a_watch_begins(
 
 
 @module_loop
-async def test_who_loses_its_token_hears_no_more(member: RunningMember, tokens: dict[str, dict[str, str]]) -> None:
+async def test_revoking_a_token_ends_its_watches_lock_waits_and_long_polls(
+    member: RunningMember, tokens: dict[str, dict[str, str]]
+) -> None:
     """A watch ends before the next change; so does a place in a queue, and a read that waits."""
     gone, root = bearer(await issued(member, "gone", read=["a/"], lock=["a/"])), tokens["root"]
     number = member.node.auth.state.tokens["gone"].number
@@ -252,7 +256,7 @@ async def test_who_loses_its_token_hears_no_more(member: RunningMember, tokens: 
 
 
 @module_loop
-async def test_who_gets_other_rights_is_told_to_try_again(
+async def test_permission_change_ends_a_long_poll_with_a_retryable_503(
     member: RunningMember, tokens: dict[str, dict[str, str]]
 ) -> None:
     """The secret stays good: a 401 would have its owner look for another one."""
@@ -278,7 +282,7 @@ async def test_who_gets_other_rights_is_told_to_try_again(
 
 
 @module_loop
-async def test_a_member_that_cannot_tell_serves_nobody(
+async def test_member_returns_503_until_it_applies_a_known_authentication_switch(
     member: RunningMember, tokens: dict[str, dict[str, str]]
 ) -> None:
     """It has heard of a switch that it has not applied: a newcomer, or one that reads its log."""
@@ -297,7 +301,7 @@ async def test_a_member_that_cannot_tell_serves_nobody(
 
 
 @module_loop
-async def test_a_member_without_a_leader_forgets_whom_it_knew(
+async def test_authenticated_stale_read_fails_after_long_loss_of_leader_contact(
     member: RunningMember, tokens: dict[str, dict[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A token may have been revoked meanwhile; without access rights, it answers stale reads for ever."""
@@ -307,7 +311,7 @@ async def test_a_member_without_a_leader_forgets_whom_it_knew(
 
 
 @module_loop
-async def test_it_is_noted_for_the_next_start(tmp_path: Path) -> None:
+async def test_enabled_authentication_is_enforced_immediately_after_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         assert (await member.peer.post("/admin/access", json={"enabled": True})).status_code == 200
         await until(member.node, lambda: member.node.status().access_rights)

@@ -32,7 +32,7 @@ async def send(
     return await member.peer.put(f"/admin/backups/{digest}", content=data)
 
 
-async def test_the_new_cluster_has_the_keys_and_the_same_request_the_same_answer(tmp_path: Path) -> None:
+async def test_bootstrap_from_a_backup_restores_the_keys_and_is_idempotent(tmp_path: Path) -> None:
     data = tmp_path / "data"
     async with running_member(data, bootstrap=False) as member:
         assert code(await member.peer.post("/admin/bootstrap", json=REQUEST)) == (409, "no_such_backup")
@@ -55,7 +55,9 @@ async def test_the_new_cluster_has_the_keys_and_the_same_request_the_same_answer
         assert (await member.peer.post("/admin/bootstrap", json=REQUEST)).json() == first.json()
 
 
-async def test_what_cannot_be_restored_leaves_the_member_idle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unusable_backup_is_rejected_and_the_member_stays_idle(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def unmeasured() -> AsyncIterator[bytes]:
         yield BACKUP
 
@@ -81,7 +83,9 @@ async def test_what_cannot_be_restored_leaves_the_member_idle(tmp_path: Path, mo
         assert answer.json()["restored"]["keys"] == 2
 
 
-async def test_housekeeping_begins_no_other_cluster_meanwhile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_housekeeping_does_not_bootstrap_a_second_cluster_during_a_restore(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It finishes bootstraps that were broken off, and finds one here before the member begins anew."""
     end_work = Node.end_work
 
@@ -98,7 +102,7 @@ async def test_housekeeping_begins_no_other_cluster_meanwhile(tmp_path: Path, mo
         assert (await member.client.get("/v1/kv/app/a")).text == "one"
 
 
-async def test_a_large_one_may_take_long_and_a_broken_one_leaves_nothing(tmp_path: Path) -> None:
+async def test_slow_upload_succeeds_and_an_aborted_upload_leaves_no_files(tmp_path: Path) -> None:
     head = f"PUT /admin/backups/{DIGEST} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {TOKEN}\r\n"
     begun = f"{head}content-length: {len(BACKUP)}\r\n\r\n".encode() + BACKUP[:10_000]
     home = tmp_path / "data" / "restore"
@@ -121,14 +125,16 @@ async def test_a_large_one_may_take_long_and_a_broken_one_leaves_nothing(tmp_pat
         assert not home.exists()
 
 
-async def test_a_backup_that_nobody_needs_goes(tmp_path: Path) -> None:
+async def test_unused_backup_is_deleted_after_bootstrap(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         assert (await send(member)).status_code == 200
         assert (await member.peer.post("/admin/bootstrap", json={**REQUEST, "restore": None})).status_code == 200
         await until(member.node, lambda: not (tmp_path / "data" / "restore").exists())
 
 
-async def test_a_crash_at_any_step_leaves_it_idle_or_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_crash_at_any_step_leaves_the_member_idle_or_fully_restored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The disk as it is before each change of a name; then a member starts on it."""
     data, copies = tmp_path / "data", []
     rename = RealFiles.rename

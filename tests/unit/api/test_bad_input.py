@@ -145,7 +145,7 @@ CLIENT = [
 
 
 @pytest.mark.parametrize(("method", "path", "headers", "body", "status", "code"), CLIENT)
-async def test_client_port(
+async def test_client_port_rejects_bad_input_with_a_problem_response(
     member: RunningMember, method: str, path: str, headers: dict[str, str], body: bytes, status: int, code: str
 ) -> None:
     answer = await member.client.request(method, path, headers=headers, content=body)
@@ -167,7 +167,7 @@ NO_NUMBERS += [b'"', b'"\xff"', b'"\\ud800"', DEEP[:60_000], b'{"a":' * 10_000]
 
 
 @pytest.mark.parametrize("path", JSON_CALLS)
-async def test_json_that_is_none_or_holds_no_number(member: RunningMember, path: str) -> None:
+async def test_invalid_json_or_an_invalid_number_is_rejected_with_400(member: RunningMember, path: str) -> None:
     for wrong in NO_NUMBERS:
         body = JSON_CALLS[path].replace(b"NUMBER", wrong)
         answer = await member.client.post(path, content=body, headers={"content-type": "application/json"})
@@ -184,7 +184,9 @@ async def test_json_that_is_none_or_holds_no_number(member: RunningMember, path:
         ("/v1/tokens", b'{"name": "a", "admin": true, "admin": false}', "admin"),
     ],
 )
-async def test_a_member_that_is_named_twice(member: RunningMember, path: str, body: bytes, name: str) -> None:
+async def test_duplicate_json_key_is_rejected_with_400(
+    member: RunningMember, path: str, body: bytes, name: str
+) -> None:
     """Parsers take the last one, and the other would be gone in silence."""
     answer = await member.client.post(path, content=body, headers={"content-type": "application/json"})
     assert f"duplicate key '{name}'" in problem(answer, 400, "invalid_argument").detail
@@ -195,13 +197,13 @@ MANY += [b'{"if": [{"key": "a", "version": {%s}}]}' % b",".join(b'"%x": 1' % num
 
 
 @pytest.mark.parametrize("body", MANY, ids=["objects", "members"])
-async def test_a_body_of_countless_objects_is_refused_before_it_is_parsed(member: RunningMember, body: bytes) -> None:
+async def test_body_with_too_many_json_objects_is_rejected_before_parsing(member: RunningMember, body: bytes) -> None:
     """Rule 33: parsing it would hold up everybody, and heartbeats too."""
     answer = await member.client.post("/v1/txn", content=body)
     assert "too many objects and strings" in problem(answer, 400, "invalid_argument").detail
 
 
-async def test_chunked_body_beyond_the_bound_is_cut_off_while_it_arrives(member: RunningMember) -> None:
+async def test_oversized_chunked_body_is_rejected_with_413_while_it_arrives(member: RunningMember) -> None:
     """The bound counts what comes, not what was announced; the rest is not read."""
     taken = 0
 
@@ -267,7 +269,7 @@ ADMIN = [
 
 
 @pytest.mark.parametrize(("method", "path", "body", "status"), ADMIN)
-async def test_admin_port(
+async def test_admin_api_rejects_bad_input_with_a_problem_response(
     member: RunningMember, method: str, path: str, body: bytes | dict[str, object], status: int
 ) -> None:
     content = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -278,7 +280,7 @@ async def test_admin_port(
 
 
 @pytest.mark.parametrize("given", [None, "text/plain", "application/x-www-form-urlencoded"])
-async def test_body_that_is_not_json_by_its_own_word_is_refused(member: RunningMember, given: str | None) -> None:
+async def test_admin_body_without_a_json_content_type_is_rejected(member: RunningMember, given: str | None) -> None:
     headers = {"content-type": given} if given else {}
     answer = await member.peer.post("/admin/transfer", content=json.dumps(TRANSFER).encode(), headers=headers)
     problem(answer, 400, "invalid_argument")
@@ -292,7 +294,9 @@ async def test_body_that_is_not_json_by_its_own_word_is_refused(member: RunningM
     "given",
     [None, "", "Bearer", "Bearer ", f"bearer {TOKEN}", f"Basic {TOKEN}", f"Bearer {TOKEN} ", f"Bearer {TOKEN}x", TOKEN],
 )
-async def test_peer_port_without_the_token(member: RunningMember, path: str, given: str | None) -> None:
+async def test_peer_port_rejects_a_missing_or_wrong_token_with_401(
+    member: RunningMember, path: str, given: str | None
+) -> None:
     headers = {"authorization": given} if given is not None else {}
     answer = await member.stranger.get(path, headers=headers)
     problem(answer, 401, "unauthorized")
@@ -300,7 +304,7 @@ async def test_peer_port_without_the_token(member: RunningMember, path: str, giv
     assert TOKEN not in answer.text
 
 
-async def test_token_given_twice_is_refused(member: RunningMember) -> None:
+async def test_duplicate_authorization_header_is_rejected_with_401(member: RunningMember) -> None:
     headers = [("authorization", f"Bearer {TOKEN}"), ("authorization", f"Bearer {TOKEN}")]
     problem(await member.stranger.get("/admin/status", headers=headers), 401, "unauthorized")
 
@@ -309,6 +313,8 @@ async def test_token_given_twice_is_refused(member: RunningMember) -> None:
     ("method", "path", "status"),
     [("GET", "/", 404), ("GET", "/healthz", 404), ("POST", "/metrics", 405), ("DELETE", "/healthz/live", 405)],
 )
-async def test_ops_port(member: RunningMember, method: str, path: str, status: int) -> None:
+async def test_metrics_port_rejects_unknown_routes_and_methods(
+    member: RunningMember, method: str, path: str, status: int
+) -> None:
     answer = await member.ops.request(method, path)
     problem(answer, status, {404: "no_such_route", 405: "method_not_allowed"}[status])

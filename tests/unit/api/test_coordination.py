@@ -31,7 +31,7 @@ async def ok(answer: httpx.Response, status: int = 200) -> Any:
     return answer.json() if answer.content else None
 
 
-async def test_keys_go_with_their_lease(http: httpx.AsyncClient) -> None:
+async def test_revoking_a_lease_deletes_its_keys(http: httpx.AsyncClient) -> None:
     lease = (await ok(await http.post("/v1/leases", json={"ttl_seconds": 60}), 201))["lease"]
     assert (await ok(await http.post(f"/v1/leases/{lease}/keepalive"))) == {"lease": lease, "ttl_seconds": 60}
     put = await http.put(f"/v1/kv/s/1?lease={lease}", content=b"x")
@@ -50,14 +50,14 @@ async def test_keys_go_with_their_lease(http: httpx.AsyncClient) -> None:
     assert [item["key"] for item in (await ok(await http.get("/v1/kv?prefix=s/")))["items"]] == ["s/3"]
 
 
-async def test_a_lease_for_one_key_ends_with_its_next_write(http: httpx.AsyncClient) -> None:
+async def test_single_key_lease_is_revoked_when_the_key_is_overwritten(http: httpx.AsyncClient) -> None:
     lease = (await ok(await http.put("/v1/kv/one?ttl_seconds=60", content=b"x"), 201))["lease"]
     assert (await http.get(f"/v1/leases/{lease}")).status_code == 200
     await http.put("/v1/kv/one", content=b"y")
     assert (await http.get(f"/v1/leases/{lease}")).status_code == 404
 
 
-async def test_a_key_ends_by_itself(http: httpx.AsyncClient) -> None:
+async def test_key_with_a_ttl_expires(http: httpx.AsyncClient) -> None:
     await http.put("/v1/kv/short?ttl_seconds=1", content=b"x")
     answer = await http.get("/v1/kv/short?wait_revision=999999&wait_seconds=0")
     assert answer.status_code == 304
@@ -66,7 +66,7 @@ async def test_a_key_ends_by_itself(http: httpx.AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("path", ["/v1/kv/again?ttl_seconds=60", "/v1/leases", "/v1/locks/again"])
-async def test_a_repeat_gets_the_same_lease(http: httpx.AsyncClient, path: str) -> None:
+async def test_retry_with_an_idempotency_key_gets_the_same_lease(http: httpx.AsyncClient, path: str) -> None:
     """Though its number is drawn by the member that was asked."""
     headers = {"idempotency-key": f"again-{path}"}
     if path.startswith("/v1/kv"):
@@ -77,7 +77,7 @@ async def test_a_repeat_gets_the_same_lease(http: httpx.AsyncClient, path: str) 
     assert answers[0].status_code == answers[1].status_code == 201
 
 
-async def test_a_transaction_and_what_it_reads(http: httpx.AsyncClient) -> None:
+async def test_transaction_reads_its_own_writes_and_a_retry_returns_the_same(http: httpx.AsyncClient) -> None:
     await http.put("/v1/kv/t/a", content=b"old")
     body = {
         "if": [{"key": "t/a", "value": "old"}, {"key": "t/b", "exists": False}, {"key": "t/a", "version": {"lt": 2}}],
@@ -103,7 +103,7 @@ async def test_a_transaction_and_what_it_reads(http: httpx.AsyncClient) -> None:
     assert not (await ok(await http.post("/v1/txn", json=body)))["succeeded"]
 
 
-async def test_conditions_of_rfc_9110(http: httpx.AsyncClient) -> None:
+async def test_conditional_headers_follow_rfc_9110(http: httpx.AsyncClient) -> None:
     assert (await http.put("/v1/kv/c", content=b"", headers={"if-match": "*"})).status_code == 412
     first = (await http.put("/v1/kv/c", content=b"1")).headers["etag"]
     for match, status in ((f"W/{first}", 412), (f'"1", {first}', 200), (first, 412), ("*", 200)):
@@ -117,14 +117,14 @@ async def test_conditions_of_rfc_9110(http: httpx.AsyncClient) -> None:
     assert (await http.delete("/v1/kv/c", headers={"if-match": "*"})).status_code == 412
 
 
-async def test_many_at_once(http: httpx.AsyncClient) -> None:
+async def test_batch_returns_one_result_per_operation_in_order(http: httpx.AsyncClient) -> None:
     operations = [{"put": "b/1", "value": "x"}, {"put": "b/2", "value": "y"}, {"delete": "b/1"}, {"delete": "b/1"}]
     results = (await ok(await http.post("/v1/batch", json={"operations": operations})))["results"]
     assert [one.get("version", one.get("deleted")) for one in results] == [1, 1, 1, 0]
     assert (await ok(await http.delete("/v1/kv?prefix=b/")))["deleted"] == 1
 
 
-async def test_a_lock_goes_from_hand_to_hand(http: httpx.AsyncClient) -> None:
+async def test_lock_passes_to_waiters_in_order_and_fences_the_previous_holder(http: httpx.AsyncClient) -> None:
     asked = {"ttl_seconds": 60, "wait_seconds": 30}
     first = await ok(await http.post("/v1/locks/l", json={**asked, "owner": "one"}), 201)
     held = await http.post("/v1/locks/l", json={"ttl_seconds": 60, "owner": "two"})
@@ -179,7 +179,9 @@ async def queue(http: httpx.AsyncClient, name: str, length: int) -> Any:
     return shown
 
 
-async def test_a_client_that_leaves_gives_its_place_up(member: RunningMember, http: httpx.AsyncClient) -> None:
+async def test_disconnected_waiter_is_removed_from_the_lock_queue(
+    member: RunningMember, http: httpx.AsyncClient
+) -> None:
     await ok(await http.post("/v1/locks/left", json={"ttl_seconds": 60}), 201)
     client = Leaver(member, "left")
     await queue(http, "left", 1)
@@ -187,7 +189,7 @@ async def test_a_client_that_leaves_gives_its_place_up(member: RunningMember, ht
     assert (await ok(await http.get("/v1/locks/left")))["queue"] == []
 
 
-async def test_a_repeat_keeps_what_the_client_of_the_first_request_left(
+async def test_retry_keeps_the_lock_when_the_first_connection_closes_late(
     member: RunningMember, http: httpx.AsyncClient
 ) -> None:
     """Its connection broke, and it asked again: whatever is heard late of the first one must not end its lock."""
@@ -202,7 +204,7 @@ async def test_a_repeat_keeps_what_the_client_of_the_first_request_left(
     assert (await ok(await http.get("/v1/locks/kept")))["holder"] == waiting
 
 
-async def test_who_leaves_takes_no_place_at_which_a_repeat_waits(
+async def test_disconnect_keeps_a_queue_entry_that_a_retry_is_waiting_on(
     member: RunningMember, http: httpx.AsyncClient
 ) -> None:
     first = await ok(await http.post("/v1/locks/shared", json={"ttl_seconds": 60}), 201)
@@ -216,7 +218,9 @@ async def test_who_leaves_takes_no_place_at_which_a_repeat_waits(
     assert (await ok(await repeat, 201))["token"] == waiting["token"]
 
 
-async def test_a_member_that_stops_sends_on_who_waits(member: RunningMember, http: httpx.AsyncClient) -> None:
+async def test_stopping_member_ends_lock_waits_and_long_polls_with_an_error(
+    member: RunningMember, http: httpx.AsyncClient
+) -> None:
     await ok(await http.post("/v1/locks/stops", json={"ttl_seconds": 60}), 201)
     seen = (await http.get("/v1/kv/none")).headers["oarlock-revision"]
     asked = {"ttl_seconds": 60, "wait_seconds": 30}
@@ -233,7 +237,7 @@ async def test_a_member_that_stops_sends_on_who_waits(member: RunningMember, htt
     assert [(one["code"], one["outcome"]) for one in told] == [("stopping", "unknown"), ("stopping", "not_applied")]
 
 
-async def test_repeats_of_a_holder_get_the_first_answer(http: httpx.AsyncClient) -> None:
+async def test_retried_election_update_and_resignation_return_the_first_response(http: httpx.AsyncClient) -> None:
     held = await ok(await http.post("/v1/elections/r", json={"value": "one", "ttl_seconds": 60}), 201)
     mine = {"if-match": f'"{held["token"]}"'}
     said, left = {**mine, "idempotency-key": "say"}, {**mine, "idempotency-key": "leave"}
@@ -243,7 +247,7 @@ async def test_repeats_of_a_holder_get_the_first_answer(http: httpx.AsyncClient)
     assert (await http.delete("/v1/elections/r", headers=mine)).json()["code"] == "stale_fence"
 
 
-async def test_a_batch_is_known_by_its_whole_key(http: httpx.AsyncClient) -> None:
+async def test_batch_is_deduplicated_by_its_full_idempotency_key(http: httpx.AsyncClient) -> None:
     for number, key in enumerate((f"{'k' * 254}1", f"{'k' * 254}2")):
         body = {"operations": [{"put": f"long/{number}", "value": "x"}]}
         answers = [await ok(await http.post("/v1/batch", json=body, headers={"idempotency-key": key})) for _ in "12"]
@@ -254,20 +258,20 @@ async def test_a_batch_is_known_by_its_whole_key(http: httpx.AsyncClient) -> Non
     assert late["code"] == "idempotency_expired"
 
 
-async def test_what_is_wrong_with_a_batch_is_said_of_each(http: httpx.AsyncClient) -> None:
+async def test_invalid_batch_header_is_reported_in_the_operation_result(http: httpx.AsyncClient) -> None:
     body = {"operations": [{"put": "wrong", "value": "x"}]}
     (refused,) = (await ok(await http.post("/v1/batch", json=body, headers={"oarlock-fence": "none"})))["results"]
     assert (refused["code"], refused["outcome"]) == ("invalid_argument", "not_applied")
 
 
-async def test_numbers_that_no_store_has_are_refused(http: httpx.AsyncClient) -> None:
+async def test_out_of_range_revision_or_fencing_token_is_rejected_with_400(http: httpx.AsyncClient) -> None:
     compared = {"if": [{"key": "a", "mod_revision": 2**70}]}
     assert (await http.post("/v1/txn", json=compared)).status_code == 400
     fence = {"oarlock-fence": f"l;{10**19}"}
     assert (await http.put("/v1/kv/a", content=b"", headers=fence)).status_code == 400
 
 
-async def test_a_waiter_whose_place_has_ended_does_not_get_the_lock(http: httpx.AsyncClient) -> None:
+async def test_waiter_whose_lease_was_revoked_does_not_get_the_lock(http: httpx.AsyncClient) -> None:
     first = await ok(await http.post("/v1/locks/p", json={"ttl_seconds": 60}), 201)
     waiting = asyncio.create_task(http.post("/v1/locks/p", json={"ttl_seconds": 60, "wait_seconds": 30}))
     (place,) = (await queue(http, "p", 1))["queue"]
@@ -278,7 +282,7 @@ async def test_a_waiter_whose_place_has_ended_does_not_get_the_lock(http: httpx.
     assert (await ok(await http.get("/v1/locks/p")))["holder"] is None
 
 
-async def test_only_a_key_of_its_own_lease_is_in_the_queue(http: httpx.AsyncClient) -> None:
+async def test_lock_queue_contains_only_keys_named_after_their_own_lease(http: httpx.AsyncClient) -> None:
     lease = (await ok(await http.post("/v1/leases", json={"ttl_seconds": 60}), 201))["lease"]
     await http.put("/v1/kv/q/first", content=b"x")
     await http.put(f"/v1/kv/q/{'1' * 16}?lease={lease}", content=b"x")
@@ -289,7 +293,7 @@ async def test_only_a_key_of_its_own_lease_is_in_the_queue(http: httpx.AsyncClie
     assert (await ok(await http.post("/v1/locks/q%2Fx", json={"lease": lease}), 201))["lock"] == "q/x"
 
 
-async def test_an_election(http: httpx.AsyncClient) -> None:
+async def test_election_leader_can_campaign_update_its_value_and_resign(http: httpx.AsyncClient) -> None:
     assert (await http.get("/v1/elections/e")).json()["code"] == "not_elected"
     asked = {"value": "one", "ttl_seconds": 60}
     leader = await ok(await http.post("/v1/elections/e", json=asked), 201)
@@ -303,7 +307,7 @@ async def test_an_election(http: httpx.AsyncClient) -> None:
     assert (await http.get("/v1/elections/e")).status_code == 404
 
 
-async def test_before_every_member_runs_the_new_version(
+async def test_new_features_return_503_until_every_member_is_upgraded(
     http: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("oarlock.machine.environment.Environment.cluster_version", 1)

@@ -35,7 +35,7 @@ async def test_put_creates_then_replaces(member: RunningMember) -> None:
     assert replaced.headers["etag"] == f'"{second["revision"]}"'
 
 
-async def test_get_returns_the_raw_bytes_and_their_place(member: RunningMember) -> None:
+async def test_get_returns_the_raw_bytes_with_revision_headers(member: RunningMember) -> None:
     value = bytes(range(256))
     put = (await member.client.put("/v1/kv/get/a", content=value)).json()
     got = await member.client.get("/v1/kv/get/a")
@@ -47,7 +47,7 @@ async def test_get_returns_the_raw_bytes_and_their_place(member: RunningMember) 
     assert got.headers["oarlock-version"] == "1"
 
 
-async def test_every_answer_says_who_gave_it(member: RunningMember) -> None:
+async def test_every_response_identifies_the_member_leader_and_term(member: RunningMember) -> None:
     for answer in (await member.client.get("/v1/kv/absent"), await member.client.put("/v1/kv/headers", content=b"")):
         assert answer.headers["oarlock-member"] == member.node.node_id
         assert answer.headers["oarlock-leader"] == member.node.node_id
@@ -56,14 +56,14 @@ async def test_every_answer_says_who_gave_it(member: RunningMember) -> None:
         assert answer.headers["x-request-id"]
 
 
-async def test_request_id_is_repeated_only_if_it_is_harmless(member: RunningMember) -> None:
+async def test_request_id_is_echoed_only_if_it_is_well_formed(member: RunningMember) -> None:
     kept = await member.client.get("/v1/kv/absent", headers={"x-request-id": "abc-1"})
     made = await member.client.get("/v1/kv/absent", headers={"x-request-id": "a b"})
     assert kept.headers["x-request-id"] == "abc-1"
     assert made.headers["x-request-id"] != "a b"
 
 
-async def test_json_envelope_names_text_and_base64_apart(member: RunningMember) -> None:
+async def test_json_envelope_uses_separate_fields_for_text_and_base64(member: RunningMember) -> None:
     await member.client.put("/v1/kv/envelope/text", content="grün".encode())
     await member.client.put("/v1/kv/envelope/bytes", content=b"\xff\x00")
     accept = {"accept": "application/json"}
@@ -75,7 +75,7 @@ async def test_json_envelope_names_text_and_base64_apart(member: RunningMember) 
     assert "value" not in raw
 
 
-async def test_a_refused_request_leaves_nothing_to_the_garbage_collector(
+async def test_rejected_request_leaves_no_reference_cycles(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 33: an error, its traceback and the frame that keeps it are a cycle, with the request's body in it. There is
@@ -108,7 +108,7 @@ async def test_head_has_the_headers_and_the_length_but_no_body(member: RunningMe
     assert (await member.client.head("/v1/kv/absent")).status_code == 404
 
 
-async def test_if_none_match_of_a_get_answers_304(member: RunningMember) -> None:
+async def test_get_with_a_matching_if_none_match_returns_304(member: RunningMember) -> None:
     etag = (await member.client.put("/v1/kv/cached", content=b"x")).headers["etag"]
     for header in (etag, f"W/{etag}", f'"1", {etag}', "*"):
         answer = await member.client.get("/v1/kv/cached", headers={"if-none-match": header})
@@ -116,7 +116,7 @@ async def test_if_none_match_of_a_get_answers_304(member: RunningMember) -> None
     assert (await member.client.get("/v1/kv/cached", headers={"if-none-match": '"999999"'})).status_code == 200
 
 
-async def test_compare_and_set(member: RunningMember) -> None:
+async def test_put_with_if_match_succeeds_only_at_the_current_revision(member: RunningMember) -> None:
     first = (await member.client.put("/v1/kv/cas", content=b"1")).json()["revision"]
     put = await member.client.put("/v1/kv/cas", content=b"2", headers={"if-match": f'"{first}"'})
     assert put.status_code == 200
@@ -129,7 +129,7 @@ async def test_compare_and_set(member: RunningMember) -> None:
     assert (await member.client.get("/v1/kv/cas")).content == b"2"
 
 
-async def test_create_only(member: RunningMember) -> None:
+async def test_create_only_put_returns_412_if_the_key_exists(member: RunningMember) -> None:
     headers = {"if-none-match": "*"}
     assert (await member.client.put("/v1/kv/create", content=b"1", headers=headers)).status_code == 201
     again = await member.client.put("/v1/kv/create", content=b"2", headers=headers)
@@ -137,12 +137,12 @@ async def test_create_only(member: RunningMember) -> None:
     assert (await member.client.get("/v1/kv/create")).content == b"1"
 
 
-async def test_compare_and_set_of_an_absent_key_says_so(member: RunningMember) -> None:
+async def test_compare_and_set_of_an_absent_key_returns_412_with_revision_zero(member: RunningMember) -> None:
     answer = await member.client.put("/v1/kv/nothing", content=b"", headers={"if-match": '"1"'})
     assert (answer.status_code, answer.json()["current_mod_revision"]) == (412, 0)
 
 
-async def test_delete(member: RunningMember) -> None:
+async def test_delete_removes_the_key_and_honors_if_match_and_idempotent(member: RunningMember) -> None:
     await member.client.put("/v1/kv/delete", content=b"x")
     assert (await member.client.delete("/v1/kv/delete", headers={"if-match": '"1"'})).status_code == 412
     assert (await member.client.delete("/v1/kv/delete")).status_code == 204
@@ -152,7 +152,7 @@ async def test_delete(member: RunningMember) -> None:
     assert (await member.client.delete("/v1/kv/delete?idempotent=true")).status_code == 204
 
 
-async def test_read_at_a_revision(member: RunningMember) -> None:
+async def test_read_at_a_revision_returns_the_old_value_and_rejects_the_future(member: RunningMember) -> None:
     first = (await member.client.put("/v1/kv/history", content=b"old")).json()["revision"]
     await member.client.put("/v1/kv/history", content=b"new")
     old = await member.client.get(f"/v1/kv/history?revision={first}")
@@ -171,7 +171,7 @@ async def test_idempotency_key_returns_the_first_result(member: RunningMember) -
     assert (await member.client.get("/v1/kv/once")).content == b"2"
 
 
-async def test_idempotency_key_of_another_request_is_422(member: RunningMember) -> None:
+async def test_idempotency_key_reused_for_a_different_request_returns_422(member: RunningMember) -> None:
     """Rule 30."""
     headers = {"idempotency-key": '"order-2"'}
     await member.client.put("/v1/kv/fingerprint", content=b"1", headers=headers)
@@ -183,7 +183,7 @@ async def test_idempotency_key_of_another_request_is_422(member: RunningMember) 
         assert (other.status_code, other.json()["code"]) == (422, "idempotency_key_reused")
 
 
-async def test_idempotency_key_of_a_refused_condition_is_remembered(member: RunningMember) -> None:
+async def test_retry_of_a_failed_precondition_returns_the_recorded_412(member: RunningMember) -> None:
     """Rule 30: a 412 is a result too; the retry must not succeed where the first try did not."""
     headers = {"idempotency-key": "order-3", "if-none-match": "*"}
     await member.client.put("/v1/kv/held", content=b"theirs")
@@ -195,7 +195,7 @@ async def test_idempotency_key_of_a_refused_condition_is_remembered(member: Runn
 @pytest.mark.parametrize(
     ("seconds", "age"), [(301, "5 min"), (7805, "2 h 10 min"), (90_000, "1 d 1 h"), (600_000_000, "6944 d 10 h 40 min")]
 )
-async def test_old_idempotency_key_without_a_record_is_unknown(
+async def test_expired_idempotency_key_returns_409_with_unknown_outcome(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch, seconds: int, age: str
 ) -> None:
     """Rule 30: a UUIDv7 older than a record lives may have been applied long ago. Or a clock is wrong, and the error
@@ -228,7 +228,7 @@ KEYS = [
 
 
 @pytest.mark.parametrize("key", KEYS)
-async def test_any_bytes_are_a_key(member: RunningMember, key: bytes) -> None:
+async def test_key_may_contain_arbitrary_bytes(member: RunningMember, key: bytes) -> None:
     escaped = "".join(f"%{byte:02X}" for byte in key)
     encoded = base64.urlsafe_b64encode(key).decode().rstrip("=")
     put = await member.client.put(f"/v1/kv/{escaped}", content=key)
@@ -241,7 +241,7 @@ async def test_any_bytes_are_a_key(member: RunningMember, key: bytes) -> None:
     assert (await member.client.delete(f"/v1/kv?key_b64={encoded}")).status_code == 204
 
 
-async def test_largest_key_and_value_are_taken(member: RunningMember) -> None:
+async def test_largest_key_and_value_are_accepted(member: RunningMember) -> None:
     key = "k" * member.limits.max_key_bytes
     value = b"v" * member.limits.max_body_bytes
     assert (await member.client.put(f"/v1/kv/{key}", content=value)).status_code == 201
@@ -249,7 +249,7 @@ async def test_largest_key_and_value_are_taken(member: RunningMember) -> None:
     assert (await member.client.delete(f"/v1/kv/{key}")).status_code == 204
 
 
-async def test_stale_read_asks_nobody(member: RunningMember) -> None:
+async def test_stale_read_skips_the_read_barrier(member: RunningMember) -> None:
     await member.client.put("/v1/kv/stale", content=b"x")
     before = member.node.metrics.reads
     assert (await member.client.get("/v1/kv/stale?consistency=stale")).content == b"x"
@@ -258,7 +258,7 @@ async def test_stale_read_asks_nobody(member: RunningMember) -> None:
     assert member.node.metrics.reads == before + 1
 
 
-async def test_a_stale_read_has_what_is_committed_applied_first(member: RunningMember) -> None:
+async def test_stale_read_first_applies_committed_entries(member: RunningMember) -> None:
     """Rule 27."""
     applier = member.node.driver._applier
     with patch.object(applier, "run"):  # as a follower puts it off
@@ -268,7 +268,7 @@ async def test_a_stale_read_has_what_is_committed_applied_first(member: RunningM
     await put
 
 
-async def test_redirect_on_the_leader_itself_answers(member: RunningMember) -> None:
+async def test_leader_serves_a_request_with_redirect_true_itself(member: RunningMember) -> None:
     assert (await member.client.put("/v1/kv/redirect?redirect=true", content=b"x")).status_code == 201
 
 

@@ -12,14 +12,14 @@ from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
 
 
-def test_a_start_does_not_load_the_framework() -> None:
+def test_startup_does_not_import_fastapi() -> None:
     """That would double its time."""
     program = "import sys, oarlock.cli.commands.serve, oarlock.api.server; print('fastapi' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout == "False\n"
 
 
-async def test_it_is_loaded_once_and_again_after_a_failure() -> None:
+async def test_app_is_loaded_once_and_a_failed_load_is_retried() -> None:
     loads = 0
 
     async def answer(scope: Scope, receive: Receive, send: Send) -> None:

@@ -38,7 +38,7 @@ async def test_list_of_everything_without_a_prefix(member: RunningMember) -> Non
     assert {"a/1", "b/1"} <= set(keys)
 
 
-async def test_pages_follow_each_other_at_one_revision(member: RunningMember) -> None:
+async def test_all_pages_are_read_at_the_same_revision(member: RunningMember) -> None:
     """Rule 24: what is written meanwhile does not show."""
     first = await member.client.get("/v1/kv?prefix=a/&limit=2&keys_only")
     page = first.json()
@@ -54,7 +54,7 @@ async def test_pages_follow_each_other_at_one_revision(member: RunningMember) ->
     await member.client.delete("/v1/kv/a/25")
 
 
-async def test_next_carries_keys_of_any_bytes(member: RunningMember) -> None:
+async def test_next_link_supports_binary_keys(member: RunningMember) -> None:
     await member.client.put("/v1/kv/%FF%261", content=b"")
     await member.client.put("/v1/kv/%FF%262", content=b"")
     page = (await member.client.get("/v1/kv?prefix=%FF%26&limit=1")).json()
@@ -62,7 +62,7 @@ async def test_next_carries_keys_of_any_bytes(member: RunningMember) -> None:
     assert [i["key_b64"] for i in page["items"] + following["items"]] == ["/yYx", "/yYy"]
 
 
-async def test_count_only(member: RunningMember) -> None:
+async def test_count_only_returns_the_count_without_items(member: RunningMember) -> None:
     body = (await member.client.get("/v1/kv?prefix=a/&count_only=true")).json()
     assert body == {"count": 3, "revision": body["revision"]}
 
@@ -92,7 +92,7 @@ async def test_stream_stops_at_its_limit(member: RunningMember) -> None:
     assert [json.loads(line)["key"] for line in answer.text.splitlines()] == ["a/1", "a/2"]
 
 
-async def test_stream_of_nothing_is_empty(member: RunningMember) -> None:
+async def test_stream_without_matching_keys_is_empty(member: RunningMember) -> None:
     answer = await member.client.get("/v1/kv?prefix=nothing/", headers=NDJSON)
     assert (answer.status_code, answer.content) == (200, b"")
 
@@ -113,7 +113,7 @@ async def test_head_has_the_headers_of_the_list(member: RunningMember, query: st
 
 
 @pytest.mark.parametrize(("query", "accept"), [("count_only", "*/*"), ("keys_only", "application/x-ndjson")])
-async def test_head_reads_no_key_that_no_header_tells(
+async def test_head_of_a_count_or_stream_does_not_scan_keys(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch, query: str, accept: str
 ) -> None:
     monkeypatch.delattr(Scan, "_page")
@@ -133,12 +133,14 @@ async def test_head_reads_no_key_that_no_header_tells(
         ("prefix=" + "p" * 1537, 413, "request_too_large"),
     ],
 )
-async def test_list_that_makes_no_sense_is_refused(member: RunningMember, query: str, status: int, code: str) -> None:
+async def test_list_with_invalid_parameters_is_rejected(
+    member: RunningMember, query: str, status: int, code: str
+) -> None:
     answer = await member.client.get(f"/v1/kv?{query}")
     assert (answer.status_code, answer.json()["code"]) == (status, code)
 
 
-async def test_compacted_page_is_410_and_names_the_floor(member: RunningMember) -> None:
+async def test_compacted_page_returns_410_with_the_compaction_revision(member: RunningMember) -> None:
     """Rule 24: a pinned page below the floor is an error, never a mixture."""
     from oarlock.kv import encode_compact
 

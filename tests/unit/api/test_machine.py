@@ -62,7 +62,7 @@ def said(answer: httpx.Response) -> tuple[int, Any]:
     return answer.status_code, body.get("code") or (body["result"], body["revision"])
 
 
-async def test_commands_and_queries(member: RunningMember) -> None:
+async def test_commands_and_queries_return_their_result_and_revision(member: RunningMember) -> None:
     client = member.client
     assert said(await client.post("/v1/commands/add", json={"name": "a"})) == (200, (1, 1))
     form = await client.post("/v1/commands/add", content=b' {"name":"a","amount":4} ', headers={"content-type": "x/y"})
@@ -102,7 +102,7 @@ async def test_a_command_that_fails_changes_nothing(member: RunningMember) -> No
         ("PUT", "/v1/kv/a", b"x", (404, "no_such_route"), "Ledger"),
     ],
 )
-async def test_what_is_wrong_is_named(
+async def test_error_for_an_invalid_call_names_the_cause(
     member: RunningMember, method: str, path: str, body: bytes, expected: tuple[int, str], names: str
 ) -> None:
     answer = await member.client.request(method, path, content=body)
@@ -110,7 +110,7 @@ async def test_what_is_wrong_is_named(
     assert names in answer.json()["detail"]
 
 
-async def test_a_page_of_another_site_is_refused(member: RunningMember) -> None:
+async def test_cross_origin_command_is_rejected_with_403(member: RunningMember) -> None:
     body = {"name": "a"}
     foreign = await member.client.post("/v1/commands/add", json=body, headers={"origin": "http://elsewhere"})
     assert said(foreign) == (403, "foreign_origin")
@@ -118,7 +118,7 @@ async def test_a_page_of_another_site_is_refused(member: RunningMember) -> None:
     assert said(own) == (200, (1, 1))
 
 
-async def test_a_repeat_gets_the_first_result_whole(member: RunningMember) -> None:
+async def test_retry_returns_the_complete_first_result(member: RunningMember) -> None:
     async def large(size: int, key: str) -> httpx.Response:
         return await member.client.post("/v1/commands/large", json={"size": size}, headers={"idempotency-key": key})
 
@@ -149,7 +149,7 @@ async def test_commands_are_counted_by_name(member: RunningMember) -> None:
     assert re.search(r'^oarlock_machine_commands_total\{command="add"\} 1.0$', metrics, re.M)
 
 
-async def test_a_token_may_call_what_it_names(member: RunningMember) -> None:
+async def test_token_may_call_only_the_commands_and_queries_it_lists(member: RunningMember) -> None:
     """Rights are beside the machine, so that a user's machine has them too."""
     answer = await member.peer.post("/admin/access", json={"enabled": True})
     assert answer.status_code == 200, answer.text
@@ -163,7 +163,7 @@ async def test_a_token_may_call_what_it_names(member: RunningMember) -> None:
     assert (await member.client.post("/v1/commands/add", json={"name": "a"})).status_code == 401
 
 
-async def test_who_waits_for_a_revision_has_it_applied_now() -> None:
+async def test_waiting_for_a_revision_triggers_an_immediate_apply() -> None:
     """A follower puts off what nobody waits for."""
     node = SimpleNamespace(revision=1, loop=asyncio.get_running_loop())
     node.apply_now = lambda: setattr(node, "revision", node.revision + 1)

@@ -68,13 +68,13 @@ async def scrape(member: RunningMember) -> tuple[dict[str, str], dict[str, float
     return kinds, values
 
 
-async def test_every_name_of_the_contract_is_there(tmp_path: Path) -> None:
+async def test_every_expected_metric_is_exported_with_its_type(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         kinds, _ = await scrape(member)
         assert {name: kinds.get(name) for name in NAMES} == NAMES
 
 
-async def test_metrics_move_when_what_they_count_does(tmp_path: Path) -> None:
+async def test_metrics_reflect_requests_commits_and_snapshots(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         _, before = await scrape(member)
         for i in range(3):
@@ -103,7 +103,7 @@ async def test_metrics_move_when_what_they_count_does(tmp_path: Path) -> None:
         assert after["oarlock_raft_election_duration_seconds_count"] >= 1
 
 
-async def test_what_a_client_can_make_grow_is_seen(tmp_path: Path) -> None:
+async def test_idempotency_records_and_waiting_reads_have_metrics(tmp_path: Path) -> None:
     """Rule 33: a metric of each bound, from nothing on. Scraped in the middle of a read and of a second key."""
     async with running_member(tmp_path / "data") as member:
         _, values = await scrape(member)
@@ -120,7 +120,7 @@ async def test_what_a_client_can_make_grow_is_seen(tmp_path: Path) -> None:
         assert member.node.driver.replica.waiting_reads == 0
 
 
-async def test_what_waits_for_the_disk_is_seen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_bytes_waiting_for_the_wal_have_a_metric(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules 6 and 33."""
     async with running_member(tmp_path / "data") as member:
         driver, writing, held = member.node.driver, asyncio.Event(), threading.Event()
@@ -145,7 +145,7 @@ async def test_what_waits_for_the_disk_is_seen(tmp_path: Path, monkeypatch: pyte
         assert (await scrape(member))[1]["oarlock_wal_waiting_bytes"] == 0
 
 
-async def test_who_takes_a_snapshot_too_slowly_is_cut_off(tmp_path: Path) -> None:
+async def test_slow_snapshot_downloads_are_limited_and_time_out(tmp_path: Path) -> None:
     """Rule 33: four may copy at a time, and none of them for ever."""
     scope = {
         "type": "http",
@@ -213,7 +213,7 @@ async def test_unknown_routes_make_no_time_series(tmp_path: Path) -> None:
         assert {route for route, _ in member.counts.requests} == {"other"}
 
 
-async def test_ready_is_answered_from_a_short_memory(tmp_path: Path) -> None:
+async def test_readiness_probe_succeeds_for_get_and_head(tmp_path: Path) -> None:
     """A probe costs the member nothing, however often it is asked; the memory is shorter than a probe's period."""
     async with running_member(tmp_path / "data") as member:
         assert (await member.ops.get("/healthz/ready")).text == "Participating\n"
@@ -229,5 +229,5 @@ def test_histogram_counts_each_observation_once() -> None:
     assert (histogram.count, round(histogram.total, 6)) == (7, 5.8)
 
 
-def test_buckets_rise() -> None:
+def test_histogram_buckets_are_strictly_increasing() -> None:
     assert list(FAST_SECONDS) == sorted(set(FAST_SECONDS))

@@ -76,7 +76,7 @@ async def test_an_incomplete_admin_request_changes_nothing(member: RunningMember
         ({"then": [{"delete": "absent"}, {"get": "k"}]}, {}, ("not_applied", True)),
     ],
 )
-async def test_the_outcome_of_a_transaction_whose_reads_fail(
+async def test_transaction_whose_reads_fail_reports_the_correct_outcome(
     member: RunningMember, body: dict[str, Any], headers: dict[str, str], expected: tuple[str, bool]
 ) -> None:
     problem = (await member.client.post("/v1/txn", json=body, headers=headers)).json()

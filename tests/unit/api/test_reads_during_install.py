@@ -54,19 +54,19 @@ def after_the_read_round(member: RunningMember, newer: Any, monkeypatch: pytest.
 
 
 @pytest.mark.usefixtures("after_the_read_round")
-async def test_a_read_is_answered_from_the_state_after_its_round(member: RunningMember) -> None:
+async def test_read_uses_the_state_installed_after_its_read_round(member: RunningMember) -> None:
     """Rule 9: the round says what the state must hold that is read after it; one from before it may be older."""
     assert (await member.client.get("/v1/kv/k00")).content == b"new"
 
 
 @pytest.mark.usefixtures("after_the_read_round")
-async def test_a_list_is_read_from_the_state_after_its_round(member: RunningMember) -> None:
+async def test_list_uses_the_state_installed_after_its_read_round(member: RunningMember) -> None:
     page = (await member.client.get("/v1/kv?limit=1")).json()
     assert [item["value"] for item in page["items"]] == ["new"]
 
 
 @pytest.mark.usefixtures("after_the_read_round")
-async def test_a_barrier_tells_index_and_term_of_one_state(member: RunningMember) -> None:
+async def test_barrier_returns_index_and_term_from_the_same_state(member: RunningMember) -> None:
     term = member.node.term
     answer = (await member.peer.get("/admin/barrier")).json()
     assert member.node.driver is not None
@@ -112,21 +112,21 @@ def short_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("short_pages")
-async def test_a_stream_goes_on_at_its_revision_in_the_new_state(member: RunningMember, newer: Any) -> None:
+async def test_stream_continues_at_its_revision_in_the_new_state(member: RunningMember, newer: Any) -> None:
     asked = Asked(member, "/v1/kv", newer, accept=NDJSON)
     items = [json.loads(line) for line in (await asked.answer()).splitlines()]
     assert [(item.get("key"), item.get("value")) for item in items] == [(key.decode(), "old") for key in KEYS]
 
 
 @pytest.mark.usefixtures("short_pages")
-async def test_a_count_goes_on_at_its_revision_in_the_new_state(member: RunningMember, newer: Any) -> None:
+async def test_count_continues_at_its_revision_in_the_new_state(member: RunningMember, newer: Any) -> None:
     revision = member.node.revision
     asked = Asked(member, "/v1/kv?count_only=true", newer)
     assert json.loads(await asked.answer()) == {"count": len(KEYS), "revision": revision}
 
 
 @pytest.mark.usefixtures("short_pages")
-async def test_a_member_that_serves_no_more_ends_a_stream_with_a_problem(member: RunningMember) -> None:
+async def test_removed_member_ends_a_stream_with_an_error(member: RunningMember) -> None:
     def removed() -> None:
         member.node.participation.removed = True
 
@@ -138,7 +138,7 @@ async def test_a_member_that_serves_no_more_ends_a_stream_with_a_problem(member:
 
 @pytest.mark.usefixtures("short_pages")
 @pytest.mark.parametrize(("path", "accept"), [("/v1/kv", NDJSON), ("/v1/kv?count_only=true", b"")])
-async def test_nothing_is_read_for_a_client_that_has_gone(member: RunningMember, path: str, accept: bytes) -> None:
+async def test_scan_stops_when_the_client_disconnects(member: RunningMember, path: str, accept: bytes) -> None:
     """Rule 33: else who asks and leaves would keep a processor busy."""
     asked = Asked(member, path, lambda: True, accept=accept)
     assert (await asked.answer()).count(b"\n") == (10 if accept else 0)

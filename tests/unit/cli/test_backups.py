@@ -34,7 +34,7 @@ def backup(tmp_path: Path) -> str:
     return str(path)
 
 
-def test_inspect_says_what_is_in_it(backup: str) -> None:
+def test_inspect_reports_the_contents_of_a_backup(backup: str) -> None:
     found = json.loads(run("snapshot", "inspect", backup).stdout)
     assert (found["machine"], found["revision"], found["keys"], found["access_rights"]) == ("kv", 6, 3, False)
     assert (found["sha256"], found["size_bytes"]) == (SHA256, len(BACKUP))
@@ -42,7 +42,7 @@ def test_inspect_says_what_is_in_it(backup: str) -> None:
     assert json.loads(run("snapshot", "inspect", backup, "--prefix", "app/").stdout)["keys"] == 2
 
 
-def test_a_file_that_is_no_backup_is_named_with_a_remedy(tmp_path: Path, backup: str) -> None:
+def test_inspect_explains_why_a_file_is_not_a_valid_backup(tmp_path: Path, backup: str) -> None:
     for file, why in (
         (OLD, "gunzip"),
         (tmp_path / "none", "No such file"),
@@ -64,7 +64,7 @@ def test_a_file_that_is_no_backup_is_named_with_a_remedy(tmp_path: Path, backup:
         (404, 3, FAILED, "upgrade that member first"),
     ],
 )
-def test_bootstrap_compares_what_the_cluster_begins_with(
+def test_bootstrap_verifies_the_restored_data_against_the_backup(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, backup: str, upload: int, keys: int, code: int, says: str
 ) -> None:
     def answer(request: httpx.Request) -> httpx.Response:

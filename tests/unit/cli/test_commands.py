@@ -78,12 +78,12 @@ def run(*arguments: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
-def test_the_tree_is_complete() -> None:
+def test_cli_has_exactly_the_expected_commands() -> None:
     assert set(COMMANDS) == WANTED
 
 
 @pytest.mark.parametrize("name", sorted(WANTED))
-def test_every_command_explains_itself_with_an_example(name: str) -> None:
+def test_every_command_has_help_with_an_example(name: str) -> None:
     code, output = run(*name.split(), "--help")
     assert code == 0
     assert f"oarlock {name}" in output.replace("\n", " ")
@@ -93,7 +93,7 @@ def test_every_command_explains_itself_with_an_example(name: str) -> None:
             assert getattr(parameter, "help", None), f"{name}: {parameter.name} is not explained"
 
 
-def test_version() -> None:
+def test_version_option_prints_the_version() -> None:
     assert run("--version") == (0, f"oarlock {__version__}\n")
 
 
@@ -130,7 +130,7 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
         (["dev", "--dir", "{tmp}/dev", "--members", "2"], USAGE, "contains the data of 3 members"),
     ],
 )
-def test_what_makes_no_sense_is_refused_with_a_sentence(
+def test_invalid_arguments_are_rejected_with_a_clear_message(
     arguments: list[str], code: int, sentence: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("oarlock.client.command_client.PAUSE_SECONDS", 0.0)
@@ -178,7 +178,7 @@ def test_key_may_begin_with_a_dash(sent: list[tuple[str, str, bytes]]) -> None:
     assert sent == [("PUT", "/v1/kv/-1", b"-2"), ("PUT", "/v1/kv/a", b"--crate"), ("GET", "/v1/kv/-1", b"")]
 
 
-def test_misspelt_option_is_no_value(sent: list[tuple[str, str, bytes]]) -> None:
+def test_misspelled_option_is_not_taken_as_a_value(sent: list[tuple[str, str, bytes]]) -> None:
     code, output = run("put", "a", "--crate")
     assert code == USAGE
     assert "--create" in output
@@ -187,7 +187,7 @@ def test_misspelt_option_is_no_value(sent: list[tuple[str, str, bytes]]) -> None
 
 
 @pytest.mark.parametrize("wish", [["-o", "json"], ["--output=json"], ["--json"]])
-def test_result_is_json_on_stdout_and_an_error_json_on_stderr(
+def test_json_output_prints_results_to_stdout_and_errors_to_stderr(
     wish: list[str], sent: list[tuple[str, str, bytes]]
 ) -> None:
     done = CliRunner().invoke(make(), ["put", "a", "b", *wish])
@@ -203,7 +203,7 @@ def test_result_is_json_on_stdout_and_an_error_json_on_stderr(
         assert (problem["code"], problem["outcome"]) == ("usage", "not_applied")
 
 
-def test_unknown_outcome_is_in_the_json_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_json_error_includes_an_unknown_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
     def breaks(request: httpx.Request) -> httpx.Response:
         raise httpx.ReadError("broken", request=request)
 
@@ -223,7 +223,7 @@ def test_unknown_outcome_is_in_the_json_too(monkeypatch: pytest.MonkeyPatch) -> 
         ("[::1]:2379", "::1", 2379, "http://[::1]:2379"),
     ],
 )
-def test_addresses(text: str, host: str, port: int, url: str) -> None:
+def test_listen_address_is_parsed_into_host_port_and_url(text: str, host: str, port: int, url: str) -> None:
     address = ListenAddress.parse(text, "--listen-client")
     assert (address.host, address.port, address.url(Mode.PERMISSIVE)) == (host, port, url)
     assert address.url(Mode.REQUIRED) == url.replace("http", "https")
@@ -235,7 +235,7 @@ def test_an_advertised_ip_that_peers_would_reject_is_a_usage_error(address: str)
         ip_argument(address, "--advertise-ip")
 
 
-def test_wildcard_is_advertised_by_the_hosts_name(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wildcard_address_is_advertised_as_the_hostname(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: "box")
     for text in (":2379", "*:2379", "0.0.0.0:2379", "[::]:2379"):
         assert ListenAddress.parse(text, "--listen-client").url(Mode.OFF) == "http://box:2379"
@@ -249,7 +249,7 @@ def test_port_alone_listens_on_every_address() -> None:
             socket.create_connection((host, port), 5).close()
 
 
-def test_option_names_are_twins_of_the_environment() -> None:
+def test_every_serve_option_has_a_matching_environment_variable() -> None:
     """Every setting of `serve` can come from the environment, as a pod's manifest gives it."""
     for parameter in COMMANDS["serve"].params:  # type: ignore[attr-defined]
         if parameter.name != "help":

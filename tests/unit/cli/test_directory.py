@@ -12,7 +12,7 @@ from oarlock.cli.process.preflight import check_directory
 
 
 @pytest.mark.parametrize(("mode", "told"), [(0o777, True), (0o702, True), (0o1777, False), (0o755, False), (0, False)])
-def test_one_that_is_open_to_others_is_told(tmp_path: Path, mode: int, told: bool) -> None:
+def test_world_writable_data_directory_logs_a_warning(tmp_path: Path, mode: int, told: bool) -> None:
     tmp_path.chmod(mode)
     with capture_logs() as lines:
         check_directory(tmp_path)
@@ -21,7 +21,7 @@ def test_one_that_is_open_to_others_is_told(tmp_path: Path, mode: int, told: boo
     tmp_path.chmod(0o700)
 
 
-async def test_nobody_else_reads_what_is_in_it(tmp_path: Path) -> None:
+async def test_data_directory_contents_are_accessible_only_to_the_owner(tmp_path: Path) -> None:
     place = tmp_path / "data"
     place.mkdir()
     place.chmod(0o777)

@@ -9,14 +9,14 @@ import pytest
 from oarlock.cli.process.fd_limits import LEAST_FILES, OWN_FILES, USUAL_FILES, divide_descriptors, raise_limit
 
 
-def test_nobody_gets_less_than_asked_for_where_there_are_enough_files() -> None:
+def test_each_port_gets_the_requested_limit_if_descriptors_suffice() -> None:
     ports = divide_descriptors(USUAL_FILES, 4096)
     assert (ports.client, ports.peer, ports.ops) == (4096, 4096, 4096)
 
 
 @pytest.mark.parametrize("files", [LEAST_FILES, 256, 1024, 4096, 20_000, 65_536])
 @pytest.mark.parametrize("wanted", [16, 300, 4096, 1_000_000])
-def test_all_ports_together_leave_the_member_its_own_files(files: int, wanted: int) -> None:
+def test_port_limits_leave_descriptors_for_the_members_own_files(files: int, wanted: int) -> None:
     ports = divide_descriptors(files, wanted)
     assert ports.client + ports.peer + ports.ops + OWN_FILES <= files
     assert 16 <= ports.client <= wanted
@@ -24,7 +24,7 @@ def test_all_ports_together_leave_the_member_its_own_files(files: int, wanted: i
     assert ports.ops >= 16
 
 
-def test_too_few_files_are_told_with_both_numbers() -> None:
+def test_error_for_too_few_descriptors_states_the_limit_and_the_minimum() -> None:
     with pytest.raises(ValueError, match=rf"{LEAST_FILES - 1} files.* needs at least {LEAST_FILES}"):
         divide_descriptors(LEAST_FILES - 1, 4096)
 
@@ -38,7 +38,7 @@ def test_too_few_files_are_told_with_both_numbers() -> None:
         ((1 << 20, 1 << 20), 4096, None, 1 << 20),
     ],
 )
-def test_the_limit_is_raised_as_far_as_is_of_use(
+def test_descriptor_limit_is_raised_only_as_far_as_needed(
     monkeypatch: pytest.MonkeyPatch,
     limits: tuple[int, int],
     wanted: int,
@@ -52,7 +52,7 @@ def test_the_limit_is_raised_as_far_as_is_of_use(
     assert calls == ([asked] if asked else [])
 
 
-def test_a_limit_that_may_not_be_raised_is_lived_with(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_current_descriptor_limit_is_used_if_it_cannot_be_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     def forbidden(_: int, new: tuple[int, int]) -> None:
         raise PermissionError("not here")
 

@@ -70,14 +70,14 @@ def breaks(request: httpx.Request) -> httpx.Response:
     raise httpx.ReadError("broken", request=request)
 
 
-def test_request_that_never_left_goes_to_the_next_member() -> None:
+def test_request_that_was_never_sent_is_retried_on_the_next_member() -> None:
     members = Members(refuses_at_a)
     assert members.endpoints.write("PUT", "/v1/kv/a").status_code == 200
     assert members.endpoints.read("/v1/kv/a").status_code == 200
     assert members.seen == ["PUT a", "PUT b", "GET a", "GET b"]
 
 
-def test_write_without_a_key_is_sent_once_and_its_outcome_unknown() -> None:
+def test_write_without_idempotency_key_is_sent_once_with_unknown_outcome() -> None:
     """X1, rule 8: never repeated by itself, and the error says that it may have happened."""
     members = Members(breaks)
     with pytest.raises(CallError, match="may have been applied") as error:
@@ -86,7 +86,7 @@ def test_write_without_a_key_is_sent_once_and_its_outcome_unknown() -> None:
     assert members.seen == ["PUT a"]
 
 
-def test_write_with_a_key_is_repeated_until_it_is_answered() -> None:
+def test_write_with_an_idempotency_key_is_retried_until_it_succeeds() -> None:
     answers = [httpx.ReadError("broken"), problem(504, "timeout", "unknown"), done()]
 
     def handler(request: httpx.Request) -> httpx.Response:
@@ -100,7 +100,7 @@ def test_write_with_a_key_is_repeated_until_it_is_answered() -> None:
     assert members.seen == ["PUT a", "PUT b", "PUT a"]
 
 
-def test_write_with_a_key_that_nobody_answers_ends_as_unknown() -> None:
+def test_write_with_idempotency_key_and_no_response_has_unknown_outcome() -> None:
     members = Members(breaks)
     with pytest.raises(CallError) as error:
         members.endpoints.write("PUT", "/v1/kv/a", headers={"idempotency-key": "k"})
@@ -108,7 +108,7 @@ def test_write_with_a_key_that_nobody_answers_ends_as_unknown() -> None:
     assert len(members.seen) == command_client.ROUNDS * len(URLS)
 
 
-def test_read_is_repeated() -> None:
+def test_read_is_retried_on_every_member() -> None:
     members = Members(lambda request: problem(503, "no_leader", "not_applied"))
     with pytest.raises(CallError, match="no_leader"):
         members.endpoints.read("/v1/kv/a")
@@ -116,14 +116,14 @@ def test_read_is_repeated() -> None:
 
 
 @pytest.mark.parametrize("code", ["removed", "idle", "not_ready", "stopping", "no_leader"])
-def test_write_that_was_certainly_not_applied_goes_on_to_the_next_member(code: str) -> None:
+def test_write_that_was_not_applied_is_retried_on_the_next_member(code: str) -> None:
     answers = {"a": problem(503, code, "not_applied"), "b": done(201)}
     members = Members(lambda request: answers[request.url.host])
     assert members.endpoints.write("PUT", "/v1/kv/a").status_code == 201
     assert members.seen == ["PUT a", "PUT b"]
 
 
-def test_write_that_every_member_refuses_goes_around_once() -> None:
+def test_write_that_every_member_rejects_is_tried_once_per_member() -> None:
     members = Members(lambda request: problem(503, "no_leader", "not_applied"))
     with pytest.raises(CallError, match=r"no_leader.*Nothing was changed") as error:
         members.endpoints.write("PUT", "/v1/kv/a")
@@ -141,7 +141,7 @@ def test_write_that_every_member_refuses_goes_around_once() -> None:
         problem(503, "final", "not_applied", retryable=False),
     ],
 )
-def test_write_stays_where_another_member_could_do_it_twice_or_no_better(answer: httpx.Response) -> None:
+def test_write_is_not_retried_elsewhere_if_that_is_unsafe_or_pointless(answer: httpx.Response) -> None:
     """Rule 8: after an outcome that is not known for certain, no second member is asked."""
     members = Members(lambda request: answer)
     assert members.endpoints.write("PUT", "/v1/kv/a") is answer
@@ -149,7 +149,7 @@ def test_write_stays_where_another_member_could_do_it_twice_or_no_better(answer:
 
 
 @pytest.mark.parametrize("first", [httpx.ReadError("broken"), problem(504, "timeout", "unknown")])
-def test_refusal_after_an_unknown_outcome_does_not_make_it_certain(first: httpx.Response | Exception) -> None:
+def test_rejection_after_an_unknown_outcome_leaves_the_outcome_unknown(first: httpx.Response | Exception) -> None:
     """Rule 8: the second attempt was not applied, the first one may have been."""
     answers = [first]
 
@@ -179,7 +179,7 @@ NO_MEMBER = [
 
 
 @pytest.mark.parametrize(("answer", "code", "sentence"), OTHER_PORT)
-def test_wrong_port_is_named_at_once(answer: httpx.Response, code: int, sentence: str) -> None:
+def test_wrong_port_is_reported_without_a_retry(answer: httpx.Response, code: int, sentence: str) -> None:
     for ask in (lambda m: m.endpoints.read("/v1/kv/a"), lambda m: m.endpoints.write("PUT", "/v1/kv/a")):
         members = Members(lambda request: answer)
         with pytest.raises(CallError, match=sentence) as error:
@@ -188,7 +188,7 @@ def test_wrong_port_is_named_at_once(answer: httpx.Response, code: int, sentence
 
 
 @pytest.mark.parametrize(("answer", "sentence"), NO_MEMBER)
-def test_foreign_server_is_named_and_no_write_there_is_called_certain(answer: httpx.Response, sentence: str) -> None:
+def test_non_member_server_is_reported_and_the_write_outcome_is_unknown(answer: httpx.Response, sentence: str) -> None:
     """Rule 8: what stands before a member, and hides its answer, may have passed the write on."""
     members = Members(lambda request: answer)
     with pytest.raises(CallError, match=f"http://a did not respond like an Oarlock member.*{sentence}") as error:
@@ -196,7 +196,7 @@ def test_foreign_server_is_named_and_no_write_there_is_called_certain(answer: ht
     assert (exit_code(error.value), members.seen) == (UNKNOWN, ["PUT a"])
 
 
-def test_https_is_named_at_once() -> None:
+def test_https_url_for_a_plaintext_member_is_reported() -> None:
     """Asked of a real socket: how a failed handshake looks is the libraries' affair."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 
@@ -214,7 +214,7 @@ def test_https_is_named_at_once() -> None:
         thread.join(20)
 
 
-def test_server_for_https_is_told_by_its_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_http_url_for_a_tls_member_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diagnostics, "speaks_tls", lambda url: url == "http://a")
     members = Members(breaks)
     with pytest.raises(WrongEndpoint, match=r"http://a did not respond: broken\. This port uses TLS; use https://"):
@@ -222,7 +222,7 @@ def test_server_for_https_is_told_by_its_handshake(monkeypatch: pytest.MonkeyPat
     assert members.seen == ["GET a"]
 
 
-def test_mistake_does_not_make_an_earlier_attempt_certain() -> None:
+def test_wrong_port_after_an_unknown_outcome_leaves_the_outcome_unknown() -> None:
     """Rule 8."""
     answers = {"a": problem(504, "timeout", "unknown"), "b": OTHER_PORT[0][0]}
     members = Members(lambda request: answers[request.url.host])
@@ -231,7 +231,7 @@ def test_mistake_does_not_make_an_earlier_attempt_certain() -> None:
     assert exit_code(error.value) == UNKNOWN
 
 
-def test_error_says_whether_the_write_may_have_happened() -> None:
+def test_error_states_whether_the_write_may_have_been_applied() -> None:
     certain = call_error(problem(412, "precondition_failed", "not_applied"), write=True)
     assert (exit_code(certain), str(certain).endswith("Nothing was changed.")) == (FAILED, True)
     unknown = call_error(problem(504, "timeout", "unknown"), write=True)
@@ -261,13 +261,13 @@ def test_endpoints_may_be_separated_by_commas() -> None:
         codecs.BOM_UTF16_BE + "secret\n".encode("utf-16-be"),
     ],
 )
-def test_token_file_is_read_however_it_was_saved(saved: bytes, tmp_path: Path) -> None:
+def test_token_file_is_read_regardless_of_encoding_and_whitespace(saved: bytes, tmp_path: Path) -> None:
     path = tmp_path / "token"
     path.write_bytes(saved)
     assert read_token(path) == "secret"
 
 
-def test_file_without_one_token_is_refused_and_named(tmp_path: Path) -> None:
+def test_invalid_or_unreadable_token_file_is_rejected_with_its_path(tmp_path: Path) -> None:
     path = tmp_path / "token"
     for content in (b"", b" \n", b"\xef\xbb\xbf", b"two words", b"two\nlines", b"\xff", "schlüssel".encode()):
         path.write_bytes(content)
@@ -279,6 +279,6 @@ def test_file_without_one_token_is_refused_and_named(tmp_path: Path) -> None:
         read_token(tmp_path)
 
 
-def test_what_is_printed_cannot_drive_a_terminal() -> None:
+def test_terminal_control_characters_are_escaped() -> None:
     assert printable("a\x1b[2Jb\nc\x7f\u202e") == "a\\x1b[2Jb\\nc\\x7f\\u202e"
     assert printable("grün ключ") == "grün ключ"

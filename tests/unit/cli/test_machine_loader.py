@@ -29,7 +29,7 @@ from oarlock.cli.process.machine_loader import load
         ("{home}/wrong.py:Wrong", "Wrong.rows: a key cannot be of type list"),
     ],
 )
-def test_a_machine_that_cannot_be_had(tmp_path: Path, given: str, why: str) -> None:
+def test_error_explains_why_a_state_machine_cannot_be_loaded(tmp_path: Path, given: str, why: str) -> None:
     (tmp_path / "good.py").write_text("from oarlock import Machine\nclass Good(Machine): ...\n")
     (tmp_path / "plain.py").write_text("class Good: ...\n")
     (tmp_path / "broken.py").write_text("import sys\n1 / 0\n")

@@ -31,14 +31,14 @@ def now(voters: list[MemberModel], learners: list[MemberModel] | None = None, **
     return ConfigurationModel(id="2.7", committed=True, voters=voters, learners=learners or [], **more)
 
 
-def test_newcomer_is_added_as_a_learner_once() -> None:
+def test_new_member_is_added_as_a_learner_once() -> None:
     edit = adding([FOUR])
     assert edit(now([ONE])) == ([ONE], [FOUR])
     assert edit(now([ONE], [FOUR])) is None
     assert edit(now([ONE, FOUR])) is None
 
 
-def test_promotion_is_an_intent_on_the_learner() -> None:
+def test_promotion_sets_the_promote_flag_on_the_learner() -> None:
     edit = promoting(FOUR.id)
     assert edit(now([ONE], [FOUR])) == ([ONE], [member(4, promote=True)])
     assert edit(now([ONE], [member(4, promote=True)])) is None
@@ -47,7 +47,7 @@ def test_promotion_is_an_intent_on_the_learner() -> None:
         edit(now([ONE]))
 
 
-def test_removal_of_voters_and_learners() -> None:
+def test_voters_and_learners_can_be_removed_except_the_last_voter() -> None:
     assert removing(TWO.id)(now([ONE, TWO], [THREE])) == ([ONE], [THREE])
     assert removing(THREE.id)(now([ONE, TWO], [THREE])) == ([ONE, TWO], [])
     assert removing(TWO.id)(now([ONE], tombstones=[TWO.id])) is None
@@ -58,7 +58,7 @@ def test_removal_of_voters_and_learners() -> None:
 
 
 @pytest.mark.parametrize("given", ["m2", "http://m2", "http://c2/"])
-def test_name_or_url_in_the_place_of_an_id_is_told_the_id(given: str) -> None:
+def test_error_for_a_name_or_url_instead_of_a_node_id_shows_the_id(given: str) -> None:
     for edit in (removing(given), promoting(given)):
         with pytest.raises(CallError, match=f"{given} is not a node ID: that member's node ID is {TWO.id}"):
             edit(now([ONE], [TWO]))
@@ -133,7 +133,7 @@ NO_ROUTE = httpx.Response(404, json={"code": "no_such_route", "detail": "a sente
         ({"a": says("Removed"), "b": says("Idle")}, "no leader is known at http://a"),
     ],
 )
-def test_what_no_waiting_mends_is_said_at_once(
+def test_permanent_error_is_reported_without_waiting_for_a_leader(
     answers: dict[str, httpx.Response | type[Exception]], sentence: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(AdminClient, "pause", lambda self: pytest.fail("it waits"))
@@ -148,7 +148,7 @@ def test_what_no_waiting_mends_is_said_at_once(
         {"a": httpx.ConnectError, "b": says("Idle")},  # the one that is in a cluster starts again
     ],
 )
-def test_leader_that_may_still_come_is_waited_for(
+def test_client_waits_while_a_leader_may_still_be_elected(
     answers: dict[str, httpx.Response | type[Exception]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -165,7 +165,7 @@ def test_leader_that_may_still_come_is_waited_for(
     assert [note.startswith("waiting for a leader: ") for note in notes] == [True]
 
 
-def test_failure_after_a_change_does_not_say_that_nothing_was_changed() -> None:
+def test_failure_after_a_change_reports_the_change_and_an_unknown_outcome() -> None:
     with (
         pytest.raises(CallError, match=r"no leader\. Before this error, m4 became a learner") as error,
         after_change("m4 became a learner"),
@@ -204,7 +204,7 @@ def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diagnostics, "speaks_tls", lambda url: False)  # the hosts here have no address to ask
 
 
-def test_change_names_the_configuration_it_was_made_from() -> None:
+def test_change_is_conditional_on_the_configuration_it_was_based_on() -> None:
     """Rule 12, from outside."""
     cluster = Cluster((200, {"id": "2.8"}))
     assert cluster.admin.change(adding([FOUR]))
@@ -212,27 +212,27 @@ def test_change_names_the_configuration_it_was_made_from() -> None:
     assert [m["id"] for m in cluster.requests[0]["learners"]] == [FOUR.id]
 
 
-def test_refused_precondition_is_read_anew_and_tried_again() -> None:
+def test_change_is_retried_after_a_failed_precondition_or_leader_change() -> None:
     cluster = Cluster((412, refusal("precondition_failed")), (421, refusal("not_leader")), (200, {"id": "2.9"}))
     assert cluster.admin.change(adding([FOUR]))
     assert len(cluster.requests) == 3
 
 
-def test_other_refusals_end_the_command() -> None:
+def test_other_rejections_are_not_retried() -> None:
     cluster = Cluster((409, refusal("would_lose_quorum")))
     with pytest.raises(CallError, match="would_lose_quorum"):
         cluster.admin.change(adding([FOUR]))
     assert len(cluster.requests) == 1
 
 
-def test_member_not_caught_up_is_waited_for_only_where_asked() -> None:
+def test_not_caught_up_is_retried_only_if_requested() -> None:
     answers = [(425, refusal("not_caught_up")), (200, {"id": "2.9"})]
     assert Cluster(*answers).admin.change(adding([FOUR]), wait_on=("not_caught_up",))
     with pytest.raises(CallError, match="not_caught_up"):
         Cluster(*answers).admin.change(adding([FOUR]))
 
 
-def test_unknown_change_is_never_sent_again() -> None:
+def test_change_with_an_unknown_outcome_is_never_retried() -> None:
     """Rule 8."""
     for answer in ((504, refusal("timeout", "unknown")), (0, {})):
         cluster = Cluster(answer)

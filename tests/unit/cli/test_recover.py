@@ -37,7 +37,7 @@ def admin_of(models: dict[str, Model], *, old: str = "") -> AdminClient:
     return AdminClient([*models], httpx.Client(transport=httpx.MockTransport(answer)), 5.0)
 
 
-def test_a_member_that_is_missing_is_named_with_what_helps() -> None:
+def test_error_names_the_member_that_blocks_recovery_and_the_remedy() -> None:
     models = three()
     models[member("b").peer_url].up = False
     with pytest.raises(CallError, match=f"start it, or if its data is permanently lost, add --gone {member('b').id}"):
@@ -51,7 +51,7 @@ def test_a_member_that_is_missing_is_named_with_what_helps() -> None:
     assert {model.cluster for model in models.values()} == {CLUSTER}
 
 
-def test_the_newest_data_goes_on_after_a_question(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recovery_asks_for_confirmation_and_uses_the_newest_data(monkeypatch: pytest.MonkeyPatch) -> None:
     models = three()
     models[member("a").peer_url].up = False
     admin, gone = admin_of(models), [member("a").id]

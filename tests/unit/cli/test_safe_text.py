@@ -59,11 +59,11 @@ def test_number_keeps_every_digit(value: float) -> None:
     assert float(number(value)) == value
 
 
-def test_names_with_spaces_stay_apart() -> None:
+def test_names_with_spaces_are_quoted() -> None:
     assert shlex.split(words(["a b", "", "c", "''"])) == ["a b", "", "c", "''"]
 
 
-def test_table_neither_wraps_nor_shortens_nor_interprets() -> None:
+def test_table_does_not_wrap_truncate_or_interpret_markup() -> None:
     long = "x y" * 2000
     assert table([("A", "B"), ("鍵", long), ("[/b]", ":lock:\n")]).split("\n") == [
         "A     B",
@@ -72,7 +72,7 @@ def test_table_neither_wraps_nor_shortens_nor_interprets() -> None:
     ]
 
 
-def test_messages_lose_tokens_and_passwords() -> None:
+def test_tokens_and_passwords_are_redacted_from_messages() -> None:
     token = generate_client_token("web")
     assert redacted(f"there is no token '{token}'") == "there is no token 'web.***'"
     assert redacted("http://ann:p@ss@host:1/a cannot be reached") == "http://***@host:1/a cannot be reached"

@@ -61,7 +61,7 @@ def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_new_file_is_for_its_owner_alone(members: Members, tmp_path: Path) -> None:
+def test_new_backup_file_is_accessible_only_to_its_owner(members: Members, tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         assert save(tmp_path / "backup").exit_code == 0
@@ -72,7 +72,7 @@ def test_new_file_is_for_its_owner_alone(members: Members, tmp_path: Path) -> No
     assert members.asked == ["a", "b"]
 
 
-def test_file_that_is_replaced_gives_its_rights_on(members: Members, tmp_path: Path) -> None:
+def test_replaced_backup_file_keeps_its_mode(members: Members, tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(b"old")
     path.chmod(0o640)
@@ -121,7 +121,9 @@ def terminated() -> Iterator[bytes]:
         (terminated, 128 + signal.SIGTERM, ""),
     ],
 )
-def test_last_good_backup_survives(chunks: Chunks, code: int, sentence: str, members: Members, tmp_path: Path) -> None:
+def test_previous_backup_survives_a_failed_or_interrupted_download(
+    chunks: Chunks, code: int, sentence: str, members: Members, tmp_path: Path
+) -> None:
     members.chunks = chunks
     path, link = tmp_path / "backup", tmp_path / "latest"
     path.write_bytes(b"old")
@@ -134,7 +136,7 @@ def test_last_good_backup_survives(chunks: Chunks, code: int, sentence: str, mem
     assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
 
 
-def test_last_good_backup_survives_a_file_system_that_takes_no_more(members: Members, tmp_path: Path) -> None:
+def test_previous_backup_survives_a_write_error(members: Members, tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(b"old")
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -150,7 +152,7 @@ def test_last_good_backup_survives_a_file_system_that_takes_no_more(members: Mem
 
 
 @pytest.mark.parametrize(("sent", "code"), [(STATE, 0), (STATE[:-1] + b"?", FAILED)])
-def test_pipe_is_written_into(sent: bytes, code: int, members: Members, tmp_path: Path) -> None:
+def test_backup_can_be_written_to_a_named_pipe(sent: bytes, code: int, members: Members, tmp_path: Path) -> None:
     """What went into it cannot be taken back: the exit code says whether it is good."""
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
@@ -170,7 +172,7 @@ def test_pipe_is_written_into(sent: bytes, code: int, members: Members, tmp_path
     assert pipe.is_fifo()
 
 
-def test_pipe_that_nobody_reads_ends_with_a_sentence(
+def test_named_pipe_without_a_reader_is_reported(
     members: Members, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(download_target, "READER_SECONDS", 0.0)
@@ -181,7 +183,7 @@ def test_pipe_that_nobody_reads_ends_with_a_sentence(
 
 
 @pytest.mark.parametrize("name", ["-", "/proc/self/fd/1"])  # no /dev/stdout: a faulty command run as root replaces it
-def test_stdout_holds_the_snapshot_alone(
+def test_stdout_contains_only_the_snapshot(
     name: str, members: Members, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     result = save(name)
@@ -201,7 +203,7 @@ def test_stdout_holds_the_snapshot_alone(
         ("/proc/self/backup", FAILED, "a file cannot be created in"),
     ],
 )
-def test_target_that_takes_no_file_is_refused_before_anybody_is_asked(
+def test_unwritable_target_is_rejected_before_any_request(
     name: str, code: int, sentence: str, members: Members, tmp_path: Path
 ) -> None:
     (tmp_path / "file").touch()
@@ -211,7 +213,7 @@ def test_target_that_takes_no_file_is_refused_before_anybody_is_asked(
     assert sentence in result.stderr
 
 
-def test_terminal_is_spared(members: Members) -> None:
+def test_backup_is_not_written_to_a_terminal(members: Members) -> None:
     controller, terminal = os.openpty()
     try:
         assert save(os.ttyname(terminal)).exit_code == USAGE

@@ -81,7 +81,7 @@ def put(calls):
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_a_call_ends_within_its_timeout_and_its_outcome_is_true(world, seed):
+def test_call_ends_within_its_timeout_and_reports_the_correct_outcome(world, seed):
     rng = random.Random(seed)
     timeout, may_apply = rng.choice([0.3, 2, 10, 60]), []
     harmless = [REFUSED, (0.01, problem(503, "no_leader"))]

@@ -52,7 +52,7 @@ def due(kv: Driver) -> int | None:
     return operation.revision
 
 
-def test_compact_moves_only_the_floor(kv: Driver) -> None:
+def test_compact_moves_the_compaction_revision_and_deletes_nothing(kv: Driver) -> None:
     """Rule 24: a compaction of any size costs apply nothing, and deletes nothing."""
     kv.commands(*[encode_put(b"a", b"%d" % n) for n in range(10)])
     before = sizes(kv.environment)
@@ -68,7 +68,7 @@ def test_compact_moves_only_the_floor(kv: Driver) -> None:
         assert at_floor.value == b"7"
 
 
-def test_a_floor_never_goes_back(kv: Driver) -> None:
+def test_compaction_revision_never_decreases(kv: Driver) -> None:
     kv.commands(*[encode_put(b"a", b"%d" % n) for n in range(10)])
     assert kv.command(encode_compact(5)).status == Status.OK
     assert kv.command(encode_compact(5)).status == Status.COMPACTED
@@ -78,7 +78,7 @@ def test_a_floor_never_goes_back(kv: Driver) -> None:
         assert read_metadata(trees).floor == 5
 
 
-def test_the_example_in_the_sweeps_docstring(kv: Driver) -> None:
+def test_sweep_matches_the_example_in_its_docstring(kv: Driver) -> None:
     for command in (
         encode_put(b"a", b"1"),
         encode_put(b"b", b"1"),
@@ -140,7 +140,7 @@ def test_a_sweep_resumes_where_it_stopped(kv: Driver) -> None:
     assert kv.environment.maintain(0.5, TickingClock()) is False
 
 
-def test_maintenance_waits_for_a_job(kv: Driver) -> None:
+def test_maintenance_waits_for_an_open_apply_job(kv: Driver) -> None:
     """One write transaction at a time: the second would wait for the first on the same thread, for ever."""
     kv.commands(encode_put(b"a", b"1"), encode_put(b"a", b"2"), encode_compact(2))
     job = kv.environment.begin([kv.batch(encode_put(b"a", b"3"))])
@@ -151,7 +151,7 @@ def test_maintenance_waits_for_a_job(kv: Driver) -> None:
     assert sizes(kv.environment) == (1, 1)
 
 
-def test_maintenance_on_a_full_disk_is_put_off(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_maintenance_on_a_full_disk_fails_and_can_be_retried(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     kv.commands(encode_put(b"a", b"1"), encode_put(b"a", b"2"), encode_compact(2))
 
     def full(trees: object, enough: object) -> None:
@@ -167,7 +167,7 @@ def test_maintenance_on_a_full_disk_is_put_off(kv: Driver, monkeypatch: pytest.M
     assert sizes(kv.environment) == (1, 1)
 
 
-def test_crash_in_compaction_revision_monotonic(tmp_path: Path) -> None:
+def test_crash_during_a_sweep_keeps_revision_hash_and_reads_unchanged(tmp_path: Path) -> None:
     """Killed at each step of a sweep and right after it, the store opens at the same revision, floor and
     hash, reads the same, and the next sweep comes to its end."""
     path = tmp_path / "state.mdb"
@@ -246,7 +246,7 @@ def test_an_idle_store_is_compacted_to_its_revision(kv: Driver) -> None:
     assert sizes(kv.environment) == (1, 1)
 
 
-def test_the_trail_is_bounded(kv: Driver) -> None:
+def test_number_of_retention_samples_is_bounded(kv: Driver) -> None:
     """Rule 33: also if nobody ever compacts."""
     for _ in range(200):
         kv.time_ms += retention.SAMPLE_MS
@@ -271,7 +271,7 @@ def test_housekeeping_is_the_same_on_a_member_that_replays(kv: Driver, tmp_path:
     other.close()
 
 
-def test_sweeping_costs_by_changes_not_by_keys(kv: Driver) -> None:
+def test_sweep_cost_depends_on_the_changes_not_on_the_number_of_keys(kv: Driver) -> None:
     """A second compaction of a large store that has changed little takes few steps."""
     kv.commands(*[encode_put(b"k%04d" % n, b"v") for n in range(2000)])
     kv.command(encode_compact(2000))

@@ -30,12 +30,12 @@ ORDERED = [
 ]
 
 
-def test_the_example_in_the_docstring() -> None:
+def test_escape_matches_the_example_in_its_docstring() -> None:
     assert escape(b"ab").hex() == "616200000000000002"
     assert escape(b"abcdefgh").hex() == "616263646566676808" + "000000000000000000"
 
 
-def test_escape_keeps_order_and_no_key_is_anothers_prefix() -> None:
+def test_escape_preserves_order_and_is_prefix_free() -> None:
     """Rule 22."""
     escaped = [escape(key) for key in ORDERED]
     assert escaped == sorted(escaped)
@@ -50,7 +50,7 @@ def test_the_longest_key_fits_lmdb() -> None:
     assert len(longest) == 1749
 
 
-def test_the_newest_version_comes_first() -> None:
+def test_newest_version_sorts_first() -> None:
     order = [invert_revision(r) for r in (2**63 - 1, 2**33, 2, 1)]
     assert order == sorted(order)
     assert invert_revision(1, 5) < invert_revision(1, 4)
@@ -59,7 +59,7 @@ def test_the_newest_version_comes_first() -> None:
     assert encoding.revision_of(escape(b"k") + invert_revision(7, 3)) == 7
 
 
-def test_after_key_lies_between_a_key_and_the_next() -> None:
+def test_after_key_marker_sorts_between_a_key_and_the_next() -> None:
     for one, other in pairwise(ORDERED):
         assert escape(one) + invert_revision(0) < escape(one) + encoding.AFTER_KEY < escape(other)
 
@@ -68,11 +68,11 @@ def test_after_key_lies_between_a_key_and_the_next() -> None:
     ("prefix", "end"),
     [(b"", None), (b"\xff\xff", None), (b"a", b"b"), (b"a\xff", b"b"), (b"a\xff\xfe", b"a\xff\xff"), (b"\0", b"\x01")],
 )
-def test_prefix_end(prefix: bytes, end: bytes | None) -> None:
+def test_prefix_end_is_the_first_key_after_the_prefix(prefix: bytes, end: bytes | None) -> None:
     assert prefix_end(prefix) == end
 
 
-def test_records() -> None:
+def test_record_round_trips_its_kind_key_and_value() -> None:
     record = encoding.pack_record(encoding.TOMBSTONE, b"key", b"value")
     assert encoding.record_key(record) == (encoding.TOMBSTONE, b"key")
     assert encoding.record_value(record, b"key") == b"value"

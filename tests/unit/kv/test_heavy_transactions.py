@@ -62,7 +62,7 @@ def test_one_key_anywhere_in_a_large_prefix_decides_a_comparison(driver: Driver,
     assert holds(driver, always, *compares)
 
 
-def test_the_leases_of_a_deleted_prefix_end_in_slices(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leases_of_a_deleted_prefix_are_revoked_in_slices(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     driver.commands(*[encode(Txn((), (PutKey(b"p/%d" % lease, b"", lease, 1000),))) for lease in range(1, KEYS + 1)])
     ended, end = [0], LeaseTable.end
 

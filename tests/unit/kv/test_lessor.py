@@ -66,7 +66,7 @@ def driver(tmp_path: Path) -> Iterator[Driver]:
     driver.close()
 
 
-def test_a_lease_lasts_its_time_and_little_longer(driver: Driver) -> None:
+def test_lease_expires_shortly_after_its_ttl(driver: Driver) -> None:
     leader = Leader(driver, 5)
     leader.wait(5.0)
     assert leader.lives
@@ -75,7 +75,7 @@ def test_a_lease_lasts_its_time_and_little_longer(driver: Driver) -> None:
     assert leader.proposed == [RevokeLease(LEASE, 1, 1)]
 
 
-def test_a_keepalive_begins_its_time_again(driver: Driver) -> None:
+def test_keepalive_restarts_the_ttl(driver: Driver) -> None:
     leader = Leader(driver, 5)
     for _ in range(3):
         leader.wait(4)
@@ -86,7 +86,7 @@ def test_a_keepalive_begins_its_time_again(driver: Driver) -> None:
     assert leader.ask(Renew(LEASE)) == Result(Status.LEASE_NOT_FOUND, 0)
 
 
-def test_what_is_left_is_told(driver: Driver) -> None:
+def test_time_left_returns_the_ttl_and_the_remaining_time(driver: Driver) -> None:
     leader = Leader(driver, 5)
     leader.wait(2)
     answer = leader.ask(TimeLeft(LEASE))
@@ -96,7 +96,7 @@ def test_what_is_left_is_told(driver: Driver) -> None:
     assert 2800 < left < 3300
 
 
-def test_a_leader_that_stood_still_ends_nothing_at_once(driver: Driver) -> None:
+def test_leader_does_not_expire_leases_immediately_after_a_pause(driver: Driver) -> None:
     """The keepalives that came meanwhile wait in its sockets."""
     leader = Leader(driver, 5)
     leader.wait(1)
@@ -109,7 +109,7 @@ def test_a_leader_that_stood_still_ends_nothing_at_once(driver: Driver) -> None:
     assert not leader.lives
 
 
-def test_a_new_leader_grants_the_whole_time(driver: Driver) -> None:
+def test_new_leader_grants_the_full_ttl(driver: Driver) -> None:
     leader = Leader(driver, 5)
     leader.wait(4)
     leader.lessor.lead(1, leader.now)
@@ -117,7 +117,7 @@ def test_a_new_leader_grants_the_whole_time(driver: Driver) -> None:
     assert leader.lives
 
 
-def test_a_keepalive_waits_for_the_end_that_is_under_way(driver: Driver) -> None:
+def test_keepalive_waits_for_an_expiry_in_flight(driver: Driver) -> None:
     leader = Leader(driver, 1)
     leader.wait(0.9)
     leader.now += 0.3
@@ -130,7 +130,7 @@ def test_a_keepalive_waits_for_the_end_that_is_under_way(driver: Driver) -> None
     assert leader.lives
 
 
-def test_whoever_gets_a_lock_at_the_end_of_its_time_keeps_it(driver: Driver) -> None:
+def test_lock_acquired_while_its_lease_expiry_is_in_flight_is_kept(driver: Driver) -> None:
     """The end of the lease is on its way to the log, and what begins its time again is there before it."""
     leader = Leader(driver, 60)
     entered = driver.command(encode(Enter(b"lock", b"", 9, ttl_ms=1000)))
@@ -146,7 +146,7 @@ def test_whoever_gets_a_lock_at_the_end_of_its_time_keeps_it(driver: Driver) -> 
     assert leader.ask(Renew(lease)) == Result(Status.OK, 0, b"\x91\xcd\x13\x88")
 
 
-def test_a_lease_that_comes_up_while_its_remainder_is_written_ends(driver: Driver) -> None:
+def test_lease_still_expires_if_its_deadline_passes_during_a_checkpoint(driver: Driver) -> None:
     leader = Leader(driver, 61)
     leader.wait(60)
     leader.now += 0.4
@@ -159,7 +159,7 @@ def test_a_lease_that_comes_up_while_its_remainder_is_written_ends(driver: Drive
     assert not leader.lives
 
 
-def test_a_command_of_an_earlier_lead_settles_nothing(driver: Driver) -> None:
+def test_command_from_an_earlier_term_does_not_settle_the_current_expiry(driver: Driver) -> None:
     """The end that is under way now must still hold keepalives back."""
     leader = Leader(driver, 1)
     payloads = []
@@ -173,7 +173,7 @@ def test_a_command_of_an_earlier_lead_settles_nothing(driver: Driver) -> None:
     assert leader.ask(Renew(LEASE)) is None
 
 
-def test_a_long_lease_does_not_live_for_ever_by_changes_of_leader(driver: Driver) -> None:
+def test_new_leader_resumes_a_long_lease_from_its_checkpoint(driver: Driver) -> None:
     leader = Leader(driver, 300)
     leader.wait(130)
     stored = [command for command in leader.proposed if isinstance(command, CheckpointLeases)]
@@ -183,7 +183,7 @@ def test_a_long_lease_does_not_live_for_ever_by_changes_of_leader(driver: Driver
     assert not leader.lives
 
 
-def test_a_keepalive_takes_a_stored_remainder_back(driver: Driver) -> None:
+def test_keepalive_clears_the_checkpoint_before_it_is_acknowledged(driver: Driver) -> None:
     """Before it is answered: else a new leader would grant less than was promised."""
     leader = Leader(driver, 300)
     leader.wait(130)
@@ -196,7 +196,7 @@ def test_a_keepalive_takes_a_stored_remainder_back(driver: Driver) -> None:
     assert leader.lives
 
 
-def test_what_was_revoked_is_forgotten(driver: Driver) -> None:
+def test_lessor_forgets_a_revoked_lease(driver: Driver) -> None:
     leader = Leader(driver, 300)
     leader.look()
     driver.command(encode(RevokeLease(LEASE)))

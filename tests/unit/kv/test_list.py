@@ -28,7 +28,7 @@ def keys(kv: Driver, **asked: object) -> list[bytes]:
     return [item.key for item in page(kv, **asked).items]
 
 
-def test_in_the_order_of_bytes_by_prefix(kv: Driver) -> None:
+def test_keys_are_listed_by_prefix_in_byte_order(kv: Driver) -> None:
     names = [
         b"a",
         b"a\0",
@@ -54,7 +54,7 @@ def test_in_the_order_of_bytes_by_prefix(kv: Driver) -> None:
     assert keys(kv, prefix=b"a/", after=b"b") == []
 
 
-def test_pages_add_up(kv: Driver) -> None:
+def test_pages_together_contain_every_live_key(kv: Driver) -> None:
     names = [b"k%03d" % n for n in range(25)]
     kv.commands(*[encode_put(name, b"v") for name in names])
     kv.commands(*[encode_delete(name) for name in names[::5]])
@@ -88,7 +88,7 @@ def test_a_page_pins_its_revision(kv: Driver) -> None:
     assert keys(kv, revision=7, prefix=b"k3") == [b"k3"]
 
 
-def test_versions_of_one_key_among_others(kv: Driver) -> None:
+def test_list_at_a_revision_finds_the_right_version_of_each_key(kv: Driver) -> None:
     """Seeks over many versions, newer and older than the one asked for, stay with their key."""
     for n in range(1, 31):
         kv.command(encode_put(b"b", b"%d" % n))
@@ -102,7 +102,7 @@ def test_versions_of_one_key_among_others(kv: Driver) -> None:
         assert (b"d" in found) == (revision >= 2)
 
 
-def test_keys_only_and_count_only(kv: Driver) -> None:
+def test_keys_only_omits_values_and_count_only_omits_items(kv: Driver) -> None:
     kv.commands(*[encode_put(b"k%04d" % n, b"v" * 10) for n in range(1500)])
     part = page(kv, keys_only=True, limit=2)
     assert [(i.key, i.value, i.version) for i in part.items] == [(b"k0000", b"", 1), (b"k0001", b"", 1)]
@@ -128,7 +128,7 @@ def test_a_page_holds_a_thousand_keys_or_a_mebibyte(kv: Driver) -> None:
     assert part.count == query.PAGE_BYTES // 4004
 
 
-def test_a_page_of_dead_keys_ends_early(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_page_ends_early_after_scanning_many_deleted_keys(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 25: a turn is bounded by what is looked at, not by what is found; and the list still comes to its end."""
     monkeypatch.setattr(query, "PAGE_STEPS", 10)
     kv.commands(*[encode_put(b"k%02d" % n, b"v") for n in range(50)])
@@ -151,7 +151,9 @@ def test_a_page_of_dead_keys_ends_early(kv: Driver, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.parametrize("steps", [1, 2, 3, 7])
-def test_pages_of_any_length_pass_every_key_once(kv: Driver, monkeypatch: pytest.MonkeyPatch, steps: int) -> None:
+def test_paging_returns_every_key_once_for_any_scan_limit(
+    kv: Driver, monkeypatch: pytest.MonkeyPatch, steps: int
+) -> None:
     """At every revision: keys that came later, many in a row too, neither hold a list up nor hide one that was there. A
     page may end behind a key only once the key's version at that revision was looked for."""
     old, new = [b"k%d" % n for n in range(0, 10, 3)], [b"k%02d" % n for n in range(40, 60)]
@@ -173,12 +175,12 @@ def test_pages_of_any_length_pass_every_key_once(kv: Driver, monkeypatch: pytest
             assert (items, count) == ([] if count_only else there, len(there))
 
 
-def test_a_limit_out_of_bounds(kv: Driver) -> None:
+def test_out_of_range_limit_is_rejected(kv: Driver) -> None:
     for limit in (0, 1001):
         with pytest.raises(ValueError, match="limit"):
             page(kv, limit=limit)
 
 
-def test_an_empty_store(kv: Driver) -> None:
+def test_empty_store_returns_an_empty_page(kv: Driver) -> None:
     assert page(kv) == Page((), 0, False, b"", 0)
     assert page(kv, revision=0) == Page((), 0, False, b"", 0)

@@ -64,7 +64,7 @@ def test_get_at_a_revision(kv: Driver) -> None:
     assert raised.value.current == 5
 
 
-def test_if_match(kv: Driver) -> None:
+def test_if_match_requires_the_current_mod_revision(kv: Driver) -> None:
     kv.commands(encode_put(b"a", b"1"), encode_put(b"b", b"1"))
     assert shape(kv.command(encode_put(b"a", b"2", if_match=2))) == (Status.PRECONDITION, 2, 1)
     assert shape(kv.command(encode_put(b"a", b"2", if_match=1))) == (Status.OK, 3, 2)
@@ -76,14 +76,14 @@ def test_if_match(kv: Driver) -> None:
     assert get(kv, b"a") is None
 
 
-def test_if_none_match(kv: Driver) -> None:
+def test_if_none_match_requires_an_absent_key(kv: Driver) -> None:
     assert shape(kv.command(encode_put(b"a", b"1", if_none_match=True))) == (Status.CREATED, 1, 1)
     assert shape(kv.command(encode_put(b"a", b"2", if_none_match=True))) == (Status.PRECONDITION, 1, 1)
     kv.command(encode_delete(b"a"))
     assert shape(kv.command(encode_put(b"a", b"3", if_none_match=True))) == (Status.CREATED, 3, 1)
 
 
-def test_delete(kv: Driver) -> None:
+def test_delete_removes_the_key_or_returns_not_found(kv: Driver) -> None:
     assert shape(kv.command(encode_delete(b"a"))) == (Status.NOT_FOUND, 0, 0)
     kv.command(encode_put(b"a", b"1"))
     assert shape(kv.command(encode_delete(b"a"))) == (Status.OK, 2, 0)
@@ -91,7 +91,7 @@ def test_delete(kv: Driver) -> None:
     assert get(kv, b"a") is None
 
 
-def test_what_fails_takes_no_revision_and_leaves_no_trace(kv: Driver) -> None:
+def test_failed_command_uses_no_revision_and_changes_nothing(kv: Driver) -> None:
     kv.command(encode_put(b"a", b"1"))
     with kv.environment.reader() as trees:
         before = read_metadata(trees)
@@ -121,14 +121,14 @@ def test_what_fails_takes_no_revision_and_leaves_no_trace(kv: Driver) -> None:
         encode_delete(b"k" * (MAX_KEY_BYTES + 1)),
     ],
 )
-def test_whatever_the_log_holds_apply_answers(kv: Driver, payload: bytes) -> None:
+def test_malformed_command_returns_invalid_and_does_not_affect_others(kv: Driver, payload: bytes) -> None:
     """No log entry can make apply fail; the commands around it are applied."""
     results = kv.commands(encode_put(b"a", b"1"), payload, encode_put(b"b", b"1"))
     assert [r.status for r in results] == [Status.CREATED, Status.INVALID, Status.CREATED]
     assert kv.environment.revision == 2
 
 
-def test_conditions_of_any_number_are_answered(kv: Driver) -> None:
+def test_extreme_revision_numbers_return_an_error_status(kv: Driver) -> None:
     kv.command(encode_put(b"a", b"1"))
     for number in (-(2**63), -1, 2**63, 2**64 - 1):
         assert kv.command(encode_put(b"a", b"", if_match=number)).status == Status.PRECONDITION
@@ -136,7 +136,7 @@ def test_conditions_of_any_number_are_answered(kv: Driver) -> None:
     assert kv.command(encode_compact(2**64 - 1)).status == Status.FUTURE
 
 
-def test_the_largest_key_and_value(kv: Driver) -> None:
+def test_largest_key_and_value_are_accepted(kv: Driver) -> None:
     """Rules 23 and 33: the bounds are reached, at both ends of the byte range."""
     for byte in (b"\0", b"\xff"):
         key, value = byte * MAX_KEY_BYTES, byte * MAX_VALUE_BYTES

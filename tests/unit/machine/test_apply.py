@@ -41,7 +41,7 @@ def count(driver: Driver, name: bytes) -> bytes:
         return driver.machine.query(trees, name)
 
 
-def test_results_in_order_and_only_for_commands(counter: Driver) -> None:
+def test_results_are_returned_in_order_and_only_for_commands(counter: Driver) -> None:
     entries = [
         counter.batch(b"x", b"y", b"x"),
         Entry(2, 1, EntryKind.NOOP, 1000, b""),
@@ -82,7 +82,7 @@ def test_applied_index_atomic_with_state(tmp_path: Path) -> None:
         driver.close()
 
 
-def test_slices_end_between_commands_and_show_nothing(counter: Driver) -> None:
+def test_apply_yields_between_commands_and_hides_uncommitted_changes(counter: Driver) -> None:
     """Rule 24: apply runs in slices inside one transaction; readers see the state before it."""
     job = counter.environment.begin([counter.batch(*[b"x"] * 5)])
     slices = 1
@@ -98,7 +98,7 @@ def test_slices_end_between_commands_and_show_nothing(counter: Driver) -> None:
     assert counter.environment.applied.index == 1
 
 
-def test_a_slice_keeps_to_its_budget(counter: Driver) -> None:
+def test_slice_stays_within_its_time_budget(counter: Driver) -> None:
     """Rule 24: the budget is looked at after every command, not once a batch."""
     job = counter.environment.begin([counter.batch(*[b"x"] * 100)])
     looks = iter([0.0] + [0.001 * n for n in range(1, 11)])  # the tenth command ends at 10 ms
@@ -108,7 +108,7 @@ def test_a_slice_keeps_to_its_budget(counter: Driver) -> None:
     assert counter.environment.applied.index == 0
 
 
-def test_grouping_changes_nothing(tmp_path: Path) -> None:
+def test_batch_size_does_not_affect_results_or_state_hash(tmp_path: Path) -> None:
     """Rule 27: a follower may apply in larger batches; results, state and hash are the leader's."""
     leader = Driver(tmp_path / "leader.mdb", KvMachine())
     results = []
@@ -127,7 +127,7 @@ def test_grouping_changes_nothing(tmp_path: Path) -> None:
     leader.close()
 
 
-def test_an_aborted_job_leaves_nothing(counter: Driver) -> None:
+def test_aborted_job_changes_nothing(counter: Driver) -> None:
     entry = counter.batch(b"x")
     job = counter.environment.begin([entry])
     job.run(1.0, never)
@@ -138,7 +138,7 @@ def test_an_aborted_job_leaves_nothing(counter: Driver) -> None:
     assert counter.apply([entry])[0][0].body == b"1"
 
 
-def test_one_job_at_a_time(counter: Driver) -> None:
+def test_only_one_apply_job_can_be_open(counter: Driver) -> None:
     job = counter.environment.begin([counter.batch(b"x")])
     with pytest.raises(RuntimeError):
         counter.environment.begin([counter.batch(b"x")])
@@ -208,7 +208,7 @@ def test_a_member_stops_before_an_unknown_entry(counter: Driver, kind: int, data
         (EntryKind.CONFIGURATION, b"\x91\x91\x93\xa1\xff\xa0\xa0"),  # an id that is none
     ],
 )
-def test_what_the_parser_chokes_on_is_unknown_too(counter: Driver, kind: int, data: bytes) -> None:
+def test_entry_that_breaks_the_parser_is_treated_as_unknown(counter: Driver, kind: int, data: bytes) -> None:
     """Rule 34: another error would end every member that applies it."""
     ended: BaseException | None = None
     try:

@@ -39,7 +39,7 @@ def issue(kv: Driver, name: str, rights: Permissions, ttl_ms: int = 0) -> int:
     return int.from_bytes(result.body, "big")
 
 
-def test_nothing_is_asked_for_until_they_are_on(kv: Driver) -> None:
+def test_permissions_are_enforced_only_while_authentication_is_enabled(kv: Driver) -> None:
     before = kv.environment.state_hash
     web = issue(kv, "web", Permissions(write=(b"a/",)))
     assert kv.environment.state_hash != before
@@ -52,12 +52,12 @@ def test_nothing_is_asked_for_until_they_are_on(kv: Driver) -> None:
     assert kv.command(encode_put(b"a", b"3")).status == Status.OK
 
 
-def test_a_log_without_them_is_what_version_1_reads() -> None:
+def test_batch_without_authentication_uses_the_version_1_encoding() -> None:
     commands = (Command(b"x"), Command(b"y", "key", b"f"))
     assert encode_batch(Batch(7, commands)) == msgspec.msgpack.encode([7, [[b"x", "", b""], [b"y", "key", b"f"]]])
 
 
-def test_a_revoked_token_does_nothing_more_not_even_a_repeat(kv: Driver) -> None:
+def test_revoked_token_is_rejected_even_for_a_retry(kv: Driver) -> None:
     web = issue(kv, "web", Permissions(write=(b"",)))
     change(kv, SwitchAuth(on=True))
     written = Command(encode_put(b"a", b"1"), "key", bytes(16), web)
@@ -67,7 +67,7 @@ def test_a_revoked_token_does_nothing_more_not_even_a_repeat(kv: Driver) -> None
     assert issue(kv, "web", Permissions()) != web, "or what it sent would be the new one's"
 
 
-def test_the_leaders_wall_clock_ends_a_token(kv: Driver) -> None:
+def test_token_expires_by_the_leaders_wall_clock(kv: Driver) -> None:
     web = issue(kv, "web", Permissions(write=(b"",)), ttl_ms=1000)
     change(kv, SwitchAuth(on=True))
     put = Command(encode_put(b"a", b"1"), by=web)
@@ -79,7 +79,7 @@ def test_the_leaders_wall_clock_ends_a_token(kv: Driver) -> None:
     assert access.find(b"web.s3cre7", WALL_MS) is None
 
 
-def test_who_may_issue_tokens(kv: Driver) -> None:
+def test_issuing_a_token_requires_admin_permission_and_authentication_enabled(kv: Driver) -> None:
     wanted = IssueToken("x", bytes(32), Permissions(admin=True))
     assert change(kv, wanted, by=ANYBODY).status == Status.FORBIDDEN, "the first stranger could, for later"
     web, root = issue(kv, "web", Permissions(write=(b"",))), issue(kv, "root", Permissions(admin=True))
@@ -89,7 +89,7 @@ def test_who_may_issue_tokens(kv: Driver) -> None:
     assert change(kv, wanted, by=root).status == Status.CREATED
 
 
-def test_a_repeat_is_no_second_token(kv: Driver) -> None:
+def test_issuing_the_same_token_twice_is_idempotent(kv: Driver) -> None:
     wanted = IssueToken("x", bytes(32), Permissions(admin=True))
     first, second = change(kv, wanted), change(kv, wanted)
     assert (first.status, second.status) == (Status.CREATED, Status.OK)
@@ -98,7 +98,7 @@ def test_a_repeat_is_no_second_token(kv: Driver) -> None:
     assert change(kv, RevokeToken("y")).status == Status.NOT_FOUND
 
 
-def test_another_takes_the_place_of_a_token_at_once(kv: Driver) -> None:
+def test_token_replacement_takes_effect_immediately(kv: Driver) -> None:
     """What was under way with the same secret may be sent again; with another secret it may not."""
     web = issue(kv, "web", Permissions(write=(b"a/",)))
     change(kv, SwitchAuth(on=True))
@@ -120,14 +120,14 @@ def test_another_takes_the_place_of_a_token_at_once(kv: Driver) -> None:
     assert not kv.environment.access.former
 
 
-def test_a_replacement_begins_its_time_anew(kv: Driver) -> None:
+def test_token_replacement_restarts_the_ttl(kv: Driver) -> None:
     issue(kv, "web", Permissions(), ttl_ms=1000)
     again = IssueToken("web", digest_of(SECRET), Permissions(), 1000, replace=True)
     assert change(kv, again, wall_ms=WALL_MS + 500).status == Status.CREATED
     assert kv.environment.access.find(SECRET, WALL_MS + 1400)
 
 
-def test_there_is_a_bound_and_expired_ones_make_room(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_tokens_is_limited_and_expired_tokens_free_slots(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("oarlock.machine.auth.MAX_TOKENS", 50)
     made = [IssueToken(f"t{n}", bytes(32), Permissions(), 1000 if n else 0) for n in range(50)]
     results = kv.commands(*[Command(encode_change(one), by=MEMBER, of_access=True) for one in made])
@@ -138,7 +138,7 @@ def test_there_is_a_bound_and_expired_ones_make_room(kv: Driver, monkeypatch: py
     assert set(kv.environment.access.tokens) == {"t0", "more"}
 
 
-def test_another_start_finds_the_same(kv: Driver) -> None:
+def test_authentication_state_survives_reopening(kv: Driver) -> None:
     for name in ("a", "b", "c"):
         issue(kv, name, Permissions(read=(name.encode(),)))
     change(kv, SwitchAuth(on=True, issue=IssueToken("a", digest_of(b"a.other"), Permissions(admin=True))))
@@ -153,20 +153,20 @@ def test_another_start_finds_the_same(kv: Driver) -> None:
 @pytest.mark.parametrize(
     "payload", [b"", b"\xc1", b"\x93\x01\xa0\xc4", encode_change(IssueToken("", b"", Permissions()))]
 )
-def test_any_payload_is_answered(kv: Driver, payload: bytes) -> None:
+def test_malformed_authentication_change_returns_invalid(kv: Driver, payload: bytes) -> None:
     assert kv.command(Command(payload, by=MEMBER, of_access=True)).status == Status.INVALID
     long_name = encode_change(IssueToken("x" * 2000, b"", Permissions()))
     assert kv.command(Command(long_name, by=MEMBER, of_access=True)).status == Status.INVALID
 
 
-def test_version_1_knows_none_of_it(tmp_path: Path) -> None:
+def test_authentication_change_is_invalid_at_cluster_version_1(tmp_path: Path) -> None:
     driver = Driver(tmp_path / "state.mdb", KvMachine())
     driver.version(1)
     assert change(driver, SwitchAuth(on=True)).status == Status.INVALID
     driver.close()
 
 
-def test_a_lease_is_theirs_who_may_change_one_of_its_keys(kv: Driver) -> None:
+def test_using_a_lease_requires_write_permission_on_one_of_its_keys(kv: Driver) -> None:
     """Who reads a key learns the number of its lease. That must not be enough to end it, or to go with it."""
     owner, reader = (
         issue(kv, "owner", Permissions(write=(b"a/",))),

@@ -62,7 +62,7 @@ def test_a_new_file_is_an_empty_state(kv: Driver) -> None:
     assert kv.path.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_shared_view_outlives_neither_its_block_nor_a_commit(kv: Driver) -> None:
+def test_shared_view_is_closed_after_its_block_and_by_a_commit(kv: Driver) -> None:
     """Rule 25; and no read gets an older state than the one that its answer names."""
     environment = kv.environment
     with environment.sharing():
@@ -73,7 +73,7 @@ def test_a_shared_view_outlives_neither_its_block_nor_a_commit(kv: Driver) -> No
         assert environment.shared is None
 
 
-def test_its_page_counts_say_how_large_a_copy_would_be(kv: Driver, tmp_path: Path) -> None:
+def test_page_counts_predict_the_size_of_a_copy(kv: Driver, tmp_path: Path) -> None:
     """Exactly; and what was swept is room inside of the file."""
     for n in range(30):
         kv.command(encode_put(b"hot", bytes(100_000)))
@@ -92,7 +92,7 @@ def test_its_page_counts_say_how_large_a_copy_would_be(kv: Driver, tmp_path: Pat
     assert swept.spare + swept.copy == kv.path.stat().st_size
 
 
-def test_the_engine_is_lmdb_1_with_a_map_that_never_fills(kv: Driver) -> None:
+def test_environment_uses_lmdb_1_with_a_1_tib_map(kv: Driver) -> None:
     """Rules 5 and 23: the longest key, escaped, fits; the map is 1 TiB; the file is as large as what is in it."""
     env = kv.environment._env
     assert env.lib_version()[0] == 1
@@ -112,14 +112,14 @@ def test_everything_survives_reopening(kv: Driver) -> None:
     assert kv.environment.cluster_version == 1
 
 
-def test_another_machines_state_is_refused(kv: Driver) -> None:
+def test_state_of_a_different_state_machine_is_rejected(kv: Driver) -> None:
     kv.environment.close()
     with pytest.raises(WrongState, match="belongs to the state machine 'kv'"):
         Environment.open(kv.path, CounterMachine())
     kv.environment = Environment.open(kv.path, KvMachine())
 
 
-def test_a_newer_format_is_refused(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsupported_format_version_is_rejected(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 34: format versions are checked, not guessed."""
     kv.environment.close()
     monkeypatch.setattr(applied_metadata, "FORMAT", 2)
@@ -129,7 +129,7 @@ def test_a_newer_format_is_refused(kv: Driver, monkeypatch: pytest.MonkeyPatch) 
     kv.environment = Environment.open(kv.path, KvMachine())
 
 
-def test_a_state_of_a_newer_cluster_version_is_refused(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_with_a_newer_cluster_version_is_rejected(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 34: a snapshot may come from members that know more."""
     kv.version(1)
     kv.environment.close()
@@ -140,7 +140,7 @@ def test_a_state_of_a_newer_cluster_version_is_refused(kv: Driver, monkeypatch: 
     kv.environment = Environment.open(kv.path, KvMachine())
 
 
-def test_a_machine_cannot_take_the_environments_trees(tmp_path: Path) -> None:
+def test_state_machine_cannot_use_reserved_tree_names(tmp_path: Path) -> None:
     class Greedy(CounterMachine):
         trees = ("counts", "_state")
 
@@ -148,7 +148,7 @@ def test_a_machine_cannot_take_the_environments_trees(tmp_path: Path) -> None:
         Environment.open(tmp_path / "state.mdb", Greedy())
 
 
-def test_a_copy_says_what_it_covers_and_opens_as_the_state(kv: Driver, tmp_path: Path) -> None:
+def test_copy_reports_its_contents_and_opens_as_a_working_state(kv: Driver, tmp_path: Path) -> None:
     """Rules 17 and 22: the file is the state; the copy carries the configuration applied at its index."""
     kv.configuration(JOINT, term=3)
     kv.version(1)
@@ -175,7 +175,7 @@ def test_snapshot_conf_state_roundtrip_joint(kv: Driver, tmp_path: Path) -> None
     restored.close()
 
 
-def test_snapshot_contains_sessions_and_leases(kv: Driver, tmp_path: Path) -> None:
+def test_snapshot_contains_idempotency_records_and_cluster_time(kv: Driver, tmp_path: Path) -> None:
     """Idempotency records and cluster time are in the snapshot, so a retry at its receiver applies once.
     (There are no leases yet.)"""
     command = Command(encode_put(b"a", b"1"), "key", b"f" * 16)
@@ -188,7 +188,7 @@ def test_snapshot_contains_sessions_and_leases(kv: Driver, tmp_path: Path) -> No
     other.close()
 
 
-def test_a_copy_is_made_while_writes_go_on(kv: Driver, tmp_path: Path) -> None:
+def test_copy_is_consistent_during_concurrent_writes(kv: Driver, tmp_path: Path) -> None:
     """Rule 25's exception: the copy's transaction is its own, and the copy is of one moment."""
     kv.commands(*[encode_put(b"k%04d" % n, b"0" * 2000) for n in range(1000)])
     copies: list[StateContent] = []
@@ -204,7 +204,7 @@ def test_a_copy_is_made_while_writes_go_on(kv: Driver, tmp_path: Path) -> None:
     restored.close()
 
 
-def test_the_old_state_closes_when_the_copy_has_left(
+def test_close_is_deferred_until_a_running_copy_finishes(
     kv: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 18: a swap closes the old environment while the snapshot thread may still be copying it."""
@@ -235,7 +235,7 @@ def test_the_old_state_closes_when_the_copy_has_left(
     kv.environment.close()  # twice is harmless
 
 
-def test_two_states_side_by_side(kv: Driver, tmp_path: Path) -> None:
+def test_two_environments_can_be_open_independently(kv: Driver, tmp_path: Path) -> None:
     """Rule 18: state-N+1 is open and applied to while a reader still stands in state-N."""
     kv.command(encode_put(b"a", b"old"))
     kv.environment.copy_to(tmp_path / "state-2.mdb")
@@ -255,7 +255,7 @@ def test_close_drops_a_job_that_is_not_committed(kv: Driver) -> None:
     assert kv.environment.applied.index == 0
 
 
-def test_peek_reads_what_was_applied(kv: Driver, tmp_path: Path) -> None:
+def test_peek_returns_the_applied_position_or_none_for_an_invalid_file(kv: Driver, tmp_path: Path) -> None:
     """Rule 21: a working file is compared with the log before it is trusted."""
     kv.command(encode_put(b"a", b"1"))
     kv.noop()
@@ -293,7 +293,7 @@ def test_enospc_is_not_permanent(kv: Driver) -> None:
         assert list_page(trees, count_only=True).count == 21
 
 
-def test_a_full_map_is_like_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_map_is_handled_like_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 5, where a machine has few addresses: puts can be stopped before the map is full, an entry that finds no
     room is not applied by half, and in a larger map it makes the state that all other members have."""
     elsewhere = Driver(tmp_path / "large.mdb", KvMachine())
@@ -321,7 +321,7 @@ def test_a_full_map_is_like_a_full_disk(tmp_path: Path, monkeypatch: pytest.Monk
     elsewhere.close()
 
 
-def test_no_room_for_a_copy_leaves_no_copy(kv: Driver, tmp_path: Path) -> None:
+def test_copy_on_a_full_disk_fails_and_leaves_no_file(kv: Driver, tmp_path: Path) -> None:
     kv.commands(*[encode_put(b"k%d" % n, b"v" * 50_000) for n in range(20)])
     small = tmp_path / "small"
     small.write_bytes(bytes(65536))
@@ -332,7 +332,7 @@ def test_no_room_for_a_copy_leaves_no_copy(kv: Driver, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("room", [4096, 20_000])
-def test_no_room_for_a_new_state(tmp_path: Path, room: int) -> None:
+def test_creating_a_state_on_a_full_disk_raises_out_of_space(tmp_path: Path, room: int) -> None:
     """For its lock file, or for itself; and the lock file has all its room when it is mapped, else a write to it would
     end the process by SIGBUS."""
     small = tmp_path / "small"
@@ -345,7 +345,7 @@ def test_no_room_for_a_new_state(tmp_path: Path, room: int) -> None:
     assert lock.stat().st_blocks * 512 >= lock.stat().st_size >= 8192
 
 
-def test_state_hash_covers_all_that_is_replicated(tmp_path: Path) -> None:
+def test_state_hash_covers_all_replicated_state(tmp_path: Path) -> None:
     """Rule 26: each kind of difference between two members shows, and equal members are equal."""
 
     def hash_after(name: str, *extra: str) -> str:
@@ -369,7 +369,7 @@ def test_state_hash_covers_all_that_is_replicated(tmp_path: Path) -> None:
         assert hash_after(what, what) != plain, what
 
 
-def test_state_hash_is_what_it_was_in_every_version() -> None:
+def test_state_hash_is_stable_across_releases() -> None:
     """Rules 26 and 34: during an upgrade members of two versions compare it. A field more in one of these structs
     changes it: whatever is to be covered anew counts only from a cluster version on that all members speak."""
     position = applied_metadata.StatePosition(7, 2, 1000, 1, 3, bytes(range(16)))

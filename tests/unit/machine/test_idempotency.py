@@ -54,7 +54,7 @@ def test_retry_applied_once_across_failover(counter: Driver, tmp_path: Path) -> 
     other.close()
 
 
-def test_a_refusal_is_kept_too(tmp_path: Path) -> None:
+def test_failed_precondition_is_recorded_for_retries(tmp_path: Path) -> None:
     """Rule 30: a 412 that becomes a 200 on the retry would be two outcomes for one request."""
     driver = Driver(tmp_path / "kv.mdb", KvMachine())
     conditional = Command(encode_put(b"a", b"1", if_match=1), "k", PRINT)
@@ -66,7 +66,7 @@ def test_a_refusal_is_kept_too(tmp_path: Path) -> None:
     driver.close()
 
 
-def test_another_request_under_the_same_key(counter: Driver) -> None:
+def test_key_reused_for_a_different_request_is_rejected(counter: Driver) -> None:
     """Rule 30: 422, and nothing is changed, neither state nor record."""
     counter.command(keyed("k"))
     reused = counter.command(keyed("k", fingerprint=b"g" * 16))
@@ -75,7 +75,7 @@ def test_another_request_under_the_same_key(counter: Driver) -> None:
     assert counter.command(keyed("k")) == Result(Status.OK, 1, b"1")
 
 
-def test_session_expiry_deterministic(counter: Driver, tmp_path: Path) -> None:
+def test_record_expires_deterministically_by_cluster_time(counter: Driver, tmp_path: Path) -> None:
     """Rule 30: a record lives by cluster time, to the millisecond, and is never evicted earlier, however
     the entries are grouped and whatever the wall clock says."""
     counter.command(keyed("k"))
@@ -90,7 +90,7 @@ def test_session_expiry_deterministic(counter: Driver, tmp_path: Path) -> None:
     other.close()
 
 
-def test_expired_session_rejected(counter: Driver) -> None:
+def test_expired_uuid7_key_is_rejected(counter: Driver) -> None:
     """Rule 30: a UUIDv7 key that is older than any record is refused, not applied again."""
     key = uuid7(WALL_MS)
     first = counter.command(keyed(key))
@@ -104,7 +104,7 @@ def test_expired_session_rejected(counter: Driver) -> None:
     assert counter.command(keyed(key), wall_ms=late).revision == 2
 
 
-def test_an_old_uuid7_with_a_record_is_answered(counter: Driver) -> None:
+def test_old_uuid7_key_with_a_record_gets_the_recorded_result(counter: Driver) -> None:
     """The record decides first: wall clocks may jump, cluster time does not."""
     key = uuid7(WALL_MS)
     first = counter.command(keyed(key))
@@ -123,11 +123,11 @@ def test_an_old_uuid7_with_a_record_is_answered(counter: Driver) -> None:
         ("order-17", None),
     ],
 )
-def test_uuid7_time(key: str, ms: int | None) -> None:
+def test_timestamp_is_extracted_only_from_a_valid_uuid7(key: str, ms: int | None) -> None:
     assert idempotency.uuid7_ms(key) == ms
 
 
-def test_a_full_table_refuses_new_keys_and_evicts_none(counter: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_table_rejects_new_keys_and_evicts_none(counter: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules 30 and 33: the bound is reached; old keys and writes without a key go on; expiry makes room."""
     monkeypatch.setattr(idempotency, "MAX_RECORDS", 3)
     for n in range(3):
@@ -143,7 +143,7 @@ def test_a_full_table_refuses_new_keys_and_evicts_none(counter: Driver, monkeypa
     assert counter.command(keyed("k3")).status == Status.OK
 
 
-def test_expired_records_go_in_bounded_slices(counter: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_records_are_removed_in_bounded_slices(counter: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules 24 and 30: an entry removes a bounded number; each keyed command removes more than it adds."""
     for at in range(0, 300, 100):
         counter.commands(*[keyed(f"old-{n}") for n in range(at, at + 100)])
@@ -172,13 +172,13 @@ def test_an_expired_record_counts_as_absent_before_it_is_swept(
     assert counter.command(keyed("k", fingerprint=b"g" * 16)).revision == 2  # the new record stands
 
 
-def test_a_key_too_long_is_invalid(counter: Driver) -> None:
+def test_overlong_idempotency_key_is_invalid(counter: Driver) -> None:
     """Whatever a log holds, apply answers."""
     assert counter.command(keyed("é" * 128)) == Result(Status.INVALID, 0)
     assert counter.command(keyed("k" * idempotency.MAX_KEY_BYTES)).status == Status.OK
 
 
-def test_a_large_body_is_not_kept(tmp_path: Path) -> None:
+def test_large_result_body_is_not_recorded(tmp_path: Path) -> None:
     """Rule 30: up to 1 KiB of result; the retry of a larger one still gets status and revision."""
 
     class Chatty(CounterMachine):

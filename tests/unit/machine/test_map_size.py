@@ -28,7 +28,7 @@ print(map_bytes())
     [(512 * GIB, 128 * GIB), (4 * GIB, GIB), (-1, 1024 * GIB)],
     ids=["39 bits", "4 GiB", "47 bits"],
 )
-def test_all_states_of_a_process_get_the_largest_map_that_all_can_have(
+def test_map_size_is_the_largest_that_fits_all_states_in_the_address_space(
     tmp_path: object, addresses: int, map_bytes: int
 ) -> None:
     """Three are open at once: one that is copied, one in use, and the snapshot that takes its place."""
@@ -38,7 +38,7 @@ def test_all_states_of_a_process_get_the_largest_map_that_all_can_have(
     assert int(done.stdout) == map_bytes
 
 
-def test_too_few_addresses_are_told_with_the_remedy(tmp_path: object) -> None:
+def test_error_for_too_little_address_space_names_the_remedy(tmp_path: object) -> None:
     done = subprocess.run(
         [sys.executable, "-c", STATES, str(GIB), str(tmp_path)], capture_output=True, text=True, timeout=60
     )

@@ -77,9 +77,7 @@ def continued(path: Path, opened: list[Driver]) -> Driver:
     return opened[-1]
 
 
-def test_everything_is_there_and_goes_on_where_the_lost_cluster_cannot_have_been(
-    kv: Driver, opened: list[Driver]
-) -> None:
+def test_restore_keeps_all_keys_and_jumps_past_the_old_revisions(kv: Driver, opened: list[Driver]) -> None:
     kv.commands(encode_put(b"a", b"1"), encode_put(b"b", b"2"), encode_put(b"a", b"3"))
     path = saved(kv)
     before = inspect(path, KvMachine())
@@ -101,7 +99,7 @@ def test_everything_is_there_and_goes_on_where_the_lost_cluster_cannot_have_been
     assert new.command(encode_put(b"a", b"4", if_match=3)).revision == found.revision + 1
 
 
-def test_no_revision_comes_twice_if_one_backup_is_restored_twice(kv: Driver, opened: list[Driver]) -> None:
+def test_restoring_a_backup_twice_never_reuses_a_revision(kv: Driver, opened: list[Driver]) -> None:
     kv.command(encode_put(b"a", b"1"))
     first, second = saved(kv, "first"), saved(kv, "second")
     restored(first)
@@ -114,7 +112,7 @@ def test_no_revision_comes_twice_if_one_backup_is_restored_twice(kv: Driver, ope
         restored(saved(kv), 2.0**40)
 
 
-def test_one_prefix_takes_its_leases_and_locks_along(kv: Driver, opened: list[Driver]) -> None:
+def test_prefix_restore_includes_the_leases_and_locks_of_the_prefix(kv: Driver, opened: list[Driver]) -> None:
     kv.commands(
         *(encode(GrantLease(lease, 60_000)) for lease in (7, 8, 9)),
         encode(Txn(then=(PutKey(b"app/kept", b"k", 7), PutKey(b"apple", b"x", 8), PutKey(b"zoo", b"x", 7)))),
@@ -138,7 +136,7 @@ def test_one_prefix_takes_its_leases_and_locks_along(kv: Driver, opened: list[Dr
         restored(saved(kv, "other"), prefix=b"none/")
 
 
-def test_locks_and_leases_go_on_with_all_their_time(kv: Driver, opened: list[Driver]) -> None:
+def test_restored_locks_and_leases_stay_valid_with_their_full_ttl(kv: Driver, opened: list[Driver]) -> None:
     """And the tokens that the lost cluster gave out after the backup are no holder's, ever."""
     kv.commands(encode(GrantLease(7, 100_000)), encode(GrantLease(8, 100_000)))
     token = numbers_of(kv.command(encode(Enter(b"lock", b"", 7))).body)[0]
@@ -159,7 +157,9 @@ def test_locks_and_leases_go_on_with_all_their_time(kv: Driver, opened: list[Dri
 
 
 @pytest.mark.parametrize("keep_tokens", [False, True])
-def test_access_rights_stay_on_and_tokens_are_void(kv: Driver, opened: list[Driver], keep_tokens: bool) -> None:
+def test_restore_keeps_authentication_enabled_and_drops_tokens_unless_asked(
+    kv: Driver, opened: list[Driver], keep_tokens: bool
+) -> None:
     def change(driver: Driver, what: AuthChange) -> Result:
         return driver.command(Command(encode_change(what), by=MEMBER, of_access=True))
 
@@ -179,7 +179,7 @@ def test_access_rights_stay_on_and_tokens_are_void(kv: Driver, opened: list[Driv
     assert int.from_bytes(again.body, "big") > web
 
 
-def test_a_repeat_of_what_is_in_the_backup_is_not_done_twice(kv: Driver, opened: list[Driver]) -> None:
+def test_retry_of_a_command_in_the_backup_is_not_applied_twice(kv: Driver, opened: list[Driver]) -> None:
     """And one of what came after it is done, since it is gone."""
     before, after = (Command(encode_put(name, b"1"), name.decode(), bytes(16)) for name in (b"before", b"after"))
     first = kv.command(before)
@@ -194,7 +194,7 @@ def test_a_repeat_of_what_is_in_the_backup_is_not_done_twice(kv: Driver, opened:
     assert continued(old, opened).command(before).revision == revision + 1, "it is another write by now"
 
 
-def test_a_machine_of_ones_own_counts_its_commands_on(tmp_path: Path) -> None:
+def test_restored_custom_state_machine_continues_after_the_revision_jump(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     with LocalMember(Shop) as member:
         assert [member.do(Shop.add, "tea") for _ in range(3)] == [1, 2, 3]
@@ -230,7 +230,7 @@ def test_a_backup_of_the_first_release_is_restored(tmp_path: Path, opened: list[
     assert new.command(encode(GrantLease(7, 60_000))).status == Status.CREATED
 
 
-def test_what_is_no_whole_backup_of_this_machine_is_refused_and_left_alone(kv: Driver) -> None:
+def test_damaged_or_foreign_backup_is_rejected_and_left_unchanged(kv: Driver) -> None:
     kv.command(encode_put(b"a", bytes(9000)))
     path = saved(kv)
     whole = path.read_bytes()

@@ -36,7 +36,7 @@ def test_a_long_frame_arrives_in_many_chunks() -> None:
     assert got == [payload, b"next"]
 
 
-def test_every_flipped_bit_is_noticed() -> None:
+def test_every_flipped_bit_is_detected() -> None:
     """A flipped bit may end the stream or make it wait for bytes that never come; it never changes a message."""
     payload = b"a committed entry"
     frame = encode_frame(payload)
@@ -50,14 +50,14 @@ def test_every_flipped_bit_is_noticed() -> None:
         assert payloads == []
 
 
-def test_every_cut_gives_only_whole_frames() -> None:
+def test_truncated_stream_yields_only_complete_frames() -> None:
     frames = encode_frame(b"one") + encode_frame(b"two")
     first = HEADER_BYTES + 3
     for cut in range(len(frames)):
         assert FrameReader().feed(frames[:cut]) == ([b"one"] if cut >= first else [])
 
 
-def test_peer_body_limits() -> None:
+def test_oversized_frame_is_rejected_by_its_header() -> None:
     """F5, rules 31 and 33: a longer frame than the bound is refused by its header, before a byte of it is kept."""
     assert FrameReader().feed(encode_frame(bytes(MAX_FRAME_BYTES))) == [bytes(MAX_FRAME_BYTES)]
     with pytest.raises(ValueError, match="at most"):

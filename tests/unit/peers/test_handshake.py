@@ -31,13 +31,13 @@ def changed(**fields: object) -> bytes:
     return msgspec.json.encode({**msgspec.to_builtins(HELLO), **fields})
 
 
-def test_a_hello_survives_the_way() -> None:
+def test_handshake_round_trips() -> None:
     assert decode_handshake(encode_handshake(HELLO)) == HELLO
     assert encode_handshake(HELLO).isascii()
     assert b"\n" not in encode_handshake(msgspec.structs.replace(HELLO, peer_url="http://a\r\nx: y"))
 
 
-def test_what_is_known_of_others_stays_out_of_a_hello_that_would_be_too_long() -> None:
+def test_known_addresses_are_omitted_if_the_handshake_would_be_too_long() -> None:
     known = {f"m-{n:016x}": "10.0.0.9" for n in range(9)}
     told = make_handshake(ME, "b-02", HandshakeKind.CONTROL, known)
     assert decode_handshake(encode_handshake(told)).known == known
@@ -45,12 +45,12 @@ def test_what_is_known_of_others_stays_out_of_a_hello_that_would_be_too_long() -
     assert decode_handshake(encode_handshake(make_handshake(ME, "b-02", HandshakeKind.CONTROL, many))) == HELLO
 
 
-def test_a_newer_hello_may_say_more() -> None:
+def test_unknown_handshake_fields_are_ignored() -> None:
     assert decode_handshake(changed(colour="green")) == HELLO
 
 
 @pytest.mark.parametrize("version", [0, FORMAT_VERSION + 1, -1, 2**63])
-def test_an_unknown_format_is_refused_for_that_reason(version: int) -> None:
+def test_unknown_format_version_is_rejected_as_unknown_format(version: int) -> None:
     """Rule 34: whatever else has changed in it."""
     for value in (changed(format_version=version), msgspec.json.encode({"format_version": version, "node_id": [1]})):
         with pytest.raises(BadHandshake) as error:
@@ -88,14 +88,14 @@ def test_an_unknown_format_is_refused_for_that_reason(version: int) -> None:
         changed(colour="x" * MAX_HELLO_BYTES),
     ],
 )
-def test_a_bad_hello_is_refused(value: bytes) -> None:
+def test_malformed_handshake_is_rejected(value: bytes) -> None:
     with pytest.raises(BadHandshake) as error:
         decode_handshake(value)
     assert error.value.verdict is HandshakeResult.BAD_HELLO
 
 
 @given(junk=st.one_of(st.binary(max_size=300), st.text(max_size=300).map(str.encode)))
-def test_bad_peer_message_rejected(junk: bytes) -> None:
+def test_random_bytes_are_rejected_as_a_handshake(junk: bytes) -> None:
     """F7, for the hello."""
     with pytest.raises(BadHandshake):
         decode_handshake(junk)
@@ -114,11 +114,13 @@ def test_bad_peer_message_rejected(junk: bytes) -> None:
         (MEMBER, {"node_id": "b-02"}, HandshakeResult.WRONG_SENDER),  # a copy of our own data directory
     ],
 )
-def test_identities_are_compared(local: LocalIdentity, fields: dict[str, str], verdict: HandshakeResult) -> None:
+def test_identity_check_returns_the_expected_result(
+    local: LocalIdentity, fields: dict[str, str], verdict: HandshakeResult
+) -> None:
     assert check_identity(local, msgspec.structs.replace(HELLO, **fields)) is verdict
 
 
-def test_every_verdict_has_a_status() -> None:
+def test_every_handshake_result_has_an_http_status() -> None:
     assert set(STATUS) == set(HandshakeResult)
     assert [
         STATUS[v] for v in (HandshakeResult.WRONG_CLUSTER, HandshakeResult.WRONG_TARGET, HandshakeResult.REMOVED)
@@ -131,7 +133,7 @@ def rejection(status: int, code: str, node_id: str = "b-02", cluster_id: str = "
     return HandshakeRejected(status, code, "", answer)
 
 
-def test_only_a_member_of_our_own_cluster_can_remove_us() -> None:
+def test_removal_is_accepted_only_from_a_member_of_the_same_cluster() -> None:
     """Rule 10: `Removed` is for good, so a 410 counts only from the member asked, in our own cluster."""
     assert removed_by(HELLO, rejection(410, "removed")) == "b-02"
     assert (
@@ -145,14 +147,14 @@ def test_only_a_member_of_our_own_cluster_can_remove_us() -> None:
     assert removed_by(idle, rejection(410, "removed", cluster_id="")) is None
 
 
-def test_only_the_member_that_was_meant_can_call_us_stale() -> None:
+def test_only_the_intended_peer_can_report_this_member_as_stale() -> None:
     assert stale_by(HELLO, rejection(409, "wrong_cluster", cluster_id="cluster.other"))
     assert not stale_by(HELLO, rejection(409, "wrong_cluster", node_id="b-03", cluster_id="cluster.other"))
     assert not stale_by(HELLO, rejection(409, "wrong_cluster"))  # it says our own cluster's name: it contradicts itself
     assert not stale_by(HELLO, rejection(409, "wrong_target", cluster_id="cluster.other"))
 
 
-def test_the_ip_of_the_hello_is_tried_before_the_name() -> None:
+def test_ip_from_the_handshake_is_tried_before_the_hostname() -> None:
     first, second = addresses("https://m-0.peers:2380", "10.1.2.3")
     assert (first.base_url, first.connect_to, first.host, first.name) == (
         "https://10.1.2.3:2380",

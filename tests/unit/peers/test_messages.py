@@ -54,17 +54,17 @@ EXAMPLES: list[PeerMessage] = [
 EXAMPLE_IDS = [type(example).__name__ for example in EXAMPLES]
 
 
-def test_the_examples_are_all_there_is() -> None:
+def test_examples_cover_every_message_type() -> None:
     assert {type(example) for example in EXAMPLES} == set(typing.get_args(PeerMessage))
 
 
 @pytest.mark.parametrize("message", EXAMPLES, ids=EXAMPLE_IDS)
-def test_a_message_survives_the_way(message: PeerMessage) -> None:
+def test_message_round_trips(message: PeerMessage) -> None:
     assert decode_message(encode_message(message)) == message
 
 
 @pytest.mark.parametrize("message", EXAMPLES, ids=EXAMPLE_IDS)
-def test_a_field_at_the_end_is_no_obstacle(message: PeerMessage) -> None:
+def test_unknown_trailing_field_is_ignored(message: PeerMessage) -> None:
     """Rule 34: a newer member may say more in a message that we know."""
     fields = msgspec.msgpack.decode(encode_message(message))
     assert decode_message(msgspec.msgpack.encode([*fields, "from the future"])) == message
@@ -76,13 +76,13 @@ def test_only_commands_travel_on_the_data_stream() -> None:
     assert on_data == {raft.Append, Forward, ForwardReply}
 
 
-def test_tags_stay_as_they_were_born() -> None:
+def test_message_tags_are_stable() -> None:
     tags = {type(message).__name__: msgspec.msgpack.decode(encode_message(message))[0] for message in EXAMPLES}
     assert tags == {name: place for place, name in enumerate(EXAMPLE_IDS, start=1)}
 
 
 @given(junk=st.binary(max_size=200))
-def test_bad_peer_message_rejected(junk: bytes) -> None:
+def test_random_bytes_decode_to_a_message_or_raise_undecodable(junk: bytes) -> None:
     """F7: whatever a peer's frame holds, it is a message or it is Undecodable."""
     try:
         message = decode_message(junk)
@@ -96,7 +96,9 @@ def test_bad_peer_message_rejected(junk: bytes) -> None:
     place=st.integers(0, 6),
     value=st.one_of(st.none(), st.integers(-(2**63), 2**64 - 1), st.text(max_size=5), st.floats(), st.just([[]])),
 )
-def test_bad_peer_message_rejected_with_one_field_wrong(message: PeerMessage, place: int, value: object) -> None:
+def test_message_with_one_wrong_field_decodes_or_raises_undecodable(
+    message: PeerMessage, place: int, value: object
+) -> None:
     """F7: the same, close to a valid message: a field of another type, or a number beyond all sense."""
     fields = msgspec.msgpack.decode(encode_message(message))
     fields[place % len(fields)] = value
@@ -108,7 +110,7 @@ def test_bad_peer_message_rejected_with_one_field_wrong(message: PeerMessage, pl
 
 
 @pytest.mark.parametrize("junk", [b"", b"\xc1", msgspec.msgpack.encode([99, A, B]), msgspec.msgpack.encode({"a": 1})])
-def test_what_is_no_message_is_undecodable(junk: bytes) -> None:
+def test_malformed_message_raises_undecodable(junk: bytes) -> None:
     with pytest.raises(Undecodable):
         decode_message(junk)
     with pytest.raises(Undecodable):
@@ -125,7 +127,7 @@ class FirstReport(msgspec.Struct, array_like=True, tag=16):
     since: int | None = None
 
 
-def test_members_of_the_first_release_report_and_understand_reports() -> None:
+def test_report_is_compatible_with_the_first_release() -> None:
     """Rule 34: a field more at the end, with a default."""
     states = ((256, "ab" * 16),)
     old = msgspec.msgpack.decode(encode_message(Report(B, A, True, states, 200, True)), type=FirstReport)

@@ -43,7 +43,7 @@ async def turns(count: int = 5) -> None:
         await asyncio.sleep(0)
 
 
-async def test_what_is_queued_in_one_turn_leaves_in_one_write() -> None:
+async def test_frames_queued_in_one_loop_iteration_are_sent_in_one_write() -> None:
     outbox, counters = make()
     connection = Connection()
     pump = asyncio.create_task(outbox.pump(connection.send))
@@ -64,7 +64,7 @@ async def test_what_is_queued_in_one_turn_leaves_in_one_write() -> None:
     assert connection.ended
 
 
-async def test_a_full_window_drops_and_says_so() -> None:
+async def test_full_window_drops_frames_and_counts_them() -> None:
     """Rule 33: what a peer that does not read can make us keep."""
     outbox, counters = make(window_bytes=1000)
     connection = Connection()
@@ -87,7 +87,7 @@ async def test_a_full_window_drops_and_says_so() -> None:
     assert connection.payloads()[-1] == b"again"
 
 
-async def test_a_frame_longer_than_the_window_passes_alone() -> None:
+async def test_frame_larger_than_the_window_is_sent_alone() -> None:
     """Rule 32: one larger command goes alone; a window must not hold it up for ever."""
     outbox, counters = make(window_bytes=1000)
     assert outbox.put(bytes(5000))
@@ -95,14 +95,14 @@ async def test_a_frame_longer_than_the_window_passes_alone() -> None:
     assert counters.dropped == {"window": 1}
 
 
-async def test_a_frame_that_no_reader_would_take_is_not_sent() -> None:
+async def test_oversized_frame_is_dropped() -> None:
     outbox, counters = make(window_bytes=2 * MAX_FRAME_BYTES)
     assert not outbox.put(bytes(MAX_FRAME_BYTES + 1))
     assert counters.dropped == {"oversized": 1}
     assert outbox.queued_bytes == 0
 
 
-async def test_long_data_is_cut_so_that_flow_control_is_asked() -> None:
+async def test_large_payload_is_written_in_chunks() -> None:
     """Rule 31: data in chunks."""
     outbox, _ = make(window_bytes=10_000, chunk_bytes=400)
     connection = Connection()
@@ -114,7 +114,7 @@ async def test_long_data_is_cut_so_that_flow_control_is_asked() -> None:
     assert connection.payloads() == [bytes(range(250)) * 4, b"tail"]
 
 
-async def test_an_idle_stream_says_that_it_lives() -> None:
+async def test_idle_stream_sends_empty_frames_as_heartbeats() -> None:
     """Rule 31: an empty frame each heartbeat, and none where messages say it already."""
     outbox, _ = make()
     connection = Connection()
@@ -153,7 +153,7 @@ async def test_a_hanging_write_is_counted_in_ticks() -> None:
 
 
 @pytest.mark.parametrize("end", ["close", "abandon"])
-async def test_nothing_is_taken_after_the_end(end: str) -> None:
+async def test_closed_outbox_accepts_no_frames(end: str) -> None:
     outbox, counters = make()
     connection = Connection()
     outbox.put(b"queued before")

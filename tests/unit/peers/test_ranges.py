@@ -28,13 +28,13 @@ OTHER = "cd" * 32
         ("", RangeResponse(416)),
     ],
 )
-def test_ranges(range_header: str | None, answer: RangeResponse) -> None:
+def test_range_header_selects_the_expected_bytes(range_header: str | None, answer: RangeResponse) -> None:
     assert answer_range(100, DIGEST, None, range_header) == answer
     assert answer_range(100, DIGEST, f'"{DIGEST}"', range_header) == answer
 
 
 @pytest.mark.parametrize("if_match", [f'"{OTHER}"', DIGEST, "", f'W/"{DIGEST}"'])
-def test_another_digest_is_refused(if_match: str) -> None:
+def test_mismatched_if_match_digest_is_rejected_with_412(if_match: str) -> None:
     """Rule 19: ranges name the digest; a range of another file is worse than none."""
     assert answer_range(100, DIGEST, if_match, "bytes=0-9").status == 412
 

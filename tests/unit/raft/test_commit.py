@@ -168,7 +168,7 @@ def test_no_response_before_persist() -> None:
     assert only(solo.pull(), HeartbeatReply) != [], "nothing to wait for"
 
 
-def test_promise_waits_for_a_frame_of_an_earlier_ready() -> None:
+def test_reply_waits_for_an_earlier_write_that_is_not_yet_durable() -> None:
     """D2: nothing new is to be written, yet what the answer tells of is still on its way to the disk."""
     solo = Solo()
     append = ("b", 2, 1, 1, 1, (command(2, 2),))
@@ -183,7 +183,7 @@ def test_promise_waits_for_a_frame_of_an_earlier_ready() -> None:
     assert [type(message) for message in out] == [AppendReply, AppendReply, VoteReply, HeartbeatReply]
 
 
-def test_heartbeat_is_answered_beside_a_slow_write() -> None:
+def test_heartbeat_reply_does_not_wait_for_a_slow_write() -> None:
     """Entries on their way to the disk do not hold back an answer that does not depend on them."""
     solo = Solo(term=2)
     solo.give(Append, "b", 2, 1, 1, 1, (command(2, 2),))
@@ -192,7 +192,7 @@ def test_heartbeat_is_answered_beside_a_slow_write() -> None:
     assert [type(message) for message in solo.pull()] == [HeartbeatReply]
 
 
-def test_promise_of_a_past_term_is_void() -> None:
+def test_unsent_acknowledgement_is_dropped_when_the_term_changes() -> None:
     """An acceptance that has not left yet when the term ends must not leave any more: the entry may be gone."""
     solo = Solo()
     solo.give(Append, "b", 2, 1, 1, 1, (command(2, 2),))
@@ -210,7 +210,7 @@ def test_crash_between_term_and_vote_impossible() -> None:
     assert ready.hard_state == HardState(5, node_id("b"), 1)
 
 
-def test_commit_alone_is_not_worth_a_write() -> None:
+def test_commit_index_change_alone_causes_no_write() -> None:
     solo = Solo(terms=[1])
     solo.give(Heartbeat, "b", 1, 2, 1)
     solo.take()
@@ -218,13 +218,13 @@ def test_commit_alone_is_not_worth_a_write() -> None:
     assert all(ready.token is None for ready in solo.readys)
 
 
-def test_commit_meta_ahead_of_log_starts() -> None:
+def test_stored_commit_index_beyond_the_log_is_capped_at_startup() -> None:
     """D11: a stored commit index beyond the log's end, its tail cut, does not keep a member from starting."""
     solo = Solo(terms=[1], commit=40)
     assert (solo.core.commit_index, solo.core.last_index) == (2, 2)
 
 
-def test_recovered_state_must_fit_together() -> None:
+def test_inconsistent_recovered_state_is_rejected() -> None:
     def boot(**state) -> None:  # type: ignore[no-untyped-def]
         Core(node_id("a"), rng=random.Random(0), now=0.0, **state)
 
@@ -238,7 +238,7 @@ def test_recovered_state_must_fit_together() -> None:
         boot(snapshot=snapshot_meta(5, 1), hard_state=HardState(1), applied=4)
 
 
-def test_machine_ahead_of_stored_commit_is_committed() -> None:
+def test_applied_index_ahead_of_the_stored_commit_index_counts_as_committed() -> None:
     """A machine that survived its process may hold more than the stored commit index tells of; that much is true."""
     entries = [first_entry("abc"), command(2, 1), command(3, 1)]
     core = Core(node_id("a"), rng=random.Random(0), now=0.0, hard_state=HardState(1, "", 1), entries=entries, applied=2)
@@ -270,7 +270,7 @@ def test_disk_hang_steps_down() -> None:
     assert solo.core.role is Role.PRE_CANDIDATE
 
 
-def test_a_disk_that_answers_does_not_hang() -> None:
+def test_slow_disk_that_makes_progress_does_not_cause_a_step_down() -> None:
     """D12: what waited behind other writes for longer than an election timeout was only slow; silence counts."""
     solo = Solo()
     solo.lead("b", "c")
@@ -290,7 +290,7 @@ def test_a_disk_that_answers_does_not_hang() -> None:
     assert solo.core.role is Role.FOLLOWER
 
 
-def test_what_waits_for_a_slow_disk_is_bounded() -> None:
+def test_unpersisted_entries_on_a_slow_leader_disk_are_bounded() -> None:
     """Rule 6: the others commit it long before the leader has written it, and would do so for ever."""
     entry = size_of(command(1, 1))
     solo = Solo(options=Options(max_uncommitted_bytes=3 * entry))
@@ -347,7 +347,7 @@ def test_append_ack_ignored_after_term_change() -> None:
     assert solo.core.durable_index == 3
 
 
-def test_truncation_caps_what_a_token_vouches_for() -> None:
+def test_truncation_caps_the_durable_index_of_a_pending_persist_token() -> None:
     """Rule 7, the ABA case: the answer for entries 2..4 comes after they were replaced, in the same term."""
     durability = Durability(1, "", 1)
     first = durability.issue(1, "", 4, 0, 0.0)
@@ -371,7 +371,7 @@ def test_truncation_caps_what_a_token_vouches_for() -> None:
     assert solo.core.durable_index == 4
 
 
-def test_truncation_takes_back_what_was_durable() -> None:
+def test_truncation_lowers_the_durable_index() -> None:
     solo = Solo(terms=[1, 1, 1])
     assert solo.core.durable_index == 4
     solo.give(Append, "b", 2, 2, 1, 1, (command(3, 2),))
@@ -381,7 +381,7 @@ def test_truncation_takes_back_what_was_durable() -> None:
 # -- cluster time ------------------------------------------------------------------------------------------------------
 
 
-def test_cluster_time_counts_on_from_the_log() -> None:
+def test_cluster_time_continues_from_the_last_log_entry() -> None:
     """Rule 28: the last entry's time plus what has passed since the election; the clock's own value never shows."""
     entries = [first_entry("abc"), command(2, 1, time_ms=5000)]
     solo = Solo(entries=entries)

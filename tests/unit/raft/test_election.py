@@ -128,7 +128,7 @@ def test_prevote_request_has_no_side_effect() -> None:
         assert (solo.core.term, solo.core.vote, solo.core.deadline, solo.core.leader, solo.core.role) == before
 
 
-def test_prevote_response_terms() -> None:
+def test_prevote_grant_has_the_future_term_and_rejection_the_current_term() -> None:
     """E8: a grant names the future term, a refusal the own."""
     solo = Solo(terms=[3], term=4)
     granted = solo.ask_pre_vote("b", 6, 2, 3)
@@ -158,7 +158,7 @@ def test_precandidate_clears_leader_and_votes() -> None:
         ((SnapshotOffer, snapshot_meta(9, 1)), AppendReply),
     ],
 )
-def test_stuck_candidate_freed_by_term_reply(message: tuple, answer: type) -> None:
+def test_stale_leader_steps_down_on_a_reply_with_a_higher_term(message: tuple, answer: type) -> None:
     """E10: a leader of an old term hears of the newer one from whoever has it, and gives way."""
     kind, *fields = message
     stuck = Solo(term=5)
@@ -253,7 +253,7 @@ def test_low_term_node_can_complete_election() -> None:
     assert behind.core.role is Role.LEADER
 
 
-def test_timeouts_cover_range_and_redrawn() -> None:
+def test_election_timeouts_cover_their_range_and_are_randomized_each_time() -> None:
     """E17: between T and 2 T, and another one for each change of role."""
     waits = [Solo(seed=seed).core.deadline - 100.0 for seed in range(200)]
     assert all(1.0 <= wait < 2.0 for wait in waits)
@@ -267,7 +267,7 @@ def test_timeouts_cover_range_and_redrawn() -> None:
     assert len(dict.fromkeys(drawn)) == 20
 
 
-def test_a_leader_whose_process_has_ended_is_replaced_at_once() -> None:
+def test_election_starts_early_when_the_leaders_process_exits() -> None:
     """Rule 11: neither the wait for it nor the refusal of others lasts for an election timeout."""
     solo = Solo()
     solo.step(Heartbeat, "c", 1, 0, 0)
@@ -287,7 +287,7 @@ def test_a_leader_whose_process_has_ended_is_replaced_at_once() -> None:
     assert solo.core.deadline - solo.now >= 1.0, "whom it has voted for gets the time to win"
 
 
-def test_members_that_start_together_elect_one_at_once() -> None:
+def test_members_that_start_together_use_a_short_election_timeout() -> None:
     """Who has heard of no leader since its start waits for no more than a heartbeat of one."""
     solo = Solo()
     solo.core.peer_connected(node_id("b"), solo.now)
@@ -340,7 +340,7 @@ def test_leader_without_quorum_steps_down() -> None:
     assert (solo.core.role, solo.core.leader) == (Role.FOLLOWER, "")
 
 
-def test_not_promotable_with_pending_snapshot_or_conf() -> None:
+def test_member_does_not_campaign_as_a_non_voter_or_during_a_snapshot_install() -> None:
     """E20: nor as a learner, nor in no configuration at all; but a voter of the outgoing half may."""
     for solo in (Solo("c", voters="ab", learners="c"), Solo("d", voters="abc"), Solo("a", entries=[])):
         solo.time_out()

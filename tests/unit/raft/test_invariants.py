@@ -35,7 +35,7 @@ def leading() -> Solo:
         ("asked", {1: 0.0}, "only a follower asks"),
     ],
 )
-def test_wrong_state_is_found(field: str, value: object, what: str) -> None:
+def test_invalid_state_is_detected(field: str, value: object, what: str) -> None:
     solo = leading()
     setattr(solo.core._state, field, value)
     with pytest.raises(InvariantViolated, match=what):
@@ -46,14 +46,14 @@ def test_wrong_state_is_found(field: str, value: object, what: str) -> None:
     ("field", "value", "what"),
     [("match", 3, "match < next"), ("inflight_bytes", 7, "window adds up"), ("offer", snapshot_meta(1, 1), "offer")],
 )
-def test_wrong_progress_is_found(field: str, value: object, what: str) -> None:
+def test_invalid_peer_progress_is_detected(field: str, value: object, what: str) -> None:
     solo = leading()
     setattr(solo.core.peers[node_id("b")], field, value)
     with pytest.raises(InvariantViolated, match=what):
         check_basic(solo.core)
 
 
-def test_wrong_log_is_found() -> None:
+def test_invalid_log_is_detected() -> None:
     for index, term, time_ms, what in ((4, 2, 0, "contiguous"), (3, 1, 0, "terms"), (3, 2, -1, "time")):
         solo = leading()
         solo.core._state.log._entries.append(command(index, term, time_ms=time_ms))
@@ -63,7 +63,7 @@ def test_wrong_log_is_found() -> None:
 
 
 @pytest.mark.parametrize("index", range(3, 9))
-def test_wrong_entry_is_found_in_a_log_that_was_checked_before(index: int) -> None:
+def test_invalid_entry_is_detected_in_a_log_that_was_checked_before(index: int) -> None:
     """Among the entries that were there, and among the new ones."""
     solo = leading()
     for _ in range(4):
@@ -77,7 +77,7 @@ def test_wrong_entry_is_found_in_a_log_that_was_checked_before(index: int) -> No
         check_basic(solo.core, checked)
 
 
-def test_configuration_out_of_step_with_the_log_is_found() -> None:
+def test_configuration_that_disagrees_with_the_log_is_detected() -> None:
     solo = leading()
     solo.core._state.configurations.restart(type(solo.core.placed)(1, 1, configuration("ab")))
     solo.core._state.halves = halves(configuration("ab"))
@@ -94,7 +94,7 @@ def test_configuration_out_of_step_with_the_log_is_found() -> None:
         ("applied", 0, "applied never goes back"),
     ],
 )
-def test_step_back_is_found(field: str, value: object, what: str) -> None:
+def test_regression_of_term_vote_commit_or_applied_is_detected(field: str, value: object, what: str) -> None:
     solo = leading()
     before = glimpse(solo.core)
     setattr(solo.core._state, field, value)
@@ -102,7 +102,7 @@ def test_step_back_is_found(field: str, value: object, what: str) -> None:
         check_delta(before, solo.core)
 
 
-def test_commit_of_an_older_term_by_counting_is_found() -> None:
+def test_commit_of_an_older_term_by_counting_is_detected() -> None:
     """Figure 8, as a check of each step."""
     solo = Solo(terms=[1, 1])
     solo.win("b")
@@ -146,7 +146,7 @@ def test_witness_finds_a_leader_that_lacks_a_committed_entry() -> None:
         witness.observe(behind.core)
 
 
-def test_cluster_finds_a_commit_without_disks_and_machines_that_differ() -> None:
+def test_cluster_detects_a_non_durable_commit_and_diverged_state_machines() -> None:
     cluster = Cluster("abc")
     cluster.elect("a")
     cluster.run(0.2)

@@ -43,7 +43,7 @@ def placed(solo: Solo) -> str:
 # -- the steps, as pure functions --------------------------------------------------------------------------------------
 
 
-def test_steps_of_a_change() -> None:
+def test_voter_change_is_joint_and_dropped_members_become_tombstones() -> None:
     """Rules 12, 14, 15: a change of voters is joint, any other one entry; who is dropped becomes a tombstone."""
     old = configuration("abc", "d", tombstones="z")
     joint = first_step(old, members("abe"), members("c"))
@@ -53,7 +53,7 @@ def test_steps_of_a_change() -> None:
     assert say_configuration(first_step(old, members("cba"), members("e"))) == "voters cba, learners e, tombstones zd"
 
 
-def test_promotion_clears_the_flag_and_the_bootstrap_latch_opens_once() -> None:
+def test_promotion_clears_the_promote_flag_and_min_voters_permanently() -> None:
     old = configuration("a", min_voters=3)
     assert first_step(old, members("a"), members("bc", promote=True)).min_voters == 3
     joint = first_step(old, members("abc", promote=True), ())
@@ -103,7 +103,7 @@ def test_second_conf_change_rejected() -> None:
     assert rejection(found, "abc") == "precondition_failed"
 
 
-def test_conf_change_cas() -> None:
+def test_conf_change_requires_the_latest_configuration_id() -> None:
     """M17, rule 12: on the term and index of the latest configuration; an index alone can name two entries."""
     solo = leading()
     for other in ("1", "2.1", "1.2", "x"):
@@ -119,7 +119,7 @@ def test_only_a_leader_changes_members() -> None:
         Solo().core.change_configuration(members("ab"), (), "1.1", 0.0)
 
 
-def test_malformed_changes_are_refused() -> None:
+def test_malformed_changes_are_rejected() -> None:
     solo = leading(learners="d")
     assert rejection(solo, "") == "bad_request"
     assert rejection(solo, "aab") == "bad_request"
@@ -129,7 +129,7 @@ def test_malformed_changes_are_refused() -> None:
     assert caught.value.code == "bad_request"
 
 
-def test_change_to_what_is_already_so_appends_nothing() -> None:
+def test_change_to_the_current_configuration_appends_nothing() -> None:
     solo = leading()
     assert solo.core.change_configuration(members("abc"), (), "1.1", solo.now) == (1, 1)
     assert solo.core.last_index == 2
@@ -144,7 +144,7 @@ def test_address_change_is_one_simple_entry() -> None:
     assert (configured.voters[0].peer_url, configured.outgoing) == ("https://new:2380", ())
 
 
-def test_voter_that_is_not_caught_up_is_refused() -> None:
+def test_voter_that_is_not_caught_up_is_rejected() -> None:
     """Rule 13: neither a stranger nor a learner that is behind what was committed one heartbeat ago."""
     solo = leading(learners="d")
     assert rejection(solo, "abce") == "not_caught_up"
@@ -183,7 +183,7 @@ def test_caught_up_is_measured_one_heartbeat_back() -> None:
     change(solo, "abcd")
 
 
-def test_add_voter_refused_without_healthy_quorum() -> None:
+def test_voter_change_is_rejected_without_a_healthy_quorum() -> None:
     """M13: three of four would be needed, and c is not there."""
     solo = leading("ab", "cde", quorum="b")
     solo.accept("c", "d", "e")
@@ -205,7 +205,7 @@ def test_learners_may_always_be_added() -> None:
     assert placed(solo) == "voters abc, learners defg"
 
 
-def test_two_node_remove_dead_needs_recovery() -> None:
+def test_survivor_of_two_voters_cannot_remove_the_dead_voter() -> None:
     """M14: of two, the survivor cannot drop the other: the joint entry needs both. It is refused or never commits."""
     solo = Solo(voters="ab")
     solo.lead("b")
@@ -237,7 +237,7 @@ def at(address: str, *names: str, promote: bool = False) -> tuple[Member, ...]:
     return tuple(replace(one, peer_url=f"http://{address}:2380") for one in members("".join(names), promote=promote))
 
 
-def test_two_voters_never_get_one_address() -> None:
+def test_two_voters_cannot_share_a_peer_url() -> None:
     """One machine whose disk was wiped, added twice, would be two votes that never come."""
 
     def refused(voters: tuple[Member, ...], learners: tuple[Member, ...] = ()) -> str:
@@ -260,7 +260,7 @@ def test_two_voters_never_get_one_address() -> None:
     assert placed(solo) == "voters abc, learners ed", "it waits there for the place of c, which is given in one change"
 
 
-def test_two_voters_that_have_exchanged_their_addresses_are_moved_one_by_one() -> None:
+def test_voters_can_swap_peer_urls_one_at_a_time() -> None:
     """As machines that get theirs in the order in which they start (rule 13)."""
     a, b, c = members("abc")
     b_there, c_there = replace(b, peer_url=c.peer_url), replace(c, peer_url=b.peer_url)
@@ -268,7 +268,7 @@ def test_two_voters_that_have_exchanged_their_addresses_are_moved_one_by_one() -
     membership._check_addresses(Configuration((a, b_there, c)), (a, b_there, c_there), ())
 
 
-def test_an_address_that_a_log_gives_twice_may_stay() -> None:
+def test_existing_duplicate_peer_url_is_tolerated() -> None:
     """Older versions let it in: such a cluster must not be stuck with it."""
     solo = Solo("a", voters="a")
     solo.lead()
@@ -315,7 +315,7 @@ def test_truncation_rolls_back_configuration() -> None:
     assert placed(solo) == "voters abc"
 
 
-def test_joint_demote_uses_learners_next() -> None:
+def test_demoted_voter_is_an_outgoing_voter_and_then_a_learner() -> None:
     """M6: a demoted voter stands in learners and outgoing at once, votes in the old half, and is a learner after."""
     solo = leading(quorum="bc")
     change(solo, "ab", "c")
@@ -328,7 +328,7 @@ def test_joint_demote_uses_learners_next() -> None:
     assert list(solo.core.peers) == [node_id("b"), node_id("c")]
 
 
-def test_joint_quorum_everywhere() -> None:
+def test_elections_commits_and_reads_need_both_joint_majorities() -> None:
     """M7, rule 14: election, commit, check-quorum and reads need a majority of both halves."""
     joint = change_entry(1, 1, configuration("abc", outgoing="ade"))
     for half in ("bc", "de"):
@@ -381,7 +381,7 @@ def test_check_quorum_needs_both_halves() -> None:
         assert (solo.core.role is Role.LEADER) is stays
 
 
-def test_concurrent_changes_end_uniform() -> None:
+def test_concurrent_changes_end_in_the_same_configuration_on_all_members() -> None:
     """M8: a joint configuration always leads to its own final one, whatever else was asked for meanwhile."""
     cluster = Cluster("abc", "")
     leader = cluster.elect("a")
@@ -438,7 +438,7 @@ def test_removed_leader_steps_down_after_commit() -> None:
     assert solo.core.role is Role.FOLLOWER, "removed for good"
 
 
-def test_removed_leader_hands_over_at_once() -> None:
+def test_removed_leader_transfers_leadership_immediately() -> None:
     """M10 in a cluster: writes go on within a fraction of an election timeout."""
     cluster = Cluster("abc")
     cluster.elect("a")
@@ -477,7 +477,7 @@ def test_removed_node_learns_removal() -> None:
     assert list(solo.core.participants()) == [node_id(name) for name in "ab"]
 
 
-def test_new_leader_tells_those_the_old_one_dropped() -> None:
+def test_new_leader_notifies_members_that_the_old_leader_removed() -> None:
     """M11: the leader that appended the final entry is gone before anyone was told."""
     entries = [
         change_entry(1, 1, configuration("abc")),

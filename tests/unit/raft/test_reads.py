@@ -46,7 +46,7 @@ def test_read_index_waits_for_term_commit() -> None:
     assert [(m.context, m.index) for m in only(out, ReadIndexReply)] == [(8, 4)]
 
 
-def test_singleton_read_index() -> None:
+def test_single_voter_serves_reads_once_its_noop_is_committed() -> None:
     """R11, rule 9: one voter alone waits for its no-op too, and then answers at once."""
     solo = Solo(voters="a", terms=[1])
     solo.core.tick(solo.core.deadline)
@@ -100,7 +100,7 @@ def test_read_retry_uses_new_context() -> None:
     assert solo.reads == [(1, 2)]
 
 
-def test_read_index_quorum_changes() -> None:
+def test_read_quorum_counts_only_the_current_voters() -> None:
     """R3, rule 14: the voters in force decide; learners do not count, nor a leader that is not one of them."""
     solo = Solo(voters="abcd", learners="e")
     solo.lead("b", "c")
@@ -151,7 +151,7 @@ def test_follower_reads_through_its_leader() -> None:
     assert cluster.answered == {(node_id("b"), 7): index}
 
 
-def test_followers_reads_fail_with_their_leader() -> None:
+def test_follower_reads_fail_when_the_leader_changes_or_is_lost() -> None:
     """R5: on a change of leader, on losing it, and when no answer comes within an election timeout."""
     for end in ("another leader", "no leader", "silence"):
         solo = Solo()
@@ -172,7 +172,7 @@ def test_followers_reads_fail_with_their_leader() -> None:
         assert solo.reads == [(1, -1)], "once"
 
 
-def test_read_without_a_leader_is_refused() -> None:
+def test_read_without_a_leader_is_rejected() -> None:
     with pytest.raises(NotLeader):
         Solo().core.read(1, 0.0)
     (reply,) = Solo().step(ReadIndex, "b", 1, 3)
@@ -181,7 +181,7 @@ def test_read_without_a_leader_is_refused() -> None:
     assert (reply.term, reply.index) == (4, -1)
 
 
-def test_refusal_by_the_leader_is_passed_on() -> None:
+def test_read_rejected_by_the_leader_fails_on_the_follower() -> None:
     solo = Solo()
     solo.step(Heartbeat, "b", 1, 1, 1)
     solo.core.read(1, solo.now)
@@ -209,7 +209,7 @@ def test_waiting_reads_are_bounded() -> None:
         follower.core.read(-1, follower.now)
 
 
-def test_deposed_leader_never_answers() -> None:
+def test_deposed_leader_never_confirms_a_read() -> None:
     """The stale read of a leader that does not know yet: its heartbeats are not echoed in its term any more."""
     cluster = Cluster("abc")
     cluster.elect("a")

@@ -231,7 +231,7 @@ def test_heartbeat_response_recovers_probe() -> None:
     assert peer.state is ProgressState.REPLICATE
 
 
-def test_reconnection_starts_over_from_what_is_certain() -> None:
+def test_reconnection_resends_all_unacknowledged_entries() -> None:
     """What was in flight on a broken stream may be lost: the window is forgotten, and sent again."""
     solo = Solo()
     solo.lead("b", "c")
@@ -302,7 +302,7 @@ def test_inflight_bytes_bound_the_window() -> None:
     assert sent == 3, "two fill it to just below, the third beyond"
 
 
-def test_inv_leader_append_only() -> None:
+def test_invariant_check_detects_a_leader_that_truncates_its_log() -> None:
     """L12 (inv_leader_append_only): the check that every simulated step runs does fire."""
     solo = Solo()
     solo.lead("b")
@@ -335,14 +335,14 @@ def test_uncommitted_bound_without_quorum() -> None:
     check_basic(solo.core)
 
 
-def test_configuration_is_not_proposed() -> None:
+def test_configuration_entry_cannot_be_proposed_directly() -> None:
     solo = Solo()
     solo.lead("b")
     with pytest.raises(LocalError):
         solo.core.propose(b"", solo.now, EntryKind.CONFIGURATION)
 
 
-def test_followers_hear_of_the_last_commit_of_a_burst_soon() -> None:
+def test_followers_promptly_learn_the_last_commit_of_a_burst() -> None:
     """Appends carried the commits before it."""
     solo = Solo()
     solo.lead("b", "c")
@@ -355,7 +355,7 @@ def test_followers_hear_of_the_last_commit_of_a_burst_soon() -> None:
     assert [beat.commit for beat in only(solo.tick(0.0101), Heartbeat)] == [5, 5]
 
 
-def test_idle_followers_hear_of_a_commit_soon() -> None:
+def test_idle_followers_promptly_learn_of_a_commit() -> None:
     """The commit notice: within 10 ms when nothing carries it, and never beside an append that does."""
     solo = Solo()
     solo.lead("b", "c")
@@ -421,7 +421,7 @@ def test_bad_peer_message_is_counted_and_dropped(bad: tuple) -> None:
     assert all(ready.fetch is None for ready in solo.readys)
 
 
-def test_bad_answers_to_a_leader_are_counted_and_dropped() -> None:
+def test_invalid_messages_to_a_leader_are_counted_and_dropped() -> None:
     solo = Solo()
     solo.lead("b")
     for kind, *fields in (
@@ -444,7 +444,7 @@ def test_message_for_another_member_is_dropped() -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_bad_peer_message_rejected(seed: int) -> None:
+def test_random_peer_messages_do_not_crash_or_corrupt_the_core(seed: int) -> None:
     """F7, a fuzz: whatever numbers peers send, the core raises nothing but a proof of corruption, and stays whole."""
     rng = random.Random(seed)
     solo = Solo(terms=[1, 1, 1], commit=2, seed=seed)

@@ -97,7 +97,7 @@ def test_install_is_acknowledged_when_its_marker_is_durable() -> None:
     assert [message.index for message in only(out, AppendReply)] == [6, 7]
 
 
-def test_old_write_does_not_vouch_for_an_install() -> None:
+def test_earlier_persist_token_does_not_make_an_install_durable() -> None:
     """Rule 7 across an install: a token of before it says nothing of the marker."""
     solo = Solo()
     solo.give(Append, "b", 2, 1, 1, 1, tuple(command(index, 2) for index in range(2, 9)))
@@ -145,7 +145,7 @@ def test_removal_is_learned_from_a_snapshot() -> None:
     assert solo.core.removed
 
 
-def test_two_snapshots_short_interval() -> None:
+def test_repeated_offer_is_fetched_once_and_a_newer_offer_is_fetched_too() -> None:
     """S9: a repeated offer is not fetched twice, a newer one is; and none while one is being installed."""
     solo = Solo()
     first, second, third = (snapshot_meta(index, 1, ABC) for index in (5, 8, 12))
@@ -162,7 +162,7 @@ def test_two_snapshots_short_interval() -> None:
     assert not solo.core.install(first, solo.now), "the first came late"
 
 
-def test_failed_fetch_is_told_and_offered_again() -> None:
+def test_failed_fetch_is_reported_and_retried_on_the_next_offer() -> None:
     solo = Solo()
     meta = snapshot_meta(5, 1, ABC)
     solo.step(SnapshotOffer, "b", 1, meta)
@@ -197,7 +197,7 @@ def test_no_election_during_install() -> None:
 # -- the leader --------------------------------------------------------------------------------------------------------
 
 
-def test_snapshot_at_last_index_resumes() -> None:
+def test_replication_resumes_after_a_snapshot_at_the_last_index() -> None:
     """S5: nothing follows the snapshot, and yet the peer replicates again."""
     solo = leader_with_compacted_log()
     out = solo.step(AppendReply, "c", 2, False, 1, 0, 0)
@@ -229,7 +229,7 @@ def test_compaction_waits_for_inflight_snapshot() -> None:
     assert solo.core.peers[node_id("c")].state is ProgressState.REPLICATE
 
 
-def test_finished_older_snapshot_is_accepted_by_a_leader_that_reaches_back() -> None:
+def test_leader_accepts_any_installed_snapshot_that_its_log_can_follow() -> None:
     """S6, rule 19: also by one that offered another, or is new and offered none."""
     solo = leader_with_compacted_log()
     solo.step(AppendReply, "c", 2, False, 1, 0, 0)
@@ -249,7 +249,7 @@ def test_offer_is_repeated_at_most_every_election_timeout() -> None:
     assert 3 <= len(offers(out)) <= 4
 
 
-def test_refused_snapshot_is_offered_again_after_a_pause() -> None:
+def test_rejected_snapshot_is_offered_again_after_a_pause() -> None:
     solo = leader_with_compacted_log()
     solo.step(AppendReply, "c", 2, False, 1, 0, 0)
     assert offers(solo.step(SnapshotRefusal, "c", 2, 5)) == [], "of another snapshot: stale"
@@ -264,7 +264,7 @@ def test_refused_snapshot_is_offered_again_after_a_pause() -> None:
     assert found == [6]
 
 
-def test_refused_snapshot_is_doubted_and_its_successor_offered_at_once() -> None:
+def test_rejected_snapshot_is_rechecked_and_its_replacement_offered_promptly() -> None:
     """The file may have rotted since it was published: the driver looks, and takes another, at the same place even."""
     solo = leader_with_compacted_log()
     solo.step(AppendReply, "c", 2, False, 1, 0, 0)
@@ -291,14 +291,14 @@ def test_disconnection_ends_the_offer() -> None:
     assert offers(solo.take()) == [6]
 
 
-def test_heartbeats_go_on_beside_a_snapshot() -> None:
+def test_heartbeats_continue_during_a_snapshot_transfer() -> None:
     """S8."""
     solo = leader_with_compacted_log()
     solo.step(AppendReply, "c", 2, False, 1, 0, 0)
     assert [beat.to for beat in only(solo.tick(0.1), Heartbeat)] == [node_id("b"), node_id("c")]
 
 
-def test_dropped_peer_beyond_the_log_is_left_alone() -> None:
+def test_peer_being_removed_is_not_offered_a_snapshot() -> None:
     """A peer that a configuration drops is offered no snapshot, and nothing spins because of that."""
     solo = leader_with_compacted_log()
     solo.accept("c", index=2)
@@ -329,7 +329,7 @@ def test_compaction_is_bounded_by_snapshot_and_applied() -> None:
     assert solo.core.first_index == 4
 
 
-def test_a_follower_knows_how_far_the_cluster_is_and_what_it_waits_for() -> None:
+def test_follower_tracks_the_cluster_commit_index_and_the_awaited_snapshot() -> None:
     """A member that restarts must not count as participating before a leader has said how far the cluster is."""
     solo = Solo(terms=[1, 1], commit=3)
     assert solo.core.known_commit is None
@@ -348,7 +348,7 @@ def test_a_follower_knows_how_far_the_cluster_is_and_what_it_waits_for() -> None
     assert solo.core.awaited_snapshot is None
 
 
-def test_members_from_single_store_after_restore() -> None:
+def test_restored_membership_comes_only_from_the_snapshot_and_the_log() -> None:
     """M16: who takes part is told by the log and the snapshot alone; a restored member knows exactly what they say."""
     meta = snapshot_meta(6, 2, configuration("bcd"), placed_at=4)
     solo = Solo(name="b", term=2, commit=6, snapshot=meta, entries=[])

@@ -83,7 +83,7 @@ def test_transfer_target_validation() -> None:
     assert solo.core.transferring == node_id("c")
 
 
-def test_transfer_aborts_on_membership_change() -> None:
+def test_membership_change_is_blocked_during_a_transfer() -> None:
     """T5, turned round: no change begins while a transfer lasts, nor does a joint one go on, so that the target stays a
     voter; both do afterwards."""
     solo = leading()
@@ -100,7 +100,7 @@ def test_transfer_aborts_on_membership_change() -> None:
     assert solo.core.placed.configuration == configuration("ab", tombstones="c")
 
 
-def test_transfer_to_a_member_that_is_being_dropped_is_refused() -> None:
+def test_transfer_to_a_member_that_is_being_removed_is_rejected() -> None:
     """T5 by the front door: it is a voter of the old half only."""
     solo = leading()
     solo.core.change_configuration(configuration("ab").voters, (), "1.1", solo.now)
@@ -108,7 +108,7 @@ def test_transfer_to_a_member_that_is_being_dropped_is_refused() -> None:
         solo.core.transfer(node_id("c"), solo.now)
 
 
-def test_transfer_higher_term_vote() -> None:
+def test_transfer_vote_with_a_higher_term_is_granted_and_ends_the_transfer() -> None:
     """T6: whoever asks for votes with a higher term and the flag gets an answer, and the transfer is over."""
     solo = leading()
     hand_over(solo, "b")

@@ -150,7 +150,7 @@ class Bench:
             self.loop.turn()
 
 
-def test_one_slice_a_turn_however_often_it_is_asked() -> None:
+def test_applier_runs_one_slice_per_loop_iteration() -> None:
     """Rule 24: the driver calls `run` each turn; each call used to start a chain of its own, and the loop then gave
     many slices' time to the machine between two heartbeats."""
     bench = Bench()
@@ -165,7 +165,7 @@ def test_one_slice_a_turn_however_often_it_is_asked() -> None:
 
 
 @pytest.mark.parametrize("at_once", [1, 3, 8])
-def test_entries_are_joined_up_to_a_bound_and_applied_in_order(at_once: int) -> None:
+def test_entries_are_batched_up_to_a_size_limit_and_applied_in_order(at_once: int) -> None:
     """Rule 27. A backlog that comes at once, as after a restart, is divided likewise."""
     bench = Bench()
     third = applier.JOB_BYTES // 3
@@ -192,7 +192,7 @@ def test_a_job_ends_at_every_checkpoint() -> None:
     assert bench.applied == list(range(1, 700))
 
 
-def test_a_full_disk_is_waited_for_once() -> None:
+def test_full_disk_schedules_a_single_retry_and_loses_no_entries() -> None:
     """Rule 5, D13: nothing is lost or applied twice; and however many turns pass, one retry is due at a time."""
     bench = Bench()
     bench.environment.full = True
@@ -214,7 +214,7 @@ def test_a_full_disk_is_waited_for_once() -> None:
     assert not bench.failures
 
 
-def test_an_unknown_entry_stops_before_it() -> None:
+def test_apply_stops_before_an_unknown_entry() -> None:
     """Rule 34: everything earlier is applied and reported; nothing after."""
     bench = Bench()
     bench.applier.add([entry(1), entry(2), Entry(3, 1, 99, 0, b""), entry(4)])
@@ -228,7 +228,7 @@ def test_an_unknown_entry_stops_before_it() -> None:
     assert bench.loop.turn() == 0
 
 
-async def test_a_swap_stands_in_the_order_of_the_log() -> None:
+async def test_state_swap_is_applied_in_log_order() -> None:
     """Rule 18: what is committed after the snapshot waits for the swap, and the swap for its marker. A new leader may
     commit the next entries before this member's disk has answered."""
     bench = Bench()
@@ -268,7 +268,9 @@ async def test_readers_never_find_a_closed_environment() -> None:
 
 
 @pytest.mark.parametrize("rejection", [StateOutOfSpace("full"), OSError(errno.EMFILE, "too many open files")], ids=repr)
-async def test_a_swap_waits_for_room(monkeypatch: pytest.MonkeyPatch, rejection: Exception) -> None:
+async def test_state_swap_is_retried_until_space_and_descriptors_are_available(
+    monkeypatch: pytest.MonkeyPatch, rejection: Exception
+) -> None:
     """Rule 5: no room for the copy of an installed snapshot, or no file to open it, ends nothing."""
     monkeypatch.setattr(applier, "NO_SPACE_SECONDS", 0.0)
     bench = Bench()
@@ -285,7 +287,7 @@ async def test_a_swap_waits_for_room(monkeypatch: pytest.MonkeyPatch, rejection:
     assert not bench.applier.out_of_space
 
 
-async def test_a_stop_during_a_swap_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stop_during_a_state_swap_is_not_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "NO_SPACE_SECONDS", 0.0)
     bench = Bench()
     bench.swap_refused = StateOutOfSpace("full")
@@ -298,7 +300,7 @@ async def test_a_stop_during_a_swap_is_no_failure(monkeypatch: pytest.MonkeyPatc
     assert not bench.environment.closed
 
 
-async def test_a_job_under_way_is_dropped_by_close() -> None:
+async def test_close_aborts_a_running_job() -> None:
     bench = Bench()
     bench.environment.slices = 5
     bench.applier.add([entry(1)])
@@ -309,7 +311,7 @@ async def test_a_job_under_way_is_dropped_by_close() -> None:
     assert bench.applied == []
 
 
-def test_a_follower_applies_in_larger_batches_until_somebody_waits() -> None:
+def test_follower_defers_and_batches_apply_until_a_request_waits() -> None:
     """Rule 27: what nobody here waits for is put off and joined; a reader brings it forward."""
     bench = Bench()
     for index in (1, 2):
@@ -325,7 +327,7 @@ def test_a_follower_applies_in_larger_batches_until_somebody_waits() -> None:
     assert bench.loop.later() == 0, "brought forward, not done twice"
 
 
-def test_what_was_put_off_is_applied_in_shorter_slices_until_somebody_waits() -> None:
+def test_deferred_entries_use_shorter_slices_until_a_request_waits() -> None:
     """Between them the follower acknowledges."""
     bench = Bench()
     bench.environment.slices = 3
@@ -339,7 +341,7 @@ def test_what_was_put_off_is_applied_in_shorter_slices_until_somebody_waits() ->
     assert first == second < awaited
 
 
-def test_waiting_for_space_is_not_brought_forward() -> None:
+def test_out_of_space_retry_is_not_run_early() -> None:
     bench = Bench()
     bench.environment.full = True
     bench.applier.add([entry(1)])

@@ -43,7 +43,7 @@ def files(directory):
     return [path.name for path in sorted(directory.glob("snapshots/[0-9]*/state.*"))]
 
 
-async def test_the_older_one_is_compressed_and_its_room_stays_reserved(tmp_path):
+async def test_older_snapshot_is_compressed_and_its_space_stays_reserved(tmp_path):
     async with running_member(tmp_path) as member:
         older, _ = await two_snapshots(member)
         await keep_house(member)
@@ -54,7 +54,7 @@ async def test_the_older_one_is_compressed_and_its_room_stays_reserved(tmp_path)
 
 
 @pytest.mark.parametrize("why", ["an old version", "a transfer", "a transfer that begins meanwhile", "no room"])
-async def test_what_keeps_it_plain(tmp_path, monkeypatch, why):
+async def test_compression_is_skipped_for_old_versions_transfers_or_low_space(tmp_path, monkeypatch, why):
     if why == "an old version":
         monkeypatch.setattr(KvMachine, "version", 1)
     async with running_member(tmp_path) as member:
@@ -69,7 +69,7 @@ async def test_what_keeps_it_plain(tmp_path, monkeypatch, why):
         assert files(tmp_path) == ["state.mdb", "state.mdb"]
 
 
-async def test_it_is_not_deleted_for_room_that_it_no_longer_takes(tmp_path, monkeypatch):
+async def test_space_planning_uses_the_compressed_size_of_the_older_snapshot(tmp_path, monkeypatch):
     async with running_member(tmp_path) as member:
         await two_snapshots(member)
         await keep_house(member)
@@ -83,7 +83,7 @@ async def test_it_is_not_deleted_for_room_that_it_no_longer_takes(tmp_path, monk
         assert member.node.status().storage.free_bytes == 0
 
 
-async def test_compressing_leaves_the_newest_alone(tmp_path):
+async def test_compression_does_not_touch_the_newest_snapshot(tmp_path):
     async with running_member(tmp_path) as member:
         _, newest = await two_snapshots(member)
         member.node.driver.snapshots.file_for(newest.digest).with_name("meta").write_bytes(b"rotten")
@@ -91,7 +91,7 @@ async def test_compressing_leaves_the_newest_alone(tmp_path):
         assert hashlib.sha256((await member.client.get("/v1/snapshot")).content).hexdigest() == newest.digest
 
 
-async def test_damage_that_compressing_finds_is_set_aside(tmp_path):
+async def test_snapshot_found_damaged_during_compression_is_quarantined(tmp_path):
     async with running_member(tmp_path) as member:
         older, _ = await two_snapshots(member)
         snapshots = member.node.driver.snapshots
@@ -102,7 +102,7 @@ async def test_damage_that_compressing_finds_is_set_aside(tmp_path):
 
 
 @pytest.mark.parametrize("then", ["housekeeping", "a full disk", "a backup"])
-async def test_a_member_starts_from_it_and_has_a_plain_one_again(tmp_path, monkeypatch, then):
+async def test_member_starts_from_a_compressed_snapshot_and_takes_a_new_one(tmp_path, monkeypatch, then):
     async with running_member(tmp_path) as member:
         older, newest = await two_snapshots(member)
         await keep_house(member)
@@ -123,7 +123,7 @@ async def test_a_member_starts_from_it_and_has_a_plain_one_again(tmp_path, monke
         assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
 
 
-async def test_a_rebuilt_state_goes_to_the_disk_in_steps(tmp_path, monkeypatch):
+async def test_rebuilt_state_is_flushed_to_disk_in_steps(tmp_path, monkeypatch):
     async with running_member(tmp_path) as member:
         await two_snapshots(member)
     for state in (tmp_path / "state").iterdir():

@@ -122,14 +122,16 @@ def test_an_empty_directory_starts_empty(home: Home) -> None:
 
 
 @pytest.mark.parametrize("clean", [True, False])
-def test_state_is_reused_after_a_clean_stop_alone(home: Home, clean: bool) -> None:
+def test_state_is_reused_only_after_a_clean_stop(home: Home, clean: bool) -> None:
     """Rule 21: who was killed may have lost what it had not synced, with the machine or with its file system alone."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.state(entries(1, 7))
     assert figures(home.restart(clean=clean)) == (clean, 7 if clean else 0, 1, 9)
 
 
-def test_a_state_that_fills_half_of_its_map_gives_room_back(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_larger_than_half_its_map_is_rebuilt_from_the_snapshot(
+    home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its file never shrinks, and the copy of the snapshot is compact (rule 5)."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.snapshot(entries(1, 5))
@@ -138,9 +140,7 @@ def test_a_state_that_fills_half_of_its_map_gives_room_back(home: Home, monkeypa
     assert figures(home.restart(clean=True)) == (False, 5, 6, 9)
 
 
-def test_what_an_untrusted_state_held_is_free_before_its_successor_is_copied(
-    home: Home, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_untrusted_state_is_deleted_before_the_snapshot_is_copied(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 5: who is killed on a full disk comes back without more of it."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.snapshot(entries(1, 5))
@@ -152,7 +152,7 @@ def test_what_an_untrusted_state_held_is_free_before_its_successor_is_copied(
 
 
 @pytest.mark.parametrize("clean", [True, False])
-def test_a_log_without_room_gets_that_of_a_state_that_is_not_trusted(
+def test_untrusted_state_is_deleted_if_the_wal_is_out_of_space(
     home: Home, monkeypatch: pytest.MonkeyPatch, clean: bool
 ) -> None:
     """Rule 5: nobody else may make room. A state that is trusted stays, for the next try."""
@@ -171,7 +171,7 @@ def test_a_log_without_room_gets_that_of_a_state_that_is_not_trusted(
     assert figures(recover(home.directory, CounterMachine(), SEGMENT)) == (clean, 7 if clean else 0, 1, 9)
 
 
-def test_a_start_that_fails_late_closes_what_it_opened(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_start_closes_the_files_it_opened(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     """The marker of a published snapshot has no room, again and again (rule 18); whoever tries again needs what is
     deleted meanwhile to be gone."""
     home.log(Frame(HardState(1, "", 3), entries(1, 3)))
@@ -200,7 +200,7 @@ def _target(descriptor: str) -> str:
         return ""
 
 
-def test_the_clean_marker_counts_once(home: Home) -> None:
+def test_clean_stop_marker_is_valid_for_one_start(home: Home) -> None:
     """Rule 21: the second start follows a crash."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.state(entries(1, 7))
@@ -216,14 +216,14 @@ def test_state_ahead_of_the_log_is_not_reused(home: Home) -> None:
     assert figures(home.restart(clean=True)) == (False, 0, 1, 9)
 
 
-def test_state_of_another_term_than_the_log_is_not_reused(home: Home) -> None:
+def test_state_whose_term_differs_from_the_log_is_not_reused(home: Home) -> None:
     """Rule 21: index alone proves nothing."""
     home.log(Frame(HardState(2, "", 7), (*entries(1, 6), *entries(7, 9, term=2))))
     home.state(entries(1, 7, term=1))
     assert figures(home.restart(clean=True)) == (False, 0, 1, 9)
 
 
-def test_state_at_the_snapshots_place_is_reused(home: Home) -> None:
+def test_state_at_the_snapshot_index_is_reused(home: Home) -> None:
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.snapshot(entries(1, 5))
     home.state(entries(1, 5))
@@ -244,7 +244,7 @@ def test_state_behind_the_snapshot_is_replaced(home: Home) -> None:
     assert [p.name for p in home.directory.state.glob("*.mdb")] == ["state-2.mdb"]
 
 
-def test_a_state_that_is_no_state_is_rebuilt(home: Home) -> None:
+def test_corrupt_state_file_is_rebuilt(home: Home) -> None:
     """Rule 21: the working file is a cache."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.snapshot(entries(1, 5))
@@ -312,7 +312,7 @@ def test_wal_replay_does_not_resurrect_truncated_entries(home: Home) -> None:
     recovered.close()
 
 
-def test_a_cluster_that_begins_with_a_backup_never_begins_without(home: Home) -> None:
+def test_restored_cluster_does_not_start_without_its_initial_snapshot(home: Home) -> None:
     """Rule 35: nor once the first start is over, before there is an entry that would miss it."""
     assert home.directory is not None
     plan = BootstrapRecord("r", "c", 1, restored=RestoreRecord(("0", "", False), 1, 1, "0"))
@@ -339,7 +339,7 @@ def test_a_local_snapshot_needs_no_marker(home: Home) -> None:
     assert len(log.entries) == 9
 
 
-def test_a_full_disk_leaves_no_half_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_leaves_no_partial_state_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 5: it can be tried again, and the try does not take the space it waits for."""
     source = tmp_path / "source"
     source.write_bytes(bytes(10_000))
@@ -361,7 +361,7 @@ REFUSALS = [errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.EPE
 
 @pytest.mark.parametrize("code", REFUSALS, ids=lambda code: errno.errorcode.get(code, "copies nothing"))
 @pytest.mark.parametrize("before", [0, 4_000])
-def test_a_copy_where_the_kernel_cannot(
+def test_state_copy_falls_back_if_copy_file_range_is_unsupported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int | None, before: int
 ) -> None:
     """Sandboxes and some network file systems refuse, a few of them only after a first part; others copy nothing."""
@@ -385,7 +385,7 @@ def test_a_copy_where_the_kernel_cannot(
     assert sorted(p.name for p in tmp_path.iterdir()) == ["source", "state-2.mdb"]
 
 
-def test_a_copy_that_fails_is_not_tried_otherwise(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_copy_does_not_fall_back_after_an_io_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 5: a disk that fails is not one that cannot copy in the kernel."""
     source = tmp_path / "source"
     source.write_bytes(bytes(10_000))

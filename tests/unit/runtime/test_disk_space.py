@@ -7,7 +7,7 @@ from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, i
 MB = 1 << 20
 
 
-def test_what_was_accepted_by_real_free_space_alone_is_accepted() -> None:
+def test_disk_is_not_low_if_real_free_space_alone_suffices() -> None:
     for needed in (0, 50, 10_000):
         for spare in (0, 1000):
             assert not is_low(100, spare, needed, 100, was_low=False)
@@ -30,12 +30,12 @@ def step(
     return next_step(room, due=due, accepts_puts=accepts_puts, worth_bytes=16 * MB, bound_bytes=64 * MB)
 
 
-def test_on_a_roomy_disk_the_length_of_the_log_decides() -> None:
+def test_with_ample_space_a_snapshot_is_taken_only_when_due() -> None:
     assert step(1000, 10, 900, 900, accepts_puts=True) is SpaceAction.NOTHING
     assert step(1000, 10, 900, 900, due=True, accepts_puts=True) is SpaceAction.TAKE
 
 
-def test_a_short_disk_takes_a_snapshot_that_gains_and_not_again_and_again() -> None:
+def test_with_low_space_a_snapshot_is_taken_only_if_it_frees_enough() -> None:
     assert step(60, 1, 200, 0) is SpaceAction.TAKE
     assert step(90, 1, 200, 0, accepts_puts=True) is SpaceAction.TAKE
     assert step(60, 1, 16, 0) is SpaceAction.NOTHING
@@ -43,7 +43,7 @@ def test_a_short_disk_takes_a_snapshot_that_gains_and_not_again_and_again() -> N
     assert step(200, 100, 125, 0) is SpaceAction.TAKE
 
 
-def test_the_older_snapshot_goes_only_where_the_next_one_then_fits() -> None:
+def test_older_snapshot_is_deleted_only_if_the_next_one_then_fits() -> None:
     assert SLACK_BYTES == MB
     assert step(60, 100, 300, 41) is SpaceAction.LET_GO_AND_TAKE
     assert step(60, 100, 300, 40) is SpaceAction.NOTHING, "it stays, for when the history has expired"
@@ -51,11 +51,11 @@ def test_the_older_snapshot_goes_only_where_the_next_one_then_fits() -> None:
     assert step(90, 100, 300, 75, accepts_puts=True) is SpaceAction.LET_GO_AND_TAKE
 
 
-def test_the_older_snapshot_goes_for_the_sake_of_puts_where_another_fits_later() -> None:
+def test_older_snapshot_is_deleted_to_allow_puts_if_a_later_snapshot_fits() -> None:
     assert step(60, 10, 10, 47) is SpaceAction.LET_GO
     assert step(60, 10, 10, 46) is SpaceAction.NOTHING
     assert step(60, 1, 1, 15) is SpaceAction.NOTHING
 
 
-def test_one_that_is_due_and_fits_nowhere_is_tried_and_says_why() -> None:
+def test_due_snapshot_is_attempted_even_if_it_does_not_fit() -> None:
     assert step(60, 100, 300, 0, due=True) is SpaceAction.TAKE

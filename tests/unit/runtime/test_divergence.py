@@ -62,7 +62,7 @@ def test_jobs_end_at_checkpoints() -> None:
         assert 1 <= job_length(first) <= CHECKPOINT_ENTRIES
 
 
-def test_what_a_member_remembers_and_tells_is_bounded() -> None:
+def test_stored_and_reported_state_hashes_are_bounded() -> None:
     """Rule 33."""
     own = StateHashes()
     assert own.told() == ()
@@ -79,7 +79,7 @@ def test_what_a_member_remembers_and_tells_is_bounded() -> None:
     assert len(heard(None, 0, [(i, "x") for i in range(100_000)]).known) == STATES_TAKEN
 
 
-def test_what_a_peer_told_before_it_began_anew_is_forgotten() -> None:
+def test_peer_hashes_are_discarded_when_the_peer_replaces_its_state() -> None:
     first = heard(None, 0, [(256, "x"), (300, "y")])
     more = heard(first, 0, [(256, "x"), (301, "z")])
     assert more.known == {256: "x", 300: "y", 301: "z"}
@@ -87,7 +87,7 @@ def test_what_a_peer_told_before_it_began_anew_is_forgotten() -> None:
     assert heard(more, 302, [(302, "w")]).known == {302: "w"}  # a snapshot took the place of the state that told this
 
 
-def test_equal_states_and_states_that_cannot_be_compared_say_nothing() -> None:
+def test_equal_or_incomparable_states_produce_no_finding() -> None:
     own = states(i256="x", i300="y")
     three = configuration("abc")
     assert found(own, {}, three) == DivergenceFinding()
@@ -98,7 +98,7 @@ def test_equal_states_and_states_that_cannot_be_compared_say_nothing() -> None:
     assert found(own, {D: states(i256="z")}, three) == DivergenceFinding()  # of no member
 
 
-def test_the_odd_one_out_is_who_a_majority_contradicts() -> None:
+def test_member_that_a_majority_contradicts_is_the_outlier() -> None:
     own, x, z = states(i256="x"), states(i256="x"), states(i256="z")
     three = configuration("abc")
     assert found(own, {B: x, C: z}, three) == DivergenceFinding({C: 256}, {C: Outlier(256, "x")})
@@ -110,20 +110,20 @@ def test_the_odd_one_out_is_who_a_majority_contradicts() -> None:
     assert found(own, {B: x, C: x, D: z, E: states(i256="w")}, five).odd == {D: Outlier(256, "x"), E: Outlier(256, "x")}
 
 
-def test_it_is_told_at_a_checkpoint_where_that_is_known() -> None:
+def test_outlier_is_reported_at_a_checkpoint_index_if_possible() -> None:
     own, x = states(i256="x", i300="x"), states(i256="x", i300="x")
     assert found(own, {B: x, C: states(i256="z", i300="z")}, configuration("abc")).odd == {C: Outlier(256, "x")}
     assert found(own, {B: x, C: states(i256="x", i300="z")}, configuration("abc")).odd == {C: Outlier(300, "x")}
 
 
-def test_an_alarm_ends_when_the_last_states_known_are_alike() -> None:
+def test_alarm_clears_when_the_latest_known_hashes_match() -> None:
     own = states(i256="x", i300="y", i512="z")
     two = configuration("ab")
     assert found(own, {B: states(i256="x", i300="w")}, two).differing == {B: 300}
     assert found(own, {B: states(i256="x", i300="w", i512="z")}, two).differing == {}
 
 
-def test_an_alarm_does_not_end_because_nothing_can_be_compared_any_more() -> None:
+def test_alarm_persists_when_no_common_index_is_left_to_compare() -> None:
     """Who is away while the others write on, beyond what is kept."""
     own, two = states(i512="z"), configuration("ab")
     assert found(own, {B: states(i256="w")}, two).differing == {}
@@ -146,7 +146,7 @@ def test_an_alarm_does_not_end_because_nothing_can_be_compared_any_more() -> Non
         ("abc", "", "a", {B: states(i256="x"), C: states(i256="z")}),  # joint
     ],
 )
-def test_without_a_majority_there_is_an_alarm_and_nobody_is_judged(
+def test_mismatch_without_a_majority_raises_an_alarm_but_names_no_outlier(
     voters: str, learners: str, outgoing: str, reports: dict[str, StateHashes]
 ) -> None:
     finding = found(states(i256="x"), reports, configuration(voters, learners, outgoing))
@@ -155,7 +155,7 @@ def test_without_a_majority_there_is_an_alarm_and_nobody_is_judged(
 
 
 @pytest.mark.parametrize("copied_from_leader", [True, False])
-def test_a_copied_state_is_no_second_opinion(copied_from_leader: bool) -> None:
+def test_state_copied_from_a_snapshot_is_not_independent_evidence(copied_from_leader: bool) -> None:
     """The leader's state is wrong, or another's; whoever installed a snapshot of it has no word against who did not."""
     three = configuration("abc")
     wrong = states(since=500, i500="z", i512="z")  # it installed a snapshot at 500, and applied the log since
@@ -167,7 +167,7 @@ def test_a_copied_state_is_no_second_opinion(copied_from_leader: bool) -> None:
         assert finding == DivergenceFinding({B: 512, C: 512}, {})
 
 
-def test_who_was_of_one_mind_with_it_since_sees_it_go_astray() -> None:
+def test_copied_state_counts_as_evidence_if_it_once_matched_the_outlier() -> None:
     """The same after a snapshot that was right: it has a state of its own again once both have told the same."""
     copied = states(since=500, i500="x", i512="x", i768="x")
     own, astray = states(i512="x", i768="x"), states(i512="x", i768="z")
@@ -177,7 +177,7 @@ def test_who_was_of_one_mind_with_it_since_sees_it_go_astray() -> None:
     assert found(own, {B: later, C: astray}, configuration("abc")).differing == {C: 768}
 
 
-def test_nobody_is_judged_by_those_who_may_be_gone() -> None:
+def test_outlier_is_named_only_if_the_agreeing_members_are_a_live_quorum() -> None:
     """Without the odd one those who judge it must be a quorum."""
     own, x, z = states(i256="x"), states(i256="x"), states(i256="z")
     assert found(own, {B: x, C: z}, configuration("abc"), present="c") == DivergenceFinding({C: 256}, {})
@@ -202,7 +202,7 @@ def note(cluster: Cluster, name: str, state_hash: str) -> None:
     cluster[name].reports.states.note(cluster[name].applied_index, state_hash)
 
 
-def test_a_member_that_a_majority_contradicts_is_told_and_stops() -> None:
+def test_member_that_a_majority_contradicts_is_notified_and_stops() -> None:
     cluster, leader, (right, odd) = at_rest()
     for name, state_hash in ((leader, "x"), (right, "x"), (odd, "z")):
         note(cluster, name, state_hash)
@@ -224,7 +224,7 @@ def test_a_leader_that_a_majority_contradicts_stops() -> None:
     assert not [m for m in cluster.sent if isinstance(m, Diverged)]
 
 
-def test_a_member_begins_anew_with_the_snapshot_that_it_installs() -> None:
+def test_snapshot_install_resets_the_members_hash_history() -> None:
     cluster, leader, (one, _) = at_rest()
     member = cluster[one]
     note(cluster, one, "x")
@@ -238,7 +238,7 @@ def test_a_member_begins_anew_with_the_snapshot_that_it_installs() -> None:
     assert cluster[leader].reports.finding == DivergenceFinding()
 
 
-def test_a_voter_that_is_long_silent_does_not_judge() -> None:
+def test_hash_of_a_long_silent_voter_does_not_count() -> None:
     cluster, leader, (silent, odd) = at_rest()
     member, now = cluster[leader], cluster.now
     note(cluster, leader, "x")
@@ -259,7 +259,9 @@ def test_a_voter_that_is_long_silent_does_not_judge() -> None:
     [((2, "x"), False), ((2, "z"), True), ((1, "z"), False), ((0, ""), False)],
     ids=["the same", "another", "of the version before", "of a member that has none"],
 )
-def test_who_began_a_version_with_another_state_is_offered_the_leaders(origin: tuple[int, str], offered: bool) -> None:
+def test_member_with_a_different_origin_state_is_offered_the_leaders_state(
+    origin: tuple[int, str], offered: bool
+) -> None:
     cluster, leader, (one, _) = at_rest()
     reports = cluster[leader].reports
     note(cluster, leader, "p")
@@ -269,7 +271,7 @@ def test_who_began_a_version_with_another_state_is_offered_the_leaders(origin: t
     assert reports.of_other_origin == [node_id(one)] * offered
 
 
-def test_what_was_found_is_of_one_term_and_of_members() -> None:
+def test_finding_is_discarded_when_the_term_changes() -> None:
     cluster, leader, (one, _) = at_rest()
     member = cluster[leader]
     note(cluster, leader, "x")
@@ -280,7 +282,7 @@ def test_what_was_found_is_of_one_term_and_of_members() -> None:
     assert member.reports.finding == DivergenceFinding()
 
 
-def test_only_the_leader_of_this_term_is_believed_and_only_about_what_was_had() -> None:
+def test_diverged_message_needs_the_current_leader_and_a_known_mismatch() -> None:
     cluster, leader, (one, other) = at_rest()
     member = cluster[one]
     note(cluster, one, "x")
@@ -296,14 +298,14 @@ def test_only_the_leader_of_this_term_is_believed_and_only_about_what_was_had() 
         member.receive(Diverged(node_id(leader), node_id(one), term, index, "z"), cluster.now)
 
 
-def test_a_report_of_an_older_member_says_nothing_of_states() -> None:
+def test_report_without_hashes_produces_no_finding() -> None:
     cluster, leader, (one, _) = at_rest()
     note(cluster, leader, "x")
     cluster[leader].receive(Report(node_id(one), node_id(leader), False), cluster.now)
     assert cluster[leader].reports.finding == DivergenceFinding()
 
 
-def test_members_know_whether_there_ever_was_an_alarm() -> None:
+def test_all_members_permanently_remember_a_divergence_alarm() -> None:
     """So that the data of one that is removed later is deleted only if it cannot be the only correct copy."""
     cluster, leader, (one, other) = at_rest()
     for name in "abc":
@@ -318,7 +320,7 @@ def test_members_know_whether_there_ever_was_an_alarm() -> None:
     assert cluster[other].reports.states_alike is False, "for good"
 
 
-def test_who_is_told_nothing_knows_nothing() -> None:
+def test_alarm_status_is_unknown_if_the_leader_does_not_report_it() -> None:
     """An older version leads: it would not say either if there were an alarm."""
     cluster, leader, (one, _) = at_rest()
     for name in "abc":

@@ -34,7 +34,7 @@ def test_read_waits_for_apply() -> None:
     assert cluster.readable[b"read"] >= revision
 
 
-def test_reads_of_a_turn_share_one_question() -> None:
+def test_reads_in_one_loop_iteration_share_one_read_index_request() -> None:
     """Rule 9: however many clients ask, the leader is asked once."""
     cluster = Cluster("abc")
     name = cluster.follower(cluster.elect())
@@ -74,7 +74,7 @@ def test_read_retry_uses_new_context() -> None:
     assert cluster.readable[b"read"] >= cluster.results[b"newer"].revision
 
 
-def test_an_answer_to_an_earlier_process_is_nobodys_index() -> None:
+def test_read_index_reply_from_before_a_restart_is_ignored() -> None:
     """Rule 9: a member asks, crashes, comes back and asks again. The old answer has an older index: with the same
     number it would be taken for the new question's, and the read would miss what was written between."""
     cluster = Cluster("abc")
@@ -118,7 +118,7 @@ def test_pending_reads_failed_on_stepdown() -> None:
     assert not cluster[old]._reads
 
 
-def test_a_read_without_a_leader_is_refused_in_time() -> None:
+def test_read_without_a_leader_times_out_with_no_leader() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     cluster.split(*"abc")
@@ -131,7 +131,7 @@ def test_a_read_without_a_leader_is_refused_in_time() -> None:
     assert not cluster[leader]._reads
 
 
-def test_a_read_whose_leader_never_answers_is_refused_in_time() -> None:
+def test_read_times_out_if_the_leader_never_responds() -> None:
     """F4, rule 33: heartbeats come in, nothing goes out. Such reads must not pile up until the bound refuses all."""
     cluster = Cluster("abc", limits=ReplicaLimits(undecided_seconds=5.0))
     name = cluster.follower(cluster.elect())
@@ -144,7 +144,7 @@ def test_a_read_whose_leader_never_answers_is_refused_in_time() -> None:
     assert not cluster[name]._reads
 
 
-def test_a_leader_that_refuses_a_read_is_not_asked_in_a_loop() -> None:
+def test_read_rejected_by_the_leader_is_not_retried_in_a_busy_loop() -> None:
     """A former leader that has heard of no other says no at once. Asking it again at once would spin both."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -166,7 +166,7 @@ def test_a_leader_that_refuses_a_read_is_not_asked_in_a_loop() -> None:
     assert b"read" in cluster.readable
 
 
-def test_a_core_that_can_take_no_more_questions_makes_nobody_spin() -> None:
+def test_full_read_queue_in_the_core_causes_no_busy_loop() -> None:
     """Rule 33: the core bounds the contexts that wait; `has_work` must not promise a turn that could do nothing."""
     cluster = Cluster("abc")
     name = cluster.follower(cluster.elect())
@@ -199,7 +199,7 @@ def test_waiting_reads_are_bounded() -> None:
     cluster.read(leader, b"room again")
 
 
-def test_reads_go_on_while_leadership_is_handed_over() -> None:
+def test_reads_continue_during_a_leadership_transfer() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)

@@ -41,7 +41,7 @@ def lone_leader(cluster: Cluster) -> tuple[str, str]:
 # -- outcomes ------------------------------------------------------------------------------------------------------
 
 
-def test_overwritten_proposal_notified() -> None:
+def test_overwritten_proposal_fails_only_once_its_replacement_is_committed() -> None:
     """X6, rule 8: `not_applied` comes with the other term's entry committed at the same index, and not a moment
     before: not with the step-down, and not with the truncation."""
     cluster = Cluster("abc")
@@ -65,7 +65,7 @@ def test_overwritten_proposal_notified() -> None:
     cluster.judge()
 
 
-def test_truncation_alone_decides_nothing() -> None:
+def test_truncation_alone_does_not_fail_a_proposal() -> None:
     """Rule 8: the entry is gone from this log, but as long as nothing is committed there it may yet come back."""
     cluster = Cluster("abc")
     old, rest = lone_leader(cluster)
@@ -89,7 +89,7 @@ def test_truncation_alone_decides_nothing() -> None:
     cluster.judge()
 
 
-def test_a_proposal_that_survives_its_leader_is_answered_with_its_result() -> None:
+def test_proposal_committed_by_the_next_leader_returns_its_result() -> None:
     """Rule 8: a step-down is not an end. The entry was replicated, the next leader commits it, its waiter hears so."""
     cluster = Cluster("abc")
     old = cluster.elect()
@@ -153,7 +153,7 @@ def test_apply_lag_backpressure() -> None:
     assert cluster[leader].writes.in_flight_bytes == 0
 
 
-def test_a_snapshot_over_a_proposal_is_unknown() -> None:
+def test_proposal_covered_by_an_installed_snapshot_has_unknown_outcome() -> None:
     """Rule 8: the log that would tell is gone, so nobody says `not_applied`; the entry may be in the snapshot."""
     cluster = Cluster("abc")
     old = cluster.elect()
@@ -179,7 +179,7 @@ def test_a_snapshot_over_a_proposal_is_unknown() -> None:
     cluster.judge()
 
 
-def test_stop_answers_everybody() -> None:
+def test_stop_fails_every_pending_request_with_the_correct_outcome() -> None:
     """Rule 8: what was proposed or forwarded is unknown, what still waited was not applied; nobody waits on."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -227,7 +227,7 @@ def test_a_write_without_a_leader_waits_as_long_as_most_elections_take() -> None
 # -- forwarding ----------------------------------------------------------------------------------------------------
 
 
-def test_a_follower_forwards_in_one_batch_and_relays_the_answers() -> None:
+def test_follower_forwards_in_one_batch_and_relays_the_results() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
@@ -242,7 +242,7 @@ def test_a_follower_forwards_in_one_batch_and_relays_the_answers() -> None:
     assert member.writes.commands_forwarded == 3
 
 
-def test_forwarding_never_retries_without_session() -> None:
+def test_forwarded_write_is_never_sent_twice() -> None:
     """X5, rule 8: a forward that left is never sent again, whatever becomes of its stream; its outcome is unknown."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -261,7 +261,7 @@ def test_forwarding_never_retries_without_session() -> None:
     assert cluster[name].writes.in_flight_bytes == 0
 
 
-def test_a_forward_whose_answer_can_no_longer_come_is_unknown_at_once() -> None:
+def test_forward_fails_immediately_as_unknown_if_the_return_stream_breaks() -> None:
     """Only the way back broke: no time-out is waited for, and the leader goes on being heard about."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -276,7 +276,7 @@ def test_a_forward_whose_answer_can_no_longer_come_is_unknown_at_once() -> None:
     assert cluster[name].core.leader == node_id(leader)
 
 
-def test_what_waits_for_a_way_to_the_leader_leaves_when_a_hello_opens_one() -> None:
+def test_unsent_forward_is_retried_as_soon_as_the_leader_handshakes() -> None:
     """It was not sent for want of a stream; no tick is waited for once there may be one."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -292,7 +292,7 @@ def test_what_waits_for_a_way_to_the_leader_leaves_when_a_hello_opens_one() -> N
     ]
 
 
-def test_questions_to_the_leader_go_together() -> None:
+def test_leader_only_requests_are_forwarded_in_batches() -> None:
     """The first after a pause at once; those that follow, when the pause is over or they are many."""
     cluster = Cluster("abc")
     member = cluster[cluster.follower(cluster.elect())]
@@ -313,7 +313,7 @@ def test_questions_to_the_leader_go_together() -> None:
     assert forwarded(limits.gather_questions, now + limits.question_seconds + 0.001) == limits.gather_questions
 
 
-def test_a_forward_that_is_never_answered_is_unknown_in_time() -> None:
+def test_forward_without_a_reply_times_out_with_unknown_outcome() -> None:
     """F4: an answer that was swallowed has a deadline."""
     cluster = Cluster("abc")
     name = cluster.follower(cluster.elect())
@@ -326,7 +326,7 @@ def test_a_forward_that_is_never_answered_is_unknown_in_time() -> None:
     assert cluster[name].writes.in_flight_bytes == 0
 
 
-def test_a_forward_for_which_there_was_no_room_is_put_back_in_order() -> None:
+def test_forward_that_could_not_be_sent_is_requeued_in_order() -> None:
     """It never left, so trying again is no repetition. The queue keeps its order, and its size."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -348,7 +348,7 @@ def test_a_forward_for_which_there_was_no_room_is_put_back_in_order() -> None:
     assert member.writes.in_flight_bytes == 0
 
 
-def test_a_forward_that_never_finds_room_is_given_up() -> None:
+def test_forward_that_can_never_be_sent_fails_as_not_applied() -> None:
     cluster = Cluster("abc")
     name = cluster.follower(cluster.elect())
     cluster.reject = lambda m: isinstance(m, Forward)
@@ -358,7 +358,7 @@ def test_a_forward_that_never_finds_room_is_given_up() -> None:
     assert cluster[name].writes.in_flight_bytes == 0
 
 
-def test_one_hop_only() -> None:
+def test_non_leader_rejects_a_forward_instead_of_forwarding_it_again() -> None:
     """Rule 8: who is asked to propose and does not lead refuses; it never forwards further."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -375,7 +375,7 @@ def test_one_hop_only() -> None:
     assert cluster[name].writes.in_flight_bytes == 0
 
 
-def test_what_was_forwarded_to_a_former_leader_goes_back_and_to_the_next() -> None:
+def test_forward_held_during_a_transfer_is_returned_and_sent_to_the_new_leader() -> None:
     """Rule 8: it came while that one led, and waited there for a hand-over of leadership. Each hop is the first."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -396,7 +396,7 @@ def test_what_was_forwarded_to_a_former_leader_goes_back_and_to_the_next() -> No
     cluster.judge()
 
 
-def test_a_forward_whose_leader_has_changed_goes_to_the_next() -> None:
+def test_forward_that_reaches_a_former_leader_is_retried_on_the_new_leader() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
@@ -423,7 +423,7 @@ def test_a_forward_whose_leader_has_changed_goes_to_the_next() -> None:
     cluster.judge()
 
 
-def test_a_forward_that_is_given_back_again_and_again_is_refused_in_time() -> None:
+def test_repeatedly_returned_forward_times_out_with_no_leader() -> None:
     """A member that takes a former leader for the leader asks it once a tick, and tells its client in the end."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -445,7 +445,7 @@ def test_a_forward_that_is_given_back_again_and_again_is_refused_in_time() -> No
     assert member.writes.in_flight_bytes == 0
 
 
-def test_an_answer_to_an_earlier_process_is_nobodys() -> None:
+def test_forward_reply_from_before_a_restart_is_ignored() -> None:
     """Rule 8: a member crashes with a forward out, comes back, forwards another write; the answer to the first must
     not be taken for the second's, which may be lost."""
     cluster = Cluster("abc")
@@ -480,7 +480,7 @@ def test_an_answer_to_an_earlier_process_is_nobodys() -> None:
     assert not cluster.results
 
 
-def test_an_answer_for_fewer_commands_leaves_nobody_waiting() -> None:
+def test_commands_missing_from_a_forward_reply_fail_with_unknown_outcome() -> None:
     """F7: whatever a peer sends, every waiter is answered once, and nothing is claimed for the missing ones."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -500,7 +500,7 @@ def test_an_answer_for_fewer_commands_leaves_nobody_waiting() -> None:
     assert member.writes.in_flight_bytes == 0
 
 
-def test_a_drained_leader_refuses_what_is_forwarded_to_it() -> None:
+def test_draining_leader_rejects_forwarded_writes() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
@@ -510,7 +510,7 @@ def test_a_drained_leader_refuses_what_is_forwarded_to_it() -> None:
     assert refused(cluster, b"x")[:2] == ("stopping", "not_applied")
 
 
-def test_writes_wait_while_leadership_is_handed_over() -> None:
+def test_writes_wait_during_a_leadership_transfer() -> None:
     """T1: nothing is proposed during a transfer, and nothing is refused for it: the new leader gets it."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -549,7 +549,7 @@ def batches(cluster: Cluster) -> list[list[bytes]]:
     return [[c.payload for c in decode_batch(e.data).commands] for e in entries]
 
 
-def test_a_turn_is_one_entry_closed_at_512_commands() -> None:
+def test_entry_batch_is_limited_to_512_commands() -> None:
     """Rule 32."""
     cluster = Cluster("a")
     cluster.elect()
@@ -562,7 +562,7 @@ def test_a_turn_is_one_entry_closed_at_512_commands() -> None:
     assert [p for b in batches(cluster) for p in b] == [b"%04d" % n for n in range(1100)]
 
 
-def test_a_turn_is_one_entry_closed_at_one_mebibyte() -> None:
+def test_entry_batch_is_limited_to_one_mebibyte() -> None:
     """Rule 32: one larger command goes alone."""
     cluster = Cluster("a")
     cluster.elect()
@@ -585,7 +585,7 @@ def until_refused(cluster: Cluster, name: str, payload_bytes: int) -> tuple[int,
     raise AssertionError("nothing was ever refused")
 
 
-def test_in_flight_bound_refuses_with_429() -> None:
+def test_writes_over_the_in_flight_limit_are_rejected_with_429() -> None:
     """Rules 32 and 33: what is beyond the bound is refused at once, nothing of it is queued; answers make room."""
     cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=1 << 20))
     leader = cluster.elect()
@@ -676,7 +676,7 @@ def test_enospc_is_not_permanent() -> None:
     cluster.judge()
 
 
-def test_puts_stop_for_the_one_member_that_could_not_apply_them() -> None:
+def test_puts_are_rejected_while_a_live_member_has_outgrown_its_map() -> None:
     """Rule 5: its machine has no addresses for a larger state, and an entry that others apply must be applied by it."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -698,7 +698,7 @@ def test_puts_stop_for_the_one_member_that_could_not_apply_them() -> None:
     cluster.judge()
 
 
-def test_a_lone_member_counts_its_own_disk() -> None:
+def test_single_member_rejects_puts_when_its_own_disk_is_low() -> None:
     cluster = Cluster("a")
     cluster.elect()
     cluster["a"].reports.low_on_space = True
@@ -752,7 +752,7 @@ def test_no_write_before_the_cluster_has_its_voters() -> None:
     assert b"now" in cluster.results
 
 
-def test_version_is_raised_only_when_every_hello_allows_it() -> None:
+def test_cluster_version_is_raised_only_when_every_member_supports_it() -> None:
     """Rule 34: by the leader, to the lowest of its members, learners too; and again in the same term."""
     cluster = Cluster("abc", "d")
     for name in "abcd":
@@ -808,7 +808,7 @@ def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
 # -- hanging, spinning ---------------------------------------------------------------------------------------------
 
 
-def test_queued_work_that_nobody_can_take_is_no_work() -> None:
+def test_has_work_is_false_while_requests_wait_for_a_leader() -> None:
     """`has_work` would wake the loop again and again: the driver of these tests fails on a member that spins."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -851,7 +851,7 @@ def test_no_response_before_persist() -> None:
     assert b"x" in cluster.results
 
 
-def test_a_burst_begins_to_be_replicated_while_the_rest_is_read() -> None:
+def test_first_batch_of_a_burst_is_proposed_early() -> None:
     """With nothing under way a small batch goes first; with one under way the rest gathers (rule 32)."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -867,7 +867,7 @@ def test_a_burst_begins_to_be_replicated_while_the_rest_is_read() -> None:
         assert not member.writes.could_begin
 
 
-def test_few_commands_gather_while_an_entry_is_under_way() -> None:
+def test_commands_are_batched_while_an_entry_is_in_flight() -> None:
     """They go when that entry is applied, when enough have come, or when their patience is over, never later."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -892,7 +892,7 @@ def test_few_commands_gather_while_an_entry_is_under_way() -> None:
     assert send(1) == 3  # enough have come
 
 
-def test_what_gathers_goes_when_the_entry_before_it_is_applied() -> None:
+def test_pending_batch_is_proposed_when_the_previous_entry_is_applied() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     member = cluster[leader]
@@ -906,7 +906,7 @@ def test_what_gathers_goes_when_the_entry_before_it_is_applied() -> None:
     assert cluster.now - began < member.limits.gather_seconds + 0.001
 
 
-def test_a_question_to_the_leaders_memory_waits_for_a_round() -> None:
+def test_leader_only_request_waits_for_a_read_round() -> None:
     """Rule 29: a leader that was deposed without knowing it must not answer."""
     cluster = Cluster("abc")
     leader = cluster.elect()
@@ -923,7 +923,7 @@ def test_a_question_to_the_leaders_memory_waits_for_a_round() -> None:
     assert asked("cut off") == 1
 
 
-def test_a_question_goes_to_the_leader_and_back() -> None:
+def test_leader_only_request_is_forwarded_and_its_result_returned() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     follower = cluster.follower(leader)
@@ -936,7 +936,7 @@ def test_a_question_goes_to_the_leader_and_back() -> None:
     assert cluster.results[b"w"] == Result(0, 0, b"!")
 
 
-def test_a_leader_tells_who_is_away_and_what_waits() -> None:
+def test_leader_reports_unreachable_members_and_commit_wait_time() -> None:
     """Alerts hang on it: a member that is gone cannot say so, and an outage cannot be told by who causes it."""
     cluster = Cluster("abc")
     leader = cluster.elect()

@@ -90,7 +90,7 @@ async def bench(tmp_path: Path) -> Any:
     await made.end()
 
 
-def test_due() -> None:
+def test_snapshot_is_due_by_log_size_or_entry_count() -> None:
     """Rule 20: the log since the last exceeds max(bound, a quarter of the last), or there are so many entries."""
     last = SnapshotMeta(1, 1, 0, None, 0, 4000, "")  # type: ignore[arg-type]
     assert not due(501, 0, None, 500, 10)
@@ -101,7 +101,9 @@ def test_due() -> None:
     assert due(1001, 1, last, 500, 10)
 
 
-async def test_a_client_is_asked_to_wait_for_a_file_to_spare(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_download_gets_a_retryable_429_when_file_descriptors_run_out(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await bench.take(3)
 
     def scarce(*_: object) -> None:
@@ -118,7 +120,7 @@ async def test_a_client_is_asked_to_wait_for_a_file_to_spare(bench: Bench, monke
         assert meta.index == 3
 
 
-async def test_one_at_a_time_and_none_for_nothing_new(bench: Bench) -> None:
+async def test_concurrent_or_repeated_requests_share_one_snapshot(bench: Bench) -> None:
     one, two = await asyncio.gather(bench.snapshots.take(), bench.snapshots.take())
     assert one == two == bench.snapshots.newest
     assert one.index == 3
@@ -127,7 +129,9 @@ async def test_one_at_a_time_and_none_for_nothing_new(bench: Bench) -> None:
     assert bench.store.verify(one)
 
 
-async def test_published_only_when_the_log_is_durable(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_snapshot_is_published_only_when_the_log_is_durable(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Rule 6: a leader applies on its followers' quorum, perhaps before its own disk has answered."""
     bench.driver.core.durable_index = 2
     taking = asyncio.ensure_future(bench.snapshots.take())
@@ -148,7 +152,7 @@ async def test_published_only_when_the_log_is_durable(bench: Bench, monkeypatch:
     assert bench.driver.metrics.snapshot_failures == 1
 
 
-async def test_taken_of_the_new_state_where_one_is_installed_meanwhile(
+async def test_snapshot_uses_the_new_state_after_a_concurrent_install(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 18: the old state may close before the snapshots' thread has got to it."""
@@ -166,7 +170,7 @@ async def test_taken_of_the_new_state_where_one_is_installed_meanwhile(
         assert (await bench.snapshots.take()).index == 5
 
 
-async def test_two_are_kept_and_the_log_since_the_older(bench: Bench) -> None:
+async def test_two_snapshots_and_the_log_since_the_older_one_are_kept(bench: Bench) -> None:
     """Rule 19. A transfer of the newest must not let go of the log that the older one needs, should the newest turn
     out to be damaged."""
     for index in (3, 5, 8):
@@ -207,7 +211,7 @@ async def test_compaction_waits_for_inflight_snapshot(bench: Bench) -> None:
     assert bench.snapshots.oldest_pin(99) == 99
 
 
-async def test_a_reader_keeps_its_snapshot_and_holds_nothing_back(bench: Bench) -> None:
+async def test_download_survives_pruning_and_does_not_block_compaction(bench: Bench) -> None:
     """Rule 33: however slowly a client copies, the log behind the newest snapshots goes, and so do their files."""
     first = await bench.take(3)
     async with bench.snapshots.opened_newest(fresh=False) as (meta, file):
@@ -237,7 +241,7 @@ async def test_readers_are_bounded(bench: Bench) -> None:
     assert bench.snapshots.readers == 0
 
 
-async def test_what_is_offered_is_what_is_there(bench: Bench) -> None:
+async def test_advertised_snapshot_digest_matches_the_file_on_disk(bench: Bench) -> None:
     """A sound snapshot of the same place is kept, so its digest counts: a follower asks for the file by digest."""
     present = await bench.take(3)
     bench.snapshots.newest = None  # as if it had been fetched and not been needed
@@ -260,14 +264,14 @@ def rot(path: Path) -> None:
         file.write(bytes([byte ^ 4]))
 
 
-async def test_a_snapshot_that_a_peer_refused_and_that_is_sound_stays(bench: Bench) -> None:
+async def test_intact_snapshot_is_kept_after_a_peer_rejects_it(bench: Bench) -> None:
     meta = await bench.take(3)
     bench.snapshots.doubt(meta)
     await until_checked(bench)
     assert (bench.snapshots.newest, bench.snapshots.damaged, bench.driver.published) == (meta, 0, [3])
 
 
-async def test_a_snapshot_that_rotted_is_replaced_though_nothing_was_applied_since(bench: Bench) -> None:
+async def test_corrupt_snapshot_is_replaced_even_without_new_entries(bench: Bench) -> None:
     """Or every member that needs it would be offered it until the next one is due."""
     older, meta = await bench.take(3), await bench.take(4)
     rot(bench.store.path(meta))
@@ -284,7 +288,7 @@ async def test_a_snapshot_that_rotted_is_replaced_though_nothing_was_applied_sin
     assert bench.driver.metrics.snapshots_taken == 3
 
 
-async def test_the_older_one_stays_where_the_newest_has_rotted(bench: Bench) -> None:
+async def test_older_snapshot_is_kept_if_the_newest_is_corrupt(bench: Bench) -> None:
     """Rule 21: a full disk is no reason to be left with a damaged snapshot alone."""
     older, meta = await bench.take(3), await bench.take(4)
     rot(bench.store.path(meta))
@@ -293,7 +297,7 @@ async def test_the_older_one_stays_where_the_newest_has_rotted(bench: Bench) -> 
     assert (bench.snapshots.newest, bench.snapshots.damaged) == (older, 1)
 
 
-async def test_one_that_has_no_room_is_not_begun(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_snapshot_is_not_started_without_enough_free_space(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 5: it would take the last page from the log before it fails."""
     monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 4096)
     monkeypatch.setattr(Environment, "copy_to", None)
@@ -302,7 +306,7 @@ async def test_one_that_has_no_room_is_not_begun(bench: Bench, monkeypatch: pyte
     assert (rejection.value.code, to_problem(rejection.value).status) == ("out_of_space", 507)
 
 
-async def test_a_rotten_snapshot_is_set_aside_before_another_has_room(
+async def test_corrupt_snapshot_is_quarantined_even_if_its_replacement_fails(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It is offered on meanwhile, and its peers are told that there is no such file; the next refusal tries again."""
@@ -328,7 +332,7 @@ async def test_a_rotten_snapshot_is_set_aside_before_another_has_room(
     assert bench.snapshots.newest.index == 4
 
 
-async def test_what_is_here_and_rotted_is_fetched_again(bench: Bench) -> None:
+async def test_local_snapshot_is_fetched_again_only_if_it_is_corrupt(bench: Bench) -> None:
     """A fetch that was not needed is not done again, if what is here is still what was fetched."""
     meta = await bench.take(3)
     content = bench.store.path(meta).read_bytes()
@@ -353,7 +357,7 @@ async def test_what_is_here_and_rotted_is_fetched_again(bench: Bench) -> None:
     assert (bench.driver.fetched, bench.driver.refused) == ([3, 3], [])
 
 
-async def test_a_fetch_that_fails_is_refused_and_the_newest_offer_wins(bench: Bench, tmp_path: Path) -> None:
+async def test_newer_offer_supersedes_a_fetch_and_a_failed_fetch_is_reported(bench: Bench, tmp_path: Path) -> None:
     meta = await bench.take(3)
     offer = SnapshotMeta(50, 2, 0, meta.placed, 0, 4, "d" * 64)
     newer = SnapshotMeta(60, 2, 0, meta.placed, 0, 4, "e" * 64)
@@ -385,7 +389,7 @@ async def test_a_fetch_that_fails_is_refused_and_the_newest_offer_wins(bench: Be
     assert bench.snapshots.failure
 
 
-async def test_a_snapshot_has_all_that_was_applied_when_it_was_asked_for(bench: Bench) -> None:
+async def test_snapshot_includes_everything_applied_before_it_was_requested(bench: Bench) -> None:
     """Whoever asks while one is under way, whose copy was made before, gets the next."""
     bench.driver.core.durable_index = 0
     first = asyncio.ensure_future(bench.snapshots.take())
@@ -401,7 +405,7 @@ async def test_a_snapshot_has_all_that_was_applied_when_it_was_asked_for(bench: 
     assert bench.driver.published == [3, 5]
 
 
-async def test_a_stop_refuses_whoever_waits_for_a_snapshot(tmp_path: Path) -> None:
+async def test_stop_fails_a_pending_snapshot_request(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.driver.core.durable_index = 0
     waiting = asyncio.ensure_future(bench.snapshots.take())

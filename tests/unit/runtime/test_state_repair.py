@@ -10,7 +10,7 @@ from oarlock.peers.messages import TakeState
 from oarlock.runtime.snapshots.state_repair import StateRepair
 
 
-def test_an_offer_no_later_than_its_own_snapshot_makes_it_take_none_for_a_while() -> None:
+def test_offer_that_is_not_newer_than_the_local_snapshot_pauses_snapshots() -> None:
     """A member that takes one at every entry would never find a later one."""
     paused: list[float] = []
     fetched: list[int] = []

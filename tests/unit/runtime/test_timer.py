@@ -60,7 +60,7 @@ def armed() -> tuple[Timer, Clock, Ticked]:
     return made, clock, member
 
 
-def test_a_tick_comes_at_its_deadline() -> None:
+def test_tick_fires_at_its_deadline() -> None:
     made, clock, member = armed()
     for _ in range(10):
         clock.now += 0.11
@@ -69,7 +69,7 @@ def test_a_tick_comes_at_its_deadline() -> None:
     assert len(member.ticks) == 10
 
 
-def test_a_late_wake_up_drains_first() -> None:
+def test_late_wakeup_processes_pending_input_before_the_tick() -> None:
     """Rule 11: what peers said while we slept is heard before their silence is judged."""
     made, clock, member = armed()
     clock.now += 3.0
@@ -81,7 +81,7 @@ def test_a_late_wake_up_drains_first() -> None:
     assert member.ticks == [clock.now]
 
 
-def test_a_late_tick_comes_under_load_too() -> None:
+def test_late_tick_still_fires_under_load() -> None:
     """Rule 11: every turn arms the timer. It used to cancel the late tick and set a new one in the past, which found
     itself late again: a leader with a turn each millisecond never ticked any more after one pause."""
     made, clock, member = armed()

@@ -85,7 +85,7 @@ class Bench:
                 await self.heard.wait()
 
 
-async def test_what_is_queued_during_a_write_goes_out_together() -> None:
+async def test_frames_queued_during_a_write_share_one_group_commit() -> None:
     """Group commit; reports in the order of submission (rule 7)."""
     bench = Bench()
     await bench.begin_a_write()
@@ -100,7 +100,7 @@ async def test_what_is_queued_during_a_write_goes_out_together() -> None:
     assert [e.index for e in Wal.open(Path("/d/wal"), bench.files)[1].entries] == list(range(1, 40))
 
 
-async def test_much_that_is_queued_goes_out_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_large_backlog_is_written_in_several_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """D12: a slow disk that a flood reaches is to be heard of before all of the flood is written."""
     monkeypatch.setattr(wal_thread, "WRITE_BYTES", 3 * size_of(Entry(0, 0, 0, 0, b"x")))
     bench = Bench()
@@ -131,7 +131,7 @@ async def test_fsync_error_poisons_wal() -> None:
     assert [type(f) for f in bench.failures] == [WalFailed]
 
 
-async def test_a_failed_write_ends_the_process_wherever_it_was_asked_for() -> None:
+async def test_write_failure_inside_a_call_is_also_fatal() -> None:
     """Rule 5: a bootstrap writes its first frame by `call`."""
     bench = Bench()
     bench.thread.start()
@@ -159,7 +159,7 @@ async def test_enospc_is_not_permanent(monkeypatch: pytest.MonkeyPatch) -> None:
     await bench.thread.close()
 
 
-async def test_a_disk_without_room_for_the_next_segment_is_reported_once() -> None:
+async def test_lack_of_space_for_the_next_segment_is_reported_once() -> None:
     """Rule 5: what is written still fits, the next segment does not. Each write used to say "space" and then "full"."""
     bench = Bench()
     bench.thread.start()
@@ -193,7 +193,7 @@ async def test_a_disk_without_room_for_the_next_segment_is_reported_once() -> No
     await bench.thread.close()
 
 
-async def test_a_member_that_stops_with_a_full_disk_stops(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_close_does_not_hang_on_a_full_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal_thread, "NO_SPACE_SECONDS", 3600.0)
     bench = Bench()
     bench.full = True
@@ -223,7 +223,7 @@ async def test_the_last_group_commit_gets_its_watermark_when_idle() -> None:
     await bench.thread.close()
 
 
-async def test_calls_run_between_writes_and_errors_come_back() -> None:
+async def test_calls_run_between_writes_and_propagate_their_errors() -> None:
     bench = Bench()
     bench.thread.start()
     bench.thread.submit(submission(1))

@@ -10,7 +10,7 @@ from oarlock.api.http.errors import to_problem
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 
 
-async def test_result_that_is_there_is_returned_without_waiting() -> None:
+async def test_completed_future_is_returned_without_waiting() -> None:
     future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
     future.set_result(7)
     deadlines = Deadlines(1.0)
@@ -18,7 +18,7 @@ async def test_result_that_is_there_is_returned_without_waiting() -> None:
     assert len(deadlines) == 0
 
 
-async def test_overdue_wait_is_ended_and_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_overdue_wait_times_out_and_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
     loop = asyncio.get_running_loop()
     deadlines = Deadlines(5.0)
     late: asyncio.Future[int] = loop.create_future()
@@ -33,7 +33,7 @@ async def test_overdue_wait_is_ended_and_forgotten(monkeypatch: pytest.MonkeyPat
     assert len(deadlines) == 0
 
 
-async def test_only_what_is_overdue_is_ended() -> None:
+async def test_only_overdue_waits_time_out() -> None:
     loop = asyncio.get_running_loop()
     deadlines = Deadlines(5.0)
     early: asyncio.Future[int] = loop.create_future()

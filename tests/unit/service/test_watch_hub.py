@@ -94,7 +94,7 @@ async def settled() -> None:
         await asyncio.sleep(0)
 
 
-async def test_history_and_what_is_new_are_one_stream(member: RunningMember) -> None:
+async def test_watch_delivers_history_and_live_events_in_one_stream(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     await write(member, *[encode_put(b"a", b"%d" % n) for n in range(5)])
     client, watcher = await watch(member, hub, begin=2)
@@ -107,7 +107,7 @@ async def test_history_and_what_is_new_are_one_stream(member: RunningMember) -> 
     assert client.revisions == [2, 3, 4, 5, 6, 7]
 
 
-async def test_a_watch_of_the_future_says_nothing_before_it(member: RunningMember) -> None:
+async def test_watch_from_a_future_revision_skips_earlier_events(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     client, _ = await watch(member, hub, begin=3)
     events_client, _ = await watch(member, hub, begin=3, ndjson=False)
@@ -116,7 +116,7 @@ async def test_a_watch_of_the_future_says_nothing_before_it(member: RunningMembe
     assert events_client.data.startswith(b"event: progress\n"), "its id would bring the client back too early"
 
 
-async def test_keys_kinds_and_what_was_before(member: RunningMember) -> None:
+async def test_watch_filters_by_key_and_event_type_and_includes_previous_values(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     one, _ = await watch(member, hub, b"a", prefix=False, previous=True)
     gone, _ = await watch(member, hub, b"a", puts=False)
@@ -129,7 +129,7 @@ async def test_keys_kinds_and_what_was_before(member: RunningMember) -> None:
     assert [[e["key"] for e in m["events"]] for m in gone.messages if "events" in m] == [["a", "ab"]]
 
 
-async def test_who_does_not_read_misses_nothing_and_costs_nothing(member: RunningMember) -> None:
+async def test_paused_watcher_receives_every_event_after_resuming(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     client.paused = True
@@ -140,7 +140,7 @@ async def test_who_does_not_read_misses_nothing_and_costs_nothing(member: Runnin
     assert client.revisions == list(range(1, 601))
 
 
-async def test_who_reads_too_slowly_is_told_where_to_go_on(
+async def test_slow_watcher_is_disconnected_with_its_resume_revision(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch_hub, "SLOW_SECONDS", 0.1)
@@ -157,7 +157,9 @@ async def test_who_reads_too_slowly_is_told_where_to_go_on(
     assert (member.node.metrics.watchers, member.node.metrics.watchers_cut_off) == (0, 1)
 
 
-async def test_a_long_message_comes_in_pieces_and_whole(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_large_revision_is_delivered_complete_in_several_writes(
+    member: RunningMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A revision with many changes, and one with a large value: nothing of them waits in memory."""
     monkeypatch.setattr(watch_stream, "PIECE_BYTES", 500)
     hub = WatchHub(member.node)
@@ -177,7 +179,9 @@ async def test_a_long_message_comes_in_pieces_and_whole(member: RunningMember, m
     assert other.revisions == [7]
 
 
-async def test_many_watchers_are_told_in_many_turns(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_delivery_to_many_watchers_is_spread_over_loop_iterations(
+    member: RunningMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each hears each revision once, whoever was told of it first."""
     monkeypatch.setattr(watch_hub, "ITERATION_BYTES", 3 * watch_hub.WRITE_COST_BYTES)
     monkeypatch.setattr(watch_hub, "WHEEL_SLOTS", 1)
@@ -199,7 +203,7 @@ async def test_many_watchers_are_told_in_many_turns(member: RunningMember, monke
         assert said == sorted(said), "progress goes back behind a change"
 
 
-async def test_who_comes_after_the_last_has_left_hears_all(
+async def test_new_watcher_works_after_the_last_one_left_during_a_large_revision(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The last one left in the middle of a large revision."""
@@ -215,7 +219,7 @@ async def test_who_comes_after_the_last_has_left_hears_all(
     assert hub._scheduled is None, "it works on, though there is nothing to tell"
 
 
-async def test_compaction_that_overtakes_a_watcher_is_said(member: RunningMember) -> None:
+async def test_watcher_overtaken_by_compaction_gets_a_compacted_error(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     client.paused = True
@@ -235,7 +239,7 @@ async def test_compaction_that_overtakes_a_watcher_is_said(member: RunningMember
     assert late.revisions == [5]
 
 
-async def test_a_snapshot_in_the_states_place_is_gone_on_with(member: RunningMember, tmp_path: Path) -> None:
+async def test_watch_continues_after_a_snapshot_install(member: RunningMember, tmp_path: Path) -> None:
     hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"1"))
@@ -246,7 +250,7 @@ async def test_a_snapshot_in_the_states_place_is_gone_on_with(member: RunningMem
     assert client.revisions == [1, 2, 3]
 
 
-async def test_a_member_that_stops_sends_its_watchers_on(member: RunningMember) -> None:
+async def test_stopping_member_ends_watches_with_a_retryable_error(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
     member.node.stopping = True

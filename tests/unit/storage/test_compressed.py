@@ -37,7 +37,7 @@ def published():
     return disk
 
 
-def test_a_crash_at_any_operation_leaves_a_sound_snapshot():
+def test_crash_during_compression_leaves_an_intact_snapshot():
     outcomes = set()
     for left in every_crash(published, lambda disk, _: compress(SnapshotStore(DIRECTORY, disk), META), None):
         store = SnapshotStore(DIRECTORY, left.disk)
@@ -51,7 +51,7 @@ def test_a_crash_at_any_operation_leaves_a_sound_snapshot():
     assert outcomes == {False, True}
 
 
-def test_a_flipped_bit_is_found_or_changes_nothing_and_so_is_a_cut():
+def test_bit_flip_or_truncation_is_detected_or_harmless():
     disk = published()
     store = SnapshotStore(DIRECTORY, disk)
     compress(store, META)
@@ -71,7 +71,7 @@ def test_a_flipped_bit_is_found_or_changes_nothing_and_so_is_a_cut():
         check()
 
 
-def test_a_damaged_file_stays_as_it_is():
+def test_damaged_snapshot_is_left_uncompressed():
     disk = published()
     store = SnapshotStore(DIRECTORY, disk)
     disk.flip(store.path(META), 5, 0)
@@ -81,7 +81,7 @@ def test_a_damaged_file_stays_as_it_is():
 
 
 @pytest.mark.parametrize("operation", ["create", "write", "sync"])
-def test_a_disk_that_refuses_costs_nothing(operation):
+def test_disk_error_during_compression_leaves_the_snapshot_intact(operation):
     disk = published()
     store = SnapshotStore(DIRECTORY, disk)
     disk.fail = failing(operation, "state.mdb.zst")

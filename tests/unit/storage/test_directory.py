@@ -58,7 +58,7 @@ def put(disk: SimulatedFiles, path: Path, data: bytes = b"data") -> None:
     disk.sync_directory(path.parent.parent)
 
 
-def test_a_new_directory_on_the_real_file_system(tmp_path: Path) -> None:
+def test_new_directory_is_created_and_reopened_on_the_real_file_system(tmp_path: Path) -> None:
     directory = DataDirectory.open(tmp_path / "new" / "data", "oarlock-0")
     identity = directory.identity
     assert identity.node_id == f"oarlock-0-{identity.incarnation}"
@@ -79,7 +79,7 @@ def test_a_new_directory_on_the_real_file_system(tmp_path: Path) -> None:
     again.close()
 
 
-def test_another_process_is_refused(tmp_path: Path) -> None:
+def test_second_process_cannot_open_a_directory_in_use(tmp_path: Path) -> None:
     directory = DataDirectory.open(tmp_path / "data", "a")
     program = (
         "import sys; from pathlib import Path; from oarlock.storage.directory import DataDirectory\n"
@@ -94,7 +94,7 @@ def test_another_process_is_refused(tmp_path: Path) -> None:
     assert subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout == ""
 
 
-def test_a_second_holder_is_refused_and_a_dead_one_is_not(disk: SimulatedFiles) -> None:
+def test_directory_lock_is_exclusive_and_released_when_its_holder_dies(disk: SimulatedFiles) -> None:
     open_directory(disk)
     with pytest.raises(DirectoryInUse):
         open_directory(disk)
@@ -103,7 +103,7 @@ def test_a_second_holder_is_refused_and_a_dead_one_is_not(disk: SimulatedFiles) 
     assert disk.open_handles() == 0
 
 
-def test_another_name_is_refused(disk: SimulatedFiles) -> None:
+def test_different_member_name_is_rejected(disk: SimulatedFiles) -> None:
     open_directory(disk).close()
     with pytest.raises(IdentityMismatch, match="'a-0', not to 'b'"):
         open_directory(disk, "b")
@@ -112,13 +112,13 @@ def test_another_name_is_refused(disk: SimulatedFiles) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "-a", "a-", "A", "a b", "a/b", "a" * 112, "ä"])
-def test_bad_names(disk: SimulatedFiles, name: str) -> None:
+def test_invalid_member_name_is_rejected(disk: SimulatedFiles, name: str) -> None:
     with pytest.raises(ValueError, match="not a valid member name"):
         open_directory(disk, name)
     check_name("a" * 111)
 
 
-def test_wiped_node_with_known_id_refused(disk: SimulatedFiles) -> None:
+def test_data_without_an_identity_is_corrupt_and_a_wipe_gives_a_new_node_id(disk: SimulatedFiles) -> None:
     """Rule 15: a wiped directory is another node; and data whose identity is gone is nobody's."""
     directory = open_directory(disk)
     put(disk, directory.wal / "1.wal")
@@ -165,7 +165,7 @@ def test_a_node_id_is_not_changed_by_saving(disk: SimulatedFiles) -> None:
             directory.save(msgspec.structs.replace(directory.identity, **change))
 
 
-def test_every_flipped_bit_of_an_identity() -> None:
+def test_every_flipped_bit_in_the_identity_is_detected() -> None:
     data = encode_identity(Identity(name="a", node_id="a-0123456789abcdef", cluster_id="c"))
     assert decode_identity(data).cluster_id == "c"
     for position in range(len(data) * 8):
@@ -175,7 +175,7 @@ def test_every_flipped_bit_of_an_identity() -> None:
             decode_identity(bytes(damaged))
 
 
-def test_a_newer_format_is_refused(disk: SimulatedFiles) -> None:
+def test_newer_identity_format_is_rejected(disk: SimulatedFiles) -> None:
     """Rule 34: clearly, and whatever else the newer file holds."""
     open_directory(disk).close()
     disk.unlink(PATH / "identity")
@@ -184,7 +184,7 @@ def test_a_newer_format_is_refused(disk: SimulatedFiles) -> None:
         open_directory(disk)
 
 
-def test_an_older_version_does_not_begin_a_restored_cluster_empty() -> None:
+def test_unfinished_restore_uses_a_format_that_older_versions_reject() -> None:
     """Version 0.1 reads format 1, knows of no backup, and would finish the bootstrap with an empty log."""
     plan = BootstrapRecord("r", "c", 1, restored=RestoreRecord(("digest", "", False), 1, 1, "hash"))
     for done in (False, True):
@@ -194,7 +194,7 @@ def test_an_older_version_does_not_begin_a_restored_cluster_empty() -> None:
         assert decode_identity(data).bootstrap == begun
 
 
-def test_quarantine_puts_all_data_aside(disk: SimulatedFiles) -> None:
+def test_quarantine_moves_all_data_and_assigns_a_new_node_id(disk: SimulatedFiles) -> None:
     directory = open_directory(disk)
     for part in (directory.wal, directory.snapshots, directory.state):
         put(disk, part / "file")
@@ -218,7 +218,7 @@ def test_quarantine_puts_all_data_aside(disk: SimulatedFiles) -> None:
 
 
 @pytest.mark.parametrize("survives", [0.0, 0.5, 1.0])
-def test_a_crash_at_every_operation_of_a_quarantine(survives: float) -> None:
+def test_quarantine_is_atomic_under_a_crash_at_any_operation(survives: float) -> None:
     """The old id is never there without all of its data, the new one never with any of it; and nothing is
     lost."""
     outcomes = set()
@@ -256,7 +256,7 @@ def test_a_crash_at_every_operation_of_a_quarantine(survives: float) -> None:
     assert outcomes == {(True, False), (False, False), (False, True)}
 
 
-def test_the_clean_stop_marker_counts_once(disk: SimulatedFiles) -> None:
+def test_clean_stop_marker_is_valid_for_one_start(disk: SimulatedFiles) -> None:
     """Rule 21: durable when it is set, and gone for good before the next process writes anything."""
     directory = open_directory(disk)
     directory.mark_clean_stop()
@@ -266,7 +266,7 @@ def test_the_clean_stop_marker_counts_once(disk: SimulatedFiles) -> None:
     assert not open_directory(disk).stopped_cleanly
 
 
-def test_a_reset_that_a_full_disk_refuses_leaves_nothing_to_trust(disk: SimulatedFiles) -> None:
+def test_reset_that_fails_on_a_full_disk_clears_the_clean_stop_flag(disk: SimulatedFiles) -> None:
     """Rule 21: its driver has ended, and perhaps could not sync the state; the same process reads it again."""
     open_directory(disk).mark_clean_stop()
     disk.kill()
@@ -291,7 +291,7 @@ def test_a_process_that_was_killed_did_not_stop_cleanly(disk: SimulatedFiles) ->
         disk.kill()
 
 
-def test_a_crash_while_a_clean_stop_is_consumed(disk: SimulatedFiles) -> None:
+def test_clean_stop_marker_is_consumed_despite_crashes_during_startup(disk: SimulatedFiles) -> None:
     """Rule 21: whatever a start wrote, the start after it never takes the marker of the stop before for its own."""
     directory = open_directory(disk)
     directory.mark_clean_stop()
@@ -310,7 +310,7 @@ def test_a_crash_while_a_clean_stop_is_consumed(disk: SimulatedFiles) -> None:
     assert not open_directory(disk).stopped_cleanly
 
 
-def test_ballast_without_room(disk: SimulatedFiles) -> None:
+def test_ballast_is_reserved_only_if_it_fits(disk: SimulatedFiles) -> None:
     """Rule 5."""
     directory = open_directory(disk)
     disk.capacity_bytes = disk.used_bytes() + 5000

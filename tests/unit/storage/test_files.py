@@ -42,7 +42,9 @@ def test_short_reads_are_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENFILE])
-def test_storage_waits_for_a_file_to_spare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+def test_storage_retries_when_file_descriptors_run_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
     """Nothing has been written when the kernel says so: it is no failed write, and ends nothing (rule 5)."""
     replace_file(RealFiles(), tmp_path / "file", b"a")
     pauses: list[float] = []
@@ -76,7 +78,7 @@ def test_replacing_leaves_no_temporary_file(tmp_path: Path) -> None:
     assert files.listdir(tmp_path) == ["file"]
 
 
-def test_remove_tree(tmp_path: Path) -> None:
+def test_remove_tree_deletes_nested_directories(tmp_path: Path) -> None:
     files = RealFiles()
     (tmp_path / "a" / "b").mkdir(parents=True)
     (tmp_path / "a" / "b" / "c").write_text("c")
@@ -104,7 +106,7 @@ def test_unsynced_contents_are_lost_by_sectors(disk: SimulatedFiles) -> None:
     assert {bytes(set(sector)) for sector in sectors} == {b"a", b"b"}
 
 
-def test_unsynced_names_are_lost_singly(disk: SimulatedFiles) -> None:
+def test_unsynced_directory_entries_are_lost_independently(disk: SimulatedFiles) -> None:
     disk.mkdir(ROOT / "d")
     disk.sync_directory(ROOT)
     seen = set()
@@ -119,7 +121,7 @@ def test_unsynced_names_are_lost_singly(disk: SimulatedFiles) -> None:
     assert seen == {("old",), ("moved",), ("new", "old"), ("moved", "new")}
 
 
-def test_a_rename_between_directories_is_one_change() -> None:
+def test_rename_between_directories_is_atomic() -> None:
     seen = set()
     for seed in range(40):
         disk = SimulatedFiles(random.Random(seed))
@@ -177,7 +179,7 @@ def test_killing_the_process_loses_nothing_written(disk: SimulatedFiles) -> None
         disk.write(handle, (b"late",), 0)
 
 
-def test_capacity_crash_flip_and_lie(disk: SimulatedFiles) -> None:
+def test_simulated_disk_injects_enospc_crashes_bit_flips_and_lost_syncs(disk: SimulatedFiles) -> None:
     disk.capacity_bytes = 10
     with pytest.raises(OSError, match="no space") as caught:
         write_file(disk, ROOT / "file", b"x" * 11)
@@ -203,7 +205,7 @@ LARGE = b"x" * (2 * FREE_BYTES + 5)
 
 
 @pytest.mark.parametrize(("seconds", "sizes"), [(600, [2 * FREE_BYTES, FREE_BYTES, 0]), (0, [])])
-def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path, monkeypatch, seconds, sizes) -> None:
+def test_large_file_is_truncated_in_steps_after_its_unlink_is_durable(tmp_path, monkeypatch, seconds, sizes) -> None:
     monkeypatch.setattr("oarlock.storage.filesystem.FREE_SECONDS", seconds)
     path, steps = tmp_path / "large", []
 
@@ -222,7 +224,7 @@ def test_a_large_file_is_freed_in_steps_once_its_name_is_gone_for_good(tmp_path,
         Watched().unlink_gradually(path)
 
 
-def test_a_deleted_file_stays_whole_for_who_still_has_it(tmp_path: Path) -> None:
+def test_deleted_file_stays_intact_for_readers_mappings_and_hard_links(tmp_path: Path) -> None:
     """A backup that is being downloaded, a tool that has mapped it, a copy made of hard links."""
     opened, mapped, linked, other = (tmp_path / name for name in ("opened", "mapped", "linked", "other"))
     for path in (opened, mapped, linked):

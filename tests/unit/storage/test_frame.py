@@ -42,7 +42,7 @@ def encoded(one: Frame, offset: int = 64, *, nonce: bytes = NONCE, keeps_tail: b
     st.booleans(),
     st.booleans(),
 )
-def test_a_frame_comes_back(term: int, vote: str, datas: list[bytes], marked: bool, keeps: bool) -> None:
+def test_frame_round_trips(term: int, vote: str, datas: list[bytes], marked: bool, keeps: bool) -> None:
     new = tuple(entry(index, term, data) for index, data in enumerate(datas, 5))
     one = Frame(HardState(term, vote, 4), new, meta(4, 1) if marked else None)
     data = bytes(64) + encoded(one, keeps_tail=keeps)
@@ -54,7 +54,7 @@ def test_a_frame_comes_back(term: int, vote: str, datas: list[bytes], marked: bo
     assert (header.keeps_tail, header.entries) == (keeps, len(datas))
 
 
-def test_a_frame_counts_only_in_its_own_place() -> None:
+def test_frame_is_valid_only_at_its_own_segment_offset_and_nonce() -> None:
     """Rule 2: another nonce, another segment, another offset, or a byte beside."""
     data = bytes(64) + encoded(frame(1, entries(1, 3, 1)))
     assert decode_header(data, 64, 3, NONCE)
@@ -70,7 +70,7 @@ def test_a_frame_counts_only_in_its_own_place() -> None:
     assert headers_after(data, 65, 3, NONCE) == []
 
 
-def test_every_flipped_bit_is_seen() -> None:
+def test_every_flipped_bit_is_detected() -> None:
     one = frame(3, entries(1, 2, 3, b"payload"), vote="a", marker=meta(1, 1))
     whole = bytearray(bytes(64) + encoded(one))
     used = 64 + 92 + len(encode_payload(one))
@@ -83,7 +83,7 @@ def test_every_flipped_bit_is_seen() -> None:
     assert decode_segment_header(encode_segment_header(9, NONCE), 9) == NONCE
 
 
-def test_an_outline_knows_what_a_replay_finds_out() -> None:
+def test_outline_agrees_with_a_full_replay() -> None:
     """Two readings of the same frames: the one without entries must say of every marker what the whole log says."""
     kept = dropped = 0
     for seed in range(400):
@@ -117,7 +117,7 @@ def test_an_outline_knows_what_a_replay_finds_out() -> None:
     assert dropped > 100
 
 
-def test_gaps_are_refused() -> None:
+def test_index_gaps_are_rejected() -> None:
     for log in (Outline(), Replay()):
         add = (lambda one, log=log: log.add(one, False)) if isinstance(log, Replay) else log.add
         add(frame(1, entries(5, 7, 1)))  # the beginning may have been released

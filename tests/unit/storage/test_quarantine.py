@@ -64,7 +64,7 @@ def test_the_data_of_a_removed_member_is_deleted(disk: SimulatedFiles) -> None:
     ],
     ids=str,
 )
-def test_whatever_may_be_the_only_correct_copy_stays(disk: SimulatedFiles, told: dict) -> None:
+def test_quarantine_that_may_be_the_only_correct_copy_is_kept(disk: SimulatedFiles, told: dict) -> None:
     stays(disk, set_aside(disk, **told))
 
 
@@ -77,14 +77,14 @@ def stays(disk: SimulatedFiles, directory: DataDirectory) -> None:
     assert disk.exists(PATH / found.name / "wal/file")
 
 
-def test_one_without_a_reason_stays(disk: SimulatedFiles) -> None:
+def test_quarantine_without_a_reason_file_is_kept(disk: SimulatedFiles) -> None:
     """Of a version that noted none."""
     directory = set_aside(disk)
     disk.unlink(PATH / "quarantine-1/reason")
     stays(disk, directory)
 
 
-def test_one_with_a_damaged_reason_or_a_newer_one_stays(disk: SimulatedFiles) -> None:
+def test_quarantine_with_a_damaged_or_newer_reason_file_is_kept(disk: SimulatedFiles) -> None:
     directory = set_aside(disk)
     path = PATH / "quarantine-1/reason"
     for at in range(len(disk.contents(path))):
@@ -96,7 +96,7 @@ def test_one_with_a_damaged_reason_or_a_newer_one_stays(disk: SimulatedFiles) ->
     assert not newer.expendable
 
 
-def test_a_crash_leaves_no_half_of_a_quarantine() -> None:
+def test_crash_during_deletion_leaves_no_partial_quarantine() -> None:
     outcomes = set()
     for at in range(20):
         disk = SimulatedFiles(random.Random(at))
@@ -119,7 +119,7 @@ def test_a_crash_leaves_no_half_of_a_quarantine() -> None:
     assert outcomes == {0, 1}
 
 
-def test_the_oldest_comes_first_by_number(disk: SimulatedFiles) -> None:
+def test_quarantines_are_listed_oldest_first_in_numeric_order(disk: SimulatedFiles) -> None:
     directory = open_directory(disk)
     for _ in range(11):
         directory.quarantine()

@@ -68,7 +68,7 @@ def test_publish_on_the_real_file_system(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [5, SETTLING_BYTES, SETTLING_BYTES + 5])
-def test_a_digest_in_steps_is_the_same(tmp_path: Path, size: int) -> None:
+def test_incremental_digest_equals_the_digest_of_the_whole_file(tmp_path: Path, size: int) -> None:
     files, path = RealFiles(), tmp_path / "copy"
     path.write_bytes(b"0123456789abcdef" * (size // 16) + b"x" * (size % 16))
     settling, steps = IncrementalSync(path, files), 1
@@ -88,7 +88,7 @@ def test_latest_snapshot_numeric_order(disk: SimulatedFiles) -> None:
     assert places(store) == [(9, 1000), (10, 2000)]
 
 
-def test_two_are_kept_and_every_pinned_one(disk: SimulatedFiles) -> None:
+def test_two_newest_and_all_pinned_snapshots_are_kept(disk: SimulatedFiles) -> None:
     """Rule 19: a transfer's snapshot outlives newer ones."""
     store = SnapshotStore(DIRECTORY, disk)
     pinned = publish(store, disk, 10)
@@ -104,7 +104,7 @@ def test_two_are_kept_and_every_pinned_one(disk: SimulatedFiles) -> None:
     assert places(store) == [(1, 30), (1, 40)]
 
 
-def test_the_newest_always_stays(disk: SimulatedFiles) -> None:
+def test_newest_snapshot_is_never_pruned(disk: SimulatedFiles) -> None:
     """Rule 21: on a full disk as well, and then alone."""
     store = SnapshotStore(DIRECTORY, disk)
     for index in (10, 20, 30):
@@ -136,7 +136,7 @@ def test_publish_is_durable_and_ordered(disk: SimulatedFiles) -> None:
 
 
 @pytest.mark.parametrize("survives", [0.0, 0.5, 1.0])
-def test_a_crash_at_every_operation_of_a_publication(survives: float) -> None:
+def test_crash_during_publish_leaves_only_intact_snapshots(survives: float) -> None:
     """Rule 18: what a published name stands for is whole, and a sound snapshot is there at every moment."""
     finished, at, seen = False, 0, set()
     while not finished:
@@ -178,7 +178,7 @@ def test_corrupt_snapshot_not_installed(disk: SimulatedFiles) -> None:
 
 
 @pytest.mark.parametrize("damage", ["flip", "cut", "unlink"])
-def test_a_damaged_meta_file_sets_its_snapshot_aside(disk: SimulatedFiles, damage: str) -> None:
+def test_snapshot_with_a_damaged_meta_file_is_quarantined(disk: SimulatedFiles, damage: str) -> None:
     store = SnapshotStore(DIRECTORY, disk)
     older, newer = publish(store, disk, 10), publish(store, disk, 20)
     path = store.path(newer).with_name("meta")
@@ -190,7 +190,7 @@ def test_a_damaged_meta_file_sets_its_snapshot_aside(disk: SimulatedFiles, damag
     assert publish(store, disk, 20) == newer
 
 
-def test_every_flipped_bit_of_a_meta_file() -> None:
+def test_every_flipped_bit_in_a_meta_file_is_detected() -> None:
     data = encode_meta(meta_of(10, 1))
     for position in range(len(data) * 8):
         damaged = bytearray(data)
@@ -199,7 +199,7 @@ def test_every_flipped_bit_of_a_meta_file() -> None:
             decode_meta(bytes(damaged))
 
 
-def test_a_newer_meta_is_refused(disk: SimulatedFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_newer_meta_format_is_rejected(disk: SimulatedFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 34: not set aside as damaged, not counted."""
     store = SnapshotStore(DIRECTORY, disk)
     with monkeypatch.context() as later:
@@ -224,7 +224,7 @@ def test_snapshot_conf_state_roundtrip_joint(disk: SimulatedFiles) -> None:
     assert SnapshotStore(DIRECTORY, disk).metas() == [one]
 
 
-def test_a_sound_snapshot_of_the_same_place_stays(disk: SimulatedFiles) -> None:
+def test_republishing_an_index_replaces_the_snapshot_only_if_it_is_damaged(disk: SimulatedFiles) -> None:
     """A copy and a transfer may make the same one twice; a damaged one is replaced."""
     store = SnapshotStore(DIRECTORY, disk)
     first = publish(store, disk, 10)
@@ -241,7 +241,7 @@ def test_a_sound_snapshot_of_the_same_place_stays(disk: SimulatedFiles) -> None:
     assert store.verify(other)
 
 
-def test_staging_tells_files_apart(disk: SimulatedFiles) -> None:
+def test_staging_path_depends_on_the_digest(disk: SimulatedFiles) -> None:
     """A broken transfer is continued only into the file that it belongs to."""
     store = SnapshotStore(DIRECTORY, disk)
     one, other = meta(5, 1, "a" * 64), meta(5, 1, "b" * 64)
@@ -254,7 +254,7 @@ def test_staging_tells_files_apart(disk: SimulatedFiles) -> None:
     assert disk.listdir(DIRECTORY) == []
 
 
-def test_a_full_disk_and_a_broken_one(disk: SimulatedFiles) -> None:
+def test_publish_can_be_retried_after_enospc_but_other_errors_are_fatal(disk: SimulatedFiles) -> None:
     """Rule 5: without space nothing is published and the same call succeeds later; another error is fatal."""
     store = SnapshotStore(DIRECTORY, disk)
     one = meta_of(10, 1)

@@ -47,7 +47,7 @@ def test_an_empty_directory_is_an_empty_log(disk: SimulatedFiles) -> None:
     assert disk.open_handles() == 0
 
 
-def test_a_log_that_was_begun_is_known_from_one_that_is_gone(disk: SimulatedFiles) -> None:
+def test_initialized_log_is_distinguishable_from_a_missing_log(disk: SimulatedFiles) -> None:
     """After `begin` there is a frame for ever; before it there may be a segment, which proves nothing."""
     wal, _ = open_wal(disk)
     wal.prepare()
@@ -70,7 +70,7 @@ def test_a_log_that_was_begun_is_known_from_one_that_is_gone(disk: SimulatedFile
     assert state_of(open_wal(disk)[1]) == state_after(frames)
 
 
-def test_what_was_appended_comes_back(disk: SimulatedFiles) -> None:
+def test_appended_frames_survive_a_power_loss(disk: SimulatedFiles) -> None:
     wal, _ = open_wal(disk)
     frames = [frame(1, vote="a"), frame(1, entries(1, 5, 1), vote="a", commit=2), frame(2, entries(4, 4, 2), vote="b")]
     assert wal.append(frames) % 64 == 0
@@ -79,7 +79,7 @@ def test_what_was_appended_comes_back(disk: SimulatedFiles) -> None:
     assert state_of(recovered) == state_after(frames)
 
 
-def test_the_real_file_system(tmp_path: Path) -> None:
+def test_log_round_trips_on_the_real_file_system(tmp_path: Path) -> None:
     wal, _ = Wal.open(tmp_path / "wal", RealFiles(), segment_bytes=8192)
     frames = [frame(1, [entry(index, 1, bytes(900))], commit=index - 1) for index in range(1, 40)]
     for one in frames:
@@ -97,7 +97,7 @@ def test_the_real_file_system(tmp_path: Path) -> None:
 # --- rules 1 and 2: torn or corrupt
 
 
-def test_a_torn_overwrite_after_a_truncation_is_no_corruption(disk: SimulatedFiles) -> None:
+def test_torn_overwrite_after_a_truncation_is_not_corruption(disk: SimulatedFiles) -> None:
     """Rule 1: durable to 110, truncated to 104, frame 105' torn. An index as watermark would call this corrupt."""
     wal, _ = open_wal(disk, 1 << 16)
     wal.append([frame(1, entries(1, 110, 1))])
@@ -112,7 +112,7 @@ def test_a_torn_overwrite_after_a_truncation_is_no_corruption(disk: SimulatedFil
     assert recovered.cut_bytes > 0
 
 
-def test_a_torn_vote_is_cut_and_a_vouched_vote_is_not(disk: SimulatedFiles) -> None:
+def test_damaged_vote_is_truncated_only_if_no_watermark_covers_it(disk: SimulatedFiles) -> None:
     """Rule 1: a frame with only a vote is covered like any other."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 1, 1))])
@@ -214,7 +214,7 @@ def test_a_lost_segment_is_corruption(disk: SimulatedFiles) -> None:
         open_wal(disk)
 
 
-def test_a_newer_format_is_refused_and_not_cut(disk: SimulatedFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_newer_format_is_rejected_and_not_truncated(disk: SimulatedFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 34."""
     from oarlock.storage import frame as frame_module
     from oarlock.storage import segment
@@ -233,7 +233,7 @@ def test_a_newer_format_is_refused_and_not_cut(disk: SimulatedFiles, monkeypatch
 # --- rule 3: the settle frame
 
 
-def test_settling_vouches_for_the_last_group_once(disk: SimulatedFiles) -> None:
+def test_settle_writes_a_watermark_for_the_last_group_commit_once(disk: SimulatedFiles) -> None:
     """Rule 3: without it a damaged last frame is cut, with it the member knows."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 3, 1), vote="a")])
@@ -263,7 +263,7 @@ def test_settling_never_needs_a_new_segment(disk: SimulatedFiles) -> None:
 # --- rule 4: what could be read is made durable
 
 
-def test_what_only_the_cache_holds_is_written_again(disk: SimulatedFiles) -> None:
+def test_recovery_rewrites_frames_that_are_only_in_the_page_cache(disk: SimulatedFiles) -> None:
     """Rule 4: a sync fails, the process restarts and reads its frame from clean pages, the power goes."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 2, 1))])
@@ -279,7 +279,7 @@ def test_what_only_the_cache_holds_is_written_again(disk: SimulatedFiles) -> Non
     assert state_of(again) == state_of(recovered)
 
 
-def test_recovery_vouches_for_what_it_wrote_again(disk: SimulatedFiles) -> None:
+def test_recovery_writes_a_watermark_for_the_frames_it_rewrote(disk: SimulatedFiles) -> None:
     """Rules 3 and 4: damage to it is corruption from the first moment, though nothing was appended since."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 2, 1))])
@@ -315,7 +315,7 @@ def test_fsync_error_poisons_wal(disk: SimulatedFiles) -> None:
 
 
 @pytest.mark.parametrize("operation", ["write", "create", "rename", "sync_directory", "unlink"])
-def test_any_other_error_is_fatal_too(disk: SimulatedFiles, operation: str) -> None:
+def test_error_in_any_file_operation_is_fatal(disk: SimulatedFiles, operation: str) -> None:
     """Rule 5, for every operation that a log does."""
     wal, _ = open_wal(disk)
     for index in range(1, 6):
@@ -334,7 +334,7 @@ def test_any_other_error_is_fatal_too(disk: SimulatedFiles, operation: str) -> N
         wal.append([frame(1)])
 
 
-def test_an_error_while_reading_refuses_start(disk: SimulatedFiles) -> None:
+def test_read_error_fails_recovery(disk: SimulatedFiles) -> None:
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 1, 1))])
     disk.fail = failing("read")
@@ -375,7 +375,7 @@ def test_enospc_is_not_permanent(disk: SimulatedFiles) -> None:
     assert state_of(open_wal(disk)[1]) == state_after(frames)
 
 
-def test_a_short_segment_where_no_whole_one_fits(disk: SimulatedFiles) -> None:
+def test_short_segment_is_created_if_a_full_segment_does_not_fit(disk: SimulatedFiles) -> None:
     """Rule 5: the ballast may be smaller than a segment, and a delete must still find its place in the log."""
     wal, _ = open_wal(disk, 100_000)
     wal.append([frame(1, [entry(1, 1, bytes(90_000))])])
@@ -392,7 +392,7 @@ def test_a_short_segment_where_no_whole_one_fits(disk: SimulatedFiles) -> None:
     assert [e.index for e in open_wal(disk)[1].entries] == [12]
 
 
-def test_no_space_inside_a_segment_is_no_failure(disk: SimulatedFiles) -> None:
+def test_enospc_inside_a_segment_is_not_fatal(disk: SimulatedFiles) -> None:
     """Rule 5: a file system that copies on write; what was torn is written over."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 1, 1))])
@@ -405,7 +405,7 @@ def test_no_space_inside_a_segment_is_no_failure(disk: SimulatedFiles) -> None:
     assert open_wal(disk)[1].entries == (*entries(1, 1, 1), *entries(2, 2, 1, b"again"))
 
 
-def test_what_a_refused_append_left_behind_never_joins_the_log(disk: SimulatedFiles) -> None:
+def test_frames_of_a_failed_append_never_join_the_log(disk: SimulatedFiles) -> None:
     """Rule 5: its second frame is whole, in its place, and follows the end of a frame as long as the first was."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 1, 1))])
@@ -468,7 +468,7 @@ def test_a_frame_larger_than_a_segment_gets_one_made_to_fit(disk: SimulatedFiles
 # --- rule 6 and order
 
 
-def test_release_keeps_what_is_needed(disk: SimulatedFiles) -> None:
+def test_release_deletes_only_fully_covered_segments(disk: SimulatedFiles) -> None:
     """Rule 6: only segments whose every index is covered, only from the oldest on, and never the last."""
     wal, _ = open_wal(disk)
     for index in range(1, 13):
@@ -499,7 +499,7 @@ def test_release_waits_for_a_later_durable_frame(disk: SimulatedFiles) -> None:
     assert open_wal(disk)[1].hard_state == HardState(1, "a", 0)
 
 
-def test_release_never_forgets_where_the_log_begins(disk: SimulatedFiles) -> None:
+def test_release_keeps_the_last_segment_that_contains_entries(disk: SimulatedFiles) -> None:
     """Rule 6: if the snapshot is lost too, the member must see that something is missing, and not start empty."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 9, 1), commit=9)])
@@ -597,7 +597,7 @@ def test_snapshot_conflict_discards_tail(disk: SimulatedFiles) -> None:
 
 
 @pytest.mark.parametrize("agrees", [True, False])
-def test_a_marker_is_read_rightly_after_the_log_below_it_was_released(disk: SimulatedFiles, agrees: bool) -> None:
+def test_marker_keeps_or_drops_the_tail_correctly_after_a_release(disk: SimulatedFiles, agrees: bool) -> None:
     """Rule 6: whether the tail counts is known when the marker is written, and cannot be told later."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 4, 1, bytes(700)))])
@@ -609,7 +609,7 @@ def test_a_marker_is_read_rightly_after_the_log_below_it_was_released(disk: Simu
     assert recovered.marker == meta(4, 1 if agrees else 2)
 
 
-def test_a_marker_whose_tail_began_in_a_released_segment(disk: SimulatedFiles) -> None:
+def test_log_recovers_after_the_segment_with_its_marker_is_released(disk: SimulatedFiles) -> None:
     """Rule 6: what is left of the log begins later than at the marker, below a snapshot that covers the rest."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 10, 1, bytes(250)))])
@@ -621,7 +621,7 @@ def test_a_marker_whose_tail_began_in_a_released_segment(disk: SimulatedFiles) -
     assert [one.index for one in recovered.entries] == [11, 12]
 
 
-def test_commit_meta_ahead_of_log_starts(disk: SimulatedFiles) -> None:
+def test_stored_commit_index_beyond_the_log_is_capped_at_recovery(disk: SimulatedFiles) -> None:
     """A leader learns of a commit by its followers before its own entries are durable."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 3, 1), commit=7)])
@@ -684,7 +684,7 @@ def test_power_loss_all_nodes_keeps_acked() -> None:
 # --- misuse, sizes, inspection
 
 
-def test_frames_that_do_not_connect_are_the_callers_mistake(disk: SimulatedFiles) -> None:
+def test_non_contiguous_frames_raise_value_error(disk: SimulatedFiles) -> None:
     wal, _ = open_wal(disk)
     wal.append([frame(3, entries(1, 3, 3))])
     for wrong in (
@@ -699,7 +699,7 @@ def test_frames_that_do_not_connect_are_the_callers_mistake(disk: SimulatedFiles
     assert len(open_wal(disk)[1].entries) == 4
 
 
-def test_bytes_since_an_index(disk: SimulatedFiles) -> None:
+def test_bytes_since_overestimates_by_a_bounded_amount(disk: SimulatedFiles) -> None:
     """Rule 20 is decided by it: too high by 256 KiB at the most, also after a restart."""
     wal, _ = open_wal(disk, 8 << 20)
     written = {0: 0}
@@ -718,7 +718,7 @@ def test_bytes_since_an_index(disk: SimulatedFiles) -> None:
     assert 0 <= wal.bytes_since(30) - (total - written[30]) <= 256 * 1024 + 51_000
 
 
-def test_inspection_shows_overwritten_and_cut_off_frames(disk: SimulatedFiles) -> None:
+def test_log_dump_shows_overwritten_frames_and_frames_after_damage(disk: SimulatedFiles) -> None:
     """Leaders per term are read from the no-op entries of a log, those that lost included."""
     wal, _ = open_wal(disk)
     frames = [

@@ -48,14 +48,14 @@ def read(tmp_path: Path, *lines: str, **options: Any) -> Any:
     return report(log, RULES, **options)
 
 
-def test_all_used_and_nothing_refused(tmp_path: Path) -> None:
+def test_audit_passes_if_every_permission_is_used_and_none_is_denied(tmp_path: Path) -> None:
     """An answer of 404 or 429 used the right; an apply that made the object used `create` too."""
     found = read(tmp_path, *EVERYTHING)
     assert (found.requests, found.refusals, found.unused) == (4, (), ())
     assert found.sound
 
 
-def test_an_unused_right_is_found(tmp_path: Path) -> None:
+def test_unused_permission_is_detected(tmp_path: Path) -> None:
     """Each is needed: a subresource is not its resource, a group not another, an apply that changed made nothing."""
     assert read(tmp_path, *EVERYTHING[1:]).unused == (Right("", "pods", "get"),)
     assert read(tmp_path, *EVERYTHING[:2], EVERYTHING[3]).unused == (Right("", "pods/eviction", "create"),)
@@ -67,7 +67,7 @@ def test_an_unused_right_is_found(tmp_path: Path) -> None:
     assert read(tmp_path, *EVERYTHING[:3], changed).unused == (Right("apps", "statefulsets", "create"),)
 
 
-def test_a_refusal_is_found_once_and_is_no_use(tmp_path: Path) -> None:
+def test_denied_request_is_reported_once_and_does_not_count_as_a_use(tmp_path: Path) -> None:
     refused = event("get", "pods", code=403, message='pods "x" is forbidden')
     found = read(tmp_path, refused, refused, *EVERYTHING[1:])
     assert found.refusals == ('get pods default/x: pods "x" is forbidden',)
@@ -75,12 +75,12 @@ def test_a_refusal_is_found_once_and_is_no_use(tmp_path: Path) -> None:
     assert not found.sound
 
 
-def test_what_admission_refuses_is_no_lack_of_rights(tmp_path: Path) -> None:
+def test_admission_denial_is_not_a_missing_permission(tmp_path: Path) -> None:
     ending = event("patch", "statefulsets", group="apps", code=403, decision="allow", message="is being terminated")
     assert read(tmp_path, *EVERYTHING, ending).sound
 
 
-def test_what_is_refused_after_the_binding_was_deleted_is_no_lack_of_rights(tmp_path: Path) -> None:
+def test_denial_after_the_binding_was_deleted_is_not_a_missing_permission(tmp_path: Path) -> None:
     """Until it is made again; and another's binding, or one that could not be deleted, changes nothing."""
     person, refused = "kubernetes-admin", event("get", "pods", code=403)
 
@@ -96,7 +96,7 @@ def test_what_is_refused_after_the_binding_was_deleted_is_no_lack_of_rights(tmp_
     assert not read(tmp_path, *EVERYTHING, binding("delete", code=404), refused).sound
 
 
-def test_others_do_not_count(tmp_path: Path) -> None:
+def test_requests_of_other_service_accounts_are_ignored(tmp_path: Path) -> None:
     other = "system:serviceaccount:default:default"
     found = read(tmp_path, event("get", "pods", user=other), event("get", "nodes", user=other, code=403))
     assert (found.requests, found.refusals) == (0, ())
@@ -104,7 +104,7 @@ def test_others_do_not_count(tmp_path: Path) -> None:
     assert read(tmp_path, event("get", "pods", user=other), accounts=[other]).requests == 1
 
 
-def test_discovery_needs_no_right(tmp_path: Path) -> None:
+def test_discovery_needs_no_permission(tmp_path: Path) -> None:
     line = json.dumps({"verb": "get", "user": {"username": INSTALLED}, "requestURI": "/apis"}) + "\n"
     assert read(tmp_path, line).requests == 1
 

@@ -23,19 +23,19 @@ Requests/sec:   4908.25
 """
 
 
-def test_the_figures_of_wrk() -> None:
+def test_wrk_output_is_parsed() -> None:
     assert of_wrk(WRK) == Figure(4908.25, 0.812, 1200)
     with pytest.raises(LoadFailed):
         of_wrk("unable to connect")
 
 
-def test_only_figures_of_one_round_are_divided() -> None:
+def test_ratios_are_computed_within_each_round() -> None:
     """The machine slows down between the two loads of the second round: the medians would say 4x."""
     row = paired("puts", [200, 200, 100], [100, 50, 50], a_second, at_least(2.5), baseline="etcd")
     assert (row.ours, row.theirs, row.found, row.holds) == ("200/s", "50/s", "2.00x (2.00 to 3.00)", False)
 
 
-def test_a_missed_target_is_told() -> None:
+def test_missed_target_is_reported() -> None:
     targets = (at_least(1.5), at_least(2), at_most(1), None)
     rows = [compare("puts", 150, 100, a_second, target, baseline="etcd") for target in targets]
     assert [row.holds for row in rows] == [True, False, False, True]
@@ -53,16 +53,16 @@ def test_page_tables_omit_targets() -> None:
     assert coordination.table([missed]).splitlines()[-1] == "| watchers | memory | 300 MB |"
 
 
-def test_too_many_function_calls_are_told() -> None:
+def test_too_many_function_calls_miss_the_target() -> None:
     assert [row.holds for row in function_calls.report({1: 450, 64: 131}).rows] == [True, False]
 
 
-def test_nothing_is_compared_with_what_is_not_there() -> None:
+def test_missing_baseline_leaves_the_comparison_empty() -> None:
     row = compare("puts", 150, None, a_second, at_least(2), baseline="etcd")
     assert "| puts | 150/s |  |  | ≥ 2.00x |" in table([Report([row])], targets=True)
 
 
-def test_puts_stand_beside_the_faster_etcd() -> None:
+def test_puts_are_compared_with_the_faster_etcd_version() -> None:
     figures = {"Oarlock": [Figure(300, 1, 1)], "etcd 3.4": [Figure(100, 1, 1)], "etcd 3.6": [Figure(200, 1, 1)]}
     made = puts.report(dict.fromkeys(puts.GATEWAY, figures))
     assert [row.baseline for row in made.rows[:2]] == ["etcd 3.6", "etcd 3.6"]
@@ -70,23 +70,23 @@ def test_puts_stand_beside_the_faster_etcd() -> None:
     assert made.remarks == [f'The workload "{puts.GRPC.name}" was not measured, because the Go client is missing.']
 
 
-def test_without_etcd_growth_tells_ours_alone() -> None:
+def test_growth_report_without_etcd_shows_only_oarlock() -> None:
     store = growth.Store([1e6], [1e6], [100], [1e6], [0.5])
     made = growth.report({"Oarlock": {1_000: store, 2_000: store}})
     assert [row.theirs for row in made.rows] == ["100/s", "", "", "", "", ""]  # the first one: with fewer keys
 
 
-def test_the_page_names_what_is_missing() -> None:
+def test_page_lists_missing_tools() -> None:
     assert "this program was not available: Go." in page.text("facts", QUICK, {}, ["Go"], "performance")
 
 
-def test_both_systems_are_told_the_same_keys() -> None:
+def test_oarlock_and_etcd_get_the_same_keys() -> None:
     assert key(7) == "key000007"
     assert OarlockDialect().put_all([key(7)]).body.startswith('{"then": [{"put": "key000007"')
     assert json.loads(EtcdDialect().put(key(7)).body)["key"] == "a2V5MDAwMDA3"  # three groups, of three characters each
 
 
-def test_a_plot_is_sound_xml_with_a_bar_for_each_figure() -> None:
+def test_plot_is_valid_xml_with_a_bar_for_each_figure() -> None:
     plot = Plot("file", "a < b", {"1": {"Oarlock": 3, "etcd": 1}, "2": {"Oarlock": 2}, "none": {}})
     found = ElementTree.fromstring(svg(plot))
     assert len([one for one in found.iter() if one.tag.endswith("rect")]) == 3 + 2  # and two in the legend

@@ -24,7 +24,7 @@ def page(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Pat
     return path
 
 
-def test_a_run_replaces_its_part_alone(page: pathlib.Path) -> None:
+def test_run_replaces_only_its_own_section_of_the_page(page: pathlib.Path) -> None:
     for run in (CHAOS, SOAK):
         evidence.write(run)
     assert evidence.read() == {"chaos": CHAOS, "soak": SOAK}
@@ -33,7 +33,7 @@ def test_a_run_replaces_its_part_alone(page: pathlib.Path) -> None:
     assert page.read_text() == before.replace("0123456789ab", "0" * 12).replace("-02 ", "-04 ").replace("7 st", "8 st")
 
 
-def test_a_commit_is_named_only_if_all_passed_and_git_has_it(page: pathlib.Path, monkeypatch) -> None:
+def test_commit_is_returned_only_if_the_run_passed_and_git_has_the_commit(page: pathlib.Path, monkeypatch) -> None:
     assert evidence.commit_of("soak") is None, "nothing ran"
     evidence.write(CHAOS)
     evidence.write(SOAK)
@@ -43,7 +43,7 @@ def test_a_commit_is_named_only_if_all_passed_and_git_has_it(page: pathlib.Path,
     assert evidence.commit_of("chaos") is None, "it failed"
 
 
-def test_an_interrupted_part_goes_on_with_what_has_not_ended(tmp_path: pathlib.Path, monkeypatch) -> None:
+def test_interrupted_run_resumes_with_the_unfinished_scenarios(tmp_path: pathlib.Path, monkeypatch) -> None:
     monkeypatch.setattr(evidence, "refuse_changes", lambda commit: None)
     progress, ran = tmp_path / "progress.json", []
 

@@ -8,8 +8,8 @@ import pytest
 from tools import evidence, guarantees
 
 HERE = "tests/unit/tooling/test_guarantees.py::test_a_row_needs_a_test_that_runs"
-SELDOM = "tests/chaos/test_partitions.py::test_ring_of_majorities"  # marked `long`
-SCENARIO = "tests/e2e/scenarios/scaling.py::test_volumes_that_stay[plain]"
+SELDOM = "tests/chaos/test_partitions.py::test_ring_of_overlapping_majorities_keeps_accepting_writes"  # marked `long`
+SCENARIO = "tests/e2e/scenarios/scaling.py::test_scaling_with_retained_volumes_never_reuses_a_node_id[plain]"
 
 
 def faults(page: str) -> list[str]:
@@ -30,7 +30,9 @@ def test_a_row_needs_a_test_that_runs(tests: str, kept: bool) -> None:
     assert len(faults(f"| promise | {tests} |")) == (not kept)
 
 
-def test_a_recorded_long_run_does_not_keep_a_guarantee(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_recorded_long_run_does_not_count_as_coverage_of_a_guarantee(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     passed = evidence.Run("e2e", "0123456789ab", "2026-01-01", "passed", "1 test")
     monkeypatch.setattr(evidence, "read", lambda: {"e2e": passed})
     monkeypatch.setattr(guarantees, "PAGE", tmp_path / "page.md")
@@ -38,7 +40,7 @@ def test_a_recorded_long_run_does_not_keep_a_guarantee(monkeypatch: pytest.Monke
     assert guarantees.main() == 1
 
 
-def test_rows_with_only_long_tests_are_listed_apart_and_not_counted() -> None:
+def test_rows_with_only_long_tests_are_listed_separately_and_not_counted() -> None:
     row = f"| promise | `{SCENARIO}` |"
     assert guarantees.judge(f"{guarantees.LONG_ONLY}\n{row}", ["tests/e2e"]) == ([], 0)
     assert len(faults(f"{guarantees.LONG_ONLY}\n| promise | |")) == 1

@@ -46,17 +46,17 @@ def test_a_faultless_history_is_clean() -> None:
     assert kinds([FIRST, SECOND], TWO, TWO) == []
 
 
-def test_a_lost_acknowledged_write_is_found() -> None:
+def test_lost_acknowledged_write_is_detected() -> None:
     assert kinds([FIRST, SECOND], ONE) == ["lost"]
     assert kinds([FIRST], ABSENT) == ["lost"]
 
 
-def test_a_lost_write_is_found_while_the_load_runs() -> None:
+def test_write_lost_in_the_middle_of_the_history_is_detected() -> None:
     third = ack(3, TWO, Seen(3, 2, 30))  # version 2 again: the write before it is gone
     assert kinds([FIRST, SECOND, third], Seen(3, 2, 30)) == ["lost"]
 
 
-def test_a_doubled_write_is_found() -> None:
+def test_write_applied_twice_is_detected() -> None:
     doubled = Seen(2, 3, 21)
     assert kinds([FIRST, SECOND], doubled) == ["doubled", "doubled"]  # by count, and by what was acknowledged
     assert kinds([FIRST, ack(2, ONE, doubled)], doubled)[0] == "doubled"
@@ -82,43 +82,43 @@ def test_a_late_unknown_write_explains_one_412() -> None:
     assert kinds(late, TWO) == []
 
 
-def test_a_412_that_nothing_explains_is_found() -> None:
+def test_unexplained_412_is_detected() -> None:
     assert kinds([FIRST, not_ack(2, ONE, Outcome.PRECONDITION)], ONE)[0] == "foreign"
 
 
-def test_a_read_behind_a_412_is_stale() -> None:
+def test_read_older_than_a_preceding_412_is_stale() -> None:
     history = [FIRST, not_ack(2, ONE, Outcome.UNKNOWN), not_ack(3, ONE, Outcome.PRECONDITION), own(ONE)]
     assert kinds(history, ONE)[0] == "stale read"
 
 
 @pytest.mark.parametrize("outcome", [Outcome.REFUSED, Outcome.PRECONDITION])
-def test_a_refused_write_that_took_effect_is_found(outcome: Outcome) -> None:
+def test_rejected_write_that_took_effect_is_detected(outcome: Outcome) -> None:
     """Rule 8: `not_applied` is a promise."""
     assert "refused but applied" in kinds([FIRST, not_ack(2, ONE, outcome)], TWO)
 
 
-def test_a_value_that_nobody_wrote_is_found() -> None:
+def test_value_that_was_never_written_is_detected() -> None:
     assert "foreign" in kinds([FIRST], Seen(7, 2, 20))
 
 
-def test_members_that_differ_in_the_end_are_found() -> None:
+def test_members_with_different_final_states_are_detected() -> None:
     assert kinds([FIRST, SECOND], TWO, ONE) == ["members differ"]
 
 
-def test_a_stale_read_is_found() -> None:
+def test_stale_read_is_detected() -> None:
     early, late = ack(1, ABSENT, ONE, 0.0, 1.0), ack(2, ONE, TWO, 2.0, 3.0)
     fresh = [Read("m", K, 2.5, 2.6, ONE), Read("m", K, 3.5, 3.6, TWO)]
     assert judge_reads([early, late, *fresh]) == []
     assert [v.kind for v in judge_reads([early, late, Read("m", K, 3.5, 3.6, ONE)])] == ["stale read"]
 
 
-def test_reads_that_go_back_are_found() -> None:
+def test_non_monotonic_reads_are_detected() -> None:
     """The write's answer is lost, but one read has seen it: a later one may not see the state before."""
     reads = [Read("a", K, 1.0, 2.0, TWO), Read("b", K, 2.5, 3.0, ONE)]
     assert [v.kind for v in judge_reads([FIRST, *reads])] == ["stale read"]
 
 
-def test_a_revision_given_twice_or_out_of_order_is_found() -> None:
+def test_duplicate_or_out_of_order_revision_is_detected() -> None:
     a = ack(1, ABSENT, Seen(1, 1, 10), 0.0, 1.0)
     assert judge_revisions([a, ack(1, ABSENT, Seen(1, 1, 11), 2.0, 3.0, "l")]) == []
     same = judge_revisions([a, ack(1, ABSENT, Seen(1, 1, 10), 0.5, 1.5, "l")])
@@ -127,7 +127,7 @@ def test_a_revision_given_twice_or_out_of_order_is_found() -> None:
     assert [v.kind for v in back] == ["revision went back"]
 
 
-def test_two_leaders_of_one_term_are_found() -> None:
+def test_two_leaders_in_one_term_are_detected() -> None:
     assert judge_leaders([(1, "a"), (2, "b"), (2, "b")]) == []
     assert [v.kind for v in judge_leaders([(1, "a"), (2, "b"), (2, "c")])] == ["two leaders"]
 
@@ -171,6 +171,6 @@ def test_an_empty_run_does_not_pass() -> None:
         (502, None, Outcome.UNKNOWN),
     ],
 )
-def test_an_answer_without_a_valid_word_is_unknown(status: int, body: object, outcome: Outcome) -> None:
+def test_response_without_a_valid_outcome_is_classified_as_unknown(status: int, body: object, outcome: Outcome) -> None:
     answer = httpx.Response(status, text="<html>") if body is None else httpx.Response(status, json=body)
     assert read_answer(answer)[0] is outcome

@@ -24,7 +24,7 @@ def home(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Pat
     return tmp_path
 
 
-def test_while_a_kubernetes_runs_nothing_is_removed(home: pathlib.Path) -> None:
+def test_clean_removes_nothing_while_kubernetes_is_running(home: pathlib.Path) -> None:
     (home / "lock").touch()
     before = sorted(home.rglob("*"))
     with open(home / "lock") as lock:
@@ -34,6 +34,6 @@ def test_while_a_kubernetes_runs_nothing_is_removed(home: pathlib.Path) -> None:
     assert sorted(home.rglob("*")) == before
 
 
-def test_what_tests_keep_in_the_same_place_stays(home: pathlib.Path) -> None:
+def test_clean_keeps_other_test_files_in_the_same_directory(home: pathlib.Path) -> None:
     footprint.clean()
     assert sorted(home.rglob("*")) == [home / "oarlock", home / "oarlock/helm-v4"]

@@ -89,12 +89,12 @@ def test_a_valid_history_passes(history: list[Write | Read]) -> None:
 
 
 @pytest.mark.parametrize("history", INVALID.values(), ids=INVALID)
-def test_a_fault_is_found(history: list[Write | Read]) -> None:
+def test_invalid_history_is_detected(history: list[Write | Read]) -> None:
     for order in (history, history[::-1]):
         assert answer(*order) is Answer.NO
 
 
-def test_a_fault_of_one_key_is_told_of_that_key() -> None:
+def test_violation_is_reported_only_for_the_affected_key() -> None:
     other = [op._replace(key="other") for op in (FIRST, SECOND)]
     assert check_load([FIRST, SECOND, *other], [sees(ONE, 4, 5)]) == {K: Answer.NO, "other": Answer.YES}
 
@@ -158,7 +158,7 @@ registers = {
 
 
 @pytest.mark.parametrize("shape", registers)
-def test_it_agrees_with_brute_force_about_registers(shape: str) -> None:
+def test_checker_agrees_with_brute_force_on_register_histories(shape: str) -> None:
     answers: Counter[Answer] = Counter()
 
     @settings(max_examples=800, deadline=None, suppress_health_check=list(HealthCheck))
@@ -253,14 +253,14 @@ def compare_loads(seeds: int) -> Counter[Answer]:
     return answers
 
 
-def test_it_agrees_with_brute_force_about_loads() -> None:
+def test_checker_agrees_with_brute_force_on_load_histories() -> None:
     """The model that leaves revisions open allows exactly what some choice of revisions would."""
     answers = compare_loads(4000)
     assert min(answers[Answer.YES], answers[Answer.NO]) > 800, answers
 
 
 @pytest.mark.parametrize("broken", ["412", "version", "lost answers"])
-def test_the_comparison_notices_a_wrong_model(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_brute_force_comparison_detects_a_wrong_model(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The comparison fires: of a model that takes any 412, or any version, or applies every write without an answer."""
     real = linearizability.load_step
 
@@ -300,13 +300,13 @@ def a_long_load(length: int) -> list[Write | Read]:
     return history
 
 
-def test_a_long_load_is_decided() -> None:
+def test_checker_reaches_a_verdict_on_a_long_history() -> None:
     history = a_long_load(1000)
     assert answer(*history) is Answer.YES
     assert answer(*history, sees(Seen(999, 999, 2997), 2000, 2001)) is Answer.NO
 
 
-def test_a_spent_budget_is_no_answer() -> None:
+def test_exhausted_budget_returns_unknown() -> None:
     """Ten writes at once and a read that saw none of them: every order must be tried."""
     hard = [Operation(0, 1, ("write", value, 0)) for value in range(1, 11)] + [Operation(2, 3, ("read", 0, 0))]
     assert linearizable(hard, register, 0, 1_000) is Answer.UNKNOWN
@@ -315,14 +315,14 @@ def test_a_spent_budget_is_no_answer() -> None:
     assert check_load([FIRST, SECOND], [], seconds=-1) == {K: Answer.UNKNOWN}
 
 
-def test_many_lost_writes_that_ask_the_same_cost_little() -> None:
+def test_many_identical_unacknowledged_writes_are_checked_cheaply() -> None:
     """Which of thirty happened does not matter: only how many."""
     lost = [Operation(number, math.inf, ("write", 1, 0)) for number in range(30)]
     assert linearizable([*lost, Operation(40, 41, ("read", 2, 0))], register, 0, 1_000) is Answer.NO
     assert linearizable([*lost, Operation(40, 41, ("read", 1, 0))], register, 0, 1_000) is Answer.YES
 
 
-def test_what_it_remembers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checker_returns_unknown_at_its_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linearizability, "MAX_REMEMBERED", 100)
     hard = [Operation(0, 1, ("write", value, 0)) for value in range(1, 11)] + [Operation(2, 3, ("read", 0, 0))]
     assert linearizable(hard, register, 0) is Answer.UNKNOWN

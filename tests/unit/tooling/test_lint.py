@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[3]
         ("exec(data)", "S102"),
     ],
 )
-def test_bytes_never_become_code(line: str, rule: str) -> None:
+def test_lint_rejects_unsafe_deserialization_eval_and_exec(line: str, rule: str) -> None:
     ruff = Path(sys.executable).parent / "ruff"
     for file in ("node/oarlock/new.py", "operator/oarlock_operator/new.py"):
         command = [ruff, "check", "--no-cache", "--output-format=concise", f"--stdin-filename={file}", "-"]

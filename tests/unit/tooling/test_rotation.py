@@ -55,7 +55,7 @@ def test_ci_requires_every_tier() -> None:
     assert set(required.split()) == set(TIERS)
 
 
-def test_only_the_whole_integration_tier_installs_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_full_integration_tier_installs_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
     installed: list[str] = []
     monkeypatch.setattr(tiers, "install", installed.extend)
     monkeypatch.setattr(tiers, "prepare", lambda *_: "")

@@ -34,7 +34,7 @@ def pytest_of(path: pathlib.Path, text: str, name: str = "t", **others) -> Tier:
     return Tier(name, 1, (), command=lambda report: [*command, f"--junitxml={report}"], **others)
 
 
-def test_passed_failed_and_skipped_are_counted_apart(tmp_path: pathlib.Path) -> None:
+def test_passed_failed_and_skipped_are_counted_separately(tmp_path: pathlib.Path) -> None:
     result = run.run(
         pytest_of(
             tmp_path,
@@ -49,12 +49,12 @@ def test_passed_failed_and_skipped_are_counted_apart(tmp_path: pathlib.Path) -> 
     assert result.skips == ["test_absent: no etcd"]
 
 
-def test_a_tier_without_a_test_has_failed(tmp_path: pathlib.Path) -> None:
+def test_tier_without_tests_fails(tmp_path: pathlib.Path) -> None:
     assert run.run(pytest_of(tmp_path, "")).state == "failed"
     assert run.run(tier("true")).why == "not one test ran"
 
 
-def test_a_tier_whose_tests_are_missing_has_failed() -> None:
+def test_tier_with_a_missing_test_path_fails() -> None:
     result = run.run(Tier("t", 1, ("tests/no-such-place",)))
     assert (result.state, result.why) == ("failed", "tests/no-such-place is missing")
 
@@ -66,7 +66,7 @@ def refuse(error: Exception):
     return need
 
 
-def test_what_could_be_had_and_was_not_is_a_failure_and_what_could_not_is_told(capsys: pytest.CaptureFixture) -> None:
+def test_failed_preparation_fails_the_run_and_an_unsupported_tier_is_reported(capsys: pytest.CaptureFixture) -> None:
     failed = run.run(tier("true", prepares=(refuse(NotPrepared("the build broke")),)))
     absent = run.run(tier("true", prepares=(refuse(CannotRun("needs root")),)))
     assert (failed.state, absent.state) == ("failed", "cannot")
@@ -86,13 +86,13 @@ def test_what_could_be_had_and_was_not_is_a_failure_and_what_could_not_is_told(c
         ({"state": "cannot", "why": "needs root"}, 1),
     ],
 )
-def test_what_must_run_whole_and_did_not_is_a_failure(result: dict, status: int) -> None:
+def test_required_tier_fails_the_run_if_it_skips_tests_or_cannot_run(result: dict, status: int) -> None:
     others = Result(Tier("others", 1, ()), passed=1)
     assert run.summary([others, Result(tier(), **result)], must=["t"]) == status
     assert run.summary([others, Result(tier(), **result)]) == 0
 
 
-def test_what_a_machine_does_not_permit_is_known_before_anything_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_host_capabilities_are_checked_before_anything_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tiers, "prepare", lambda *_: pytest.fail("something was installed"))
     assert run.refusal(tier(permits=(refuse(CannotRun("no namespaces")),), packages=("no-such-package",))) == (
         "no namespaces"
@@ -100,13 +100,13 @@ def test_what_a_machine_does_not_permit_is_known_before_anything_is_installed(mo
     assert run.refusal(tier()) == ""
 
 
-def test_a_tier_that_hangs_is_ended() -> None:
+def test_hanging_tier_is_terminated() -> None:
     result = run.run(Tier("t", 1, (), command=lambda _: ["sleep", "60"], limit_minutes=0.001))
     assert result.state == "failed"
     assert result.why.startswith("ended after")
 
 
-def test_a_tier_that_only_computes_runs_beside_the_others_and_gives_way(tmp_path: pathlib.Path) -> None:
+def test_compute_only_tier_runs_concurrently_at_low_priority(tmp_path: pathlib.Path) -> None:
     meeting = "import os, pathlib, time\ndef wait(name):\n    while not pathlib.Path(name).exists(): time.sleep(0.01)\n"
     here, there = str(tmp_path / "here"), str(tmp_path / "there")
     both = [
@@ -122,7 +122,7 @@ def test_a_tier_that_only_computes_runs_beside_the_others_and_gives_way(tmp_path
     assert [(r.tier.name, r.state, r.passed) for r in results] == [("computes", "ran", 1), ("reacts", "ran", 1)]
 
 
-def test_who_interrupts_a_run_ends_all_of_it(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupt_terminates_running_tiers(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run, "interrupted", threading.Event())
     began = tmp_path / "began"
     script = f"import time\nopen({str(began)!r}, 'w')\ntime.sleep(60)"

@@ -100,7 +100,7 @@ def test_a_command_that_raises_changes_nothing(shop: LocalMember[Shop], error: s
         assert (state.count.get(), len(state.stock), state.things("ann")) == (0, 0, ["a", "b"])
 
 
-def test_an_endless_recursion_has_the_same_frames_wherever_it_begins(shop: LocalMember[Shop]) -> None:
+def test_recursion_limit_is_independent_of_the_callers_stack_depth(shop: LocalMember[Shop]) -> None:
     deepest = "(lambda f: f(f, 0))(lambda f, n: self.count.set(n) or f(f, n + 1))"
 
     def from_below(frames: int) -> int:
@@ -158,7 +158,7 @@ def test_a_table_is_a_mapping_in_the_order_of_its_keys(shop: LocalMember[Shop]) 
     ]
 
 
-def test_keys_and_values_of_many_types(shop: LocalMember[Shop]) -> None:
+def test_tables_support_datetime_uuid_big_integer_and_struct_types(shop: LocalMember[Shop]) -> None:
     shop.do(Shop.run, "self.days.__setitem__(datetime.datetime(2026, 1, 2, tzinfo=datetime.UTC), uuid.UUID(int=5))")
     shop.do(Shop.run, "self.points.__setitem__(-(2**70), Point(1, 2))")
     with shop.read() as state:
@@ -178,20 +178,20 @@ def test_keys_and_values_of_many_types(shop: LocalMember[Shop]) -> None:
         ("delattr(self, 'points')", "cannot be deleted"),
     ],
 )
-def test_what_cannot_be_replicated_is_refused(shop: LocalMember[Shop], code: str, why: str) -> None:
+def test_operation_that_cannot_be_replicated_is_rejected(shop: LocalMember[Shop], code: str, why: str) -> None:
     with pytest.raises(MachineError) as failed:
         shop.do(Shop.run, code)
     assert why in str(failed.value.__cause__)
 
 
-def test_a_key_that_is_too_long_is_in_no_table(shop: LocalMember[Shop]) -> None:
+def test_overlong_key_reads_as_absent_and_is_rejected_on_write(shop: LocalMember[Shop]) -> None:
     assert shop.do(Shop.run, "['x' * 5000 in self.carts, self.carts.get('x' * 5000)]") == [False, None]
     with pytest.raises(Rejected) as rejected:
         shop.do(Shop.put, "x" * 5000, "a")
     assert rejected.value.code == "key_too_long"
 
 
-def test_chance_and_time_are_the_same_on_every_member() -> None:
+def test_randomness_and_time_are_the_same_on_every_member() -> None:
     code = "[self.context.random.random(), str(self.context.uuid()), self.context.index, self.context.time]"
     with LocalMember(Shop) as one, LocalMember(Shop) as other:
         for member in (one, other):
@@ -204,7 +204,7 @@ def test_chance_and_time_are_the_same_on_every_member() -> None:
         assert one._environment.state_hash == other._environment.state_hash
 
 
-def test_what_a_command_takes_and_returns_has_its_type(shop: LocalMember[Shop]) -> None:
+def test_command_calls_are_checked_against_their_signature(shop: LocalMember[Shop]) -> None:
     with pytest.raises(TypeError, match="thing"):
         shop.do(Shop.put, "ann")  # type: ignore[call-arg]
     with pytest.raises(TypeError, match="Expected `str`"):
@@ -213,7 +213,7 @@ def test_what_a_command_takes_and_returns_has_its_type(shop: LocalMember[Shop]) 
         shop.do(Shop.things, "ann")
 
 
-def test_equal_values_are_equal_bytes_in_every_process() -> None:
+def test_equal_values_encode_to_equal_bytes_in_every_process() -> None:
     code = "from oarlock.typed.value_codec import pack\n"
     code += "print(pack([{'b', 'a', 'c', 'd'}, {3: {'x', 'y', 'z'}, 1: 2}]).hex())"
     said = {
@@ -276,7 +276,7 @@ class Odd(Machine):
         return value
 
 
-def test_no_exception_is_odd_enough_to_end_a_member() -> None:
+def test_unusual_exceptions_in_a_command_do_not_crash_the_member() -> None:
     with LocalMember(Odd) as member:
         for how in range(3):
             with pytest.raises(Rejected):
@@ -291,7 +291,7 @@ def test_no_exception_is_odd_enough_to_end_a_member() -> None:
             member.do(Odd.nest, 5000)
 
 
-def test_a_prefix_is_a_whole_element_of_a_tuple() -> None:
+def test_tuple_prefix_matches_only_complete_elements() -> None:
     with LocalMember(Shop) as member:
         for what in ("a", "a\0b", "ab"):
             member.do(Shop.run, f"self.stock.__setitem__(({what!r}, 1), 1)")
@@ -321,7 +321,7 @@ def _class(body: str) -> None:
         ("@command\n    def go(self, *many: int): pass", "name each parameter"),
     ],
 )
-def test_a_class_that_cannot_work_is_refused_where_it_is_defined(body: str, why: str) -> None:
+def test_invalid_class_is_rejected_at_definition(body: str, why: str) -> None:
     with pytest.raises(TypeError) as wrong:
         _class(body)
     assert why in str(wrong.value)
@@ -363,7 +363,7 @@ def _notebook(note: Any, number: int) -> type[Machine]:
     return Notebook
 
 
-def test_under_an_old_version_a_newer_class_does_the_same() -> None:
+def test_newer_class_produces_the_same_state_under_the_old_version() -> None:
     """A rolling update: one member runs the next class, which has gained a field and a parameter."""
     old, new = _notebook(Note, 1), _notebook(LongerNote, 2)
     payload = payload_of(new._commands["write"], ("a", "text"), {"author": "ann"}, keyed=True)
@@ -438,7 +438,7 @@ def test_a_new_version_migrates_once() -> None:
         assert member._environment.revision == revision
 
 
-def test_a_version_remembers_the_state_that_it_found(tmp_path: Path) -> None:
+def test_version_upgrade_records_the_origin_state_regardless_of_batching(tmp_path: Path) -> None:
     """However a member groups the entries: the leader compares it with its own."""
 
     class Tally(Machine):

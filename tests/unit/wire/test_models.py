@@ -36,7 +36,7 @@ MEMBER = {"id": ID, "peer_url": "http://a:1", "client_url": "http://a:2"}
         (MemberModel, MEMBER),
     ],
 )
-def test_request_with_an_unknown_field_is_refused(model: type, body: dict[str, object]) -> None:
+def test_request_with_an_unknown_field_is_rejected(model: type, body: dict[str, object]) -> None:
     """A misspelt field must not be ignored."""
     assert model.model_validate(body)  # type: ignore[attr-defined]
     with pytest.raises(ValidationError):
@@ -69,7 +69,7 @@ def test_name_of_a_node_id_may_hold_dashes_and_dots() -> None:
 @pytest.mark.parametrize(
     "url", ["a:1", "http://", "http://a/", "http://a//b", "http://a:1?x", "http://a b", "ftp://a", "http://a\n"]
 )
-def test_url_of_a_member_is_a_scheme_an_address_and_perhaps_a_path(url: str) -> None:
+def test_member_url_must_be_a_scheme_an_address_and_an_optional_path(url: str) -> None:
     with pytest.raises(ValidationError):
         MemberModel.model_validate({**MEMBER, "peer_url": url})
 
@@ -100,7 +100,7 @@ def test_status_of_a_newer_member_can_be_read() -> None:
     assert StatusResponse.model_validate(body).state is State.IDLE
 
 
-def test_states_of_the_runtime_are_those_of_the_wire() -> None:
+def test_runtime_states_match_the_wire_states() -> None:
     assert set(RuntimeState.__args__) == {s.value for s in State}  # type: ignore[attr-defined]
 
 

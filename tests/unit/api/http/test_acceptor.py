@@ -58,16 +58,16 @@ async def accepted_by_turn(waiting, room, failures=0):
     return list(made.values())
 
 
-async def test_connections_that_wait_are_accepted_together(monkeypatch):
+async def test_pending_connections_are_accepted_in_batches(monkeypatch):
     monkeypatch.setattr(accepting, "MAX_AT_ONCE", 20)
     assert await accepted_by_turn(50, room=1000) == [20, 20, 10]
 
 
-async def test_beyond_its_limit_a_port_accepts_one_a_turn():
+async def test_port_over_its_limit_accepts_one_connection_per_loop_iteration():
     assert await accepted_by_turn(8, room=5) == [5, 1, 1, 1]
 
 
-async def test_a_port_without_files_pauses_and_loses_nobody(monkeypatch):
+async def test_port_out_of_file_descriptors_pauses_and_loses_no_connection(monkeypatch):
     monkeypatch.setattr(accepting, "AGAIN_SECONDS", 0)
     with capture_logs() as logs:
         assert await accepted_by_turn(3, room=1000, failures=2) == [3]

@@ -109,7 +109,7 @@ class Port:
 GET = b"GET /v1/kv/a HTTP/1.1\r\nhost: x\r\n\r\n"
 
 
-async def test_request_within_the_bounds_is_served() -> None:
+async def test_request_within_the_limits_is_served() -> None:
     port = Port()
     protocol, transport = port.connect()
     protocol.data_received(b"PUT /a HTTP/1.1\r\nhost: x\r\ncontent-length: 3\r\n\r\nabc" + GET)
@@ -152,7 +152,7 @@ MALFORMED = {
 
 
 @pytest.mark.parametrize("name", MALFORMED)
-async def test_malformed_request_is_answered_closed_and_counted(name: str) -> None:
+async def test_malformed_request_gets_400_closes_the_connection_and_is_counted(name: str) -> None:
     """Smuggling and garbage: 400 (or nothing reaches the store by it), closed, and counted."""
     port = Port()
     protocol, transport = port.connect()
@@ -168,7 +168,7 @@ async def test_malformed_request_is_answered_closed_and_counted(name: str) -> No
 
 
 @pytest.mark.parametrize("protocol", [b"h2c", b"websocket", b"TLS/1.3"])
-async def test_another_protocol_is_not_changed_to(protocol: bytes) -> None:
+async def test_upgrade_header_is_ignored_and_the_request_is_served(protocol: bytes) -> None:
     """The offer of a client whose request is complete without it, its body too, however it arrives."""
     offer = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: " + protocol + b"\r\nHTTP2-Settings: AAMAAABk\r\n"
     begin = b"PUT /a HTTP/1.1\r\nhost: x\r\n" + offer
@@ -186,7 +186,7 @@ async def test_another_protocol_is_not_changed_to(protocol: bytes) -> None:
             assert not port.rejected["malformed"]
 
 
-async def test_countless_offers_at_once_are_requests_as_any_others() -> None:
+async def test_thousands_of_pipelined_upgrade_requests_are_served_normally() -> None:
     port = Port()
     connection, transport = port.connect()
     connection.data_received(b"GET /a HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: h2c\r\n\r\n" * 3000 + GET)
@@ -204,7 +204,7 @@ async def test_countless_offers_at_once_are_requests_as_any_others() -> None:
     ],
     ids=["long path", "many headers", "a header without end"],
 )
-async def test_head_beyond_the_bound_is_431(head: bytes) -> None:
+async def test_oversized_request_head_is_rejected_with_431(head: bytes) -> None:
     port = Port()
     protocol, transport = port.connect()
     for start in range(0, len(head), 100):
@@ -217,7 +217,7 @@ async def test_head_beyond_the_bound_is_431(head: bytes) -> None:
     assert port.rejected["head_too_large"] == 1
 
 
-async def test_slow_head_is_ended() -> None:
+async def test_slow_request_head_times_out_with_408() -> None:
     """Slowloris: a head that dribbles in, or never begins, holds a connection for ten seconds at most."""
     for first in (b"", b"GET / HT"):
         port = Port()
@@ -232,7 +232,7 @@ async def test_slow_head_is_ended() -> None:
         assert port.rejected["slow_head"] == 1
 
 
-async def test_slow_body_is_ended_and_its_application_told() -> None:
+async def test_slow_request_body_times_out_with_a_single_408() -> None:
     port = Port()
     protocol, transport = port.connect()
     protocol.data_received(b"PUT /a HTTP/1.1\r\nhost: x\r\ncontent-length: 10\r\n\r\nabc")
@@ -247,7 +247,7 @@ async def test_slow_body_is_ended_and_its_application_told() -> None:
     assert port.rejected["slow_body"] == 1
 
 
-async def test_answer_that_nobody_takes_is_cut_off() -> None:
+async def test_connection_is_aborted_if_the_client_does_not_read_the_response() -> None:
     port = Port()
     protocol, transport = port.connect()
     protocol.data_received(GET)
@@ -261,7 +261,7 @@ async def test_answer_that_nobody_takes_is_cut_off() -> None:
     assert port.rejected["stalled_answer"] == 1
 
 
-async def test_writer_that_recovers_is_left_alone() -> None:
+async def test_connection_is_not_aborted_if_the_client_resumes_reading() -> None:
     port = Port()
     protocol, transport = port.connect()
     protocol.data_received(GET)
@@ -290,7 +290,7 @@ async def test_an_idle_connection_is_kept_for_a_while_and_then_closed() -> None:
     assert transport.closed
 
 
-async def test_idle_clients_outlast_the_proxies_in_front() -> None:
+async def test_idle_timeout_is_longer_than_that_of_common_proxies() -> None:
     """Envoy keeps a connection for an hour, Google's balancers for 600 s, and a request to a closed one is a 502."""
     assert Limits().idle_seconds > 3600
 
@@ -298,7 +298,7 @@ async def test_idle_clients_outlast_the_proxies_in_front() -> None:
 GET_WITH_BODY = b"GET /early HTTP/1.1\r\nhost: x\r\ncontent-length: 4\r\n\r\n"
 
 
-async def test_a_connection_is_idle_whatever_ended_its_last_request() -> None:
+async def test_connection_becomes_idle_after_a_late_body_or_a_trailing_newline() -> None:
     """An answer that did not wait for the body, and a line end that some clients send after a body."""
     port = Port()
     protocol, transport = port.connect()
@@ -336,7 +336,7 @@ async def test_a_full_port_closes_the_connection_that_was_idle_longest() -> None
 @pytest.mark.parametrize(
     "under_way", ["a head", "a body", "an answer", "an answer that is being taken", "the way here"]
 )
-async def test_a_full_port_closes_no_connection_with_a_request_under_way(under_way: str) -> None:
+async def test_full_port_closes_no_connection_with_a_request_in_progress(under_way: str) -> None:
     port = Port()
     connections = [port.connect() for _ in range(LIMITS.max_connections)]
     for protocol, _ in connections:
@@ -357,7 +357,7 @@ async def test_a_full_port_closes_no_connection_with_a_request_under_way(under_w
     assert not any(transport.closed for _, transport in connections)
 
 
-async def test_pipelined_requests_end_with_their_connection() -> None:
+async def test_pipelined_requests_are_dropped_when_the_connection_is_lost() -> None:
     """The one that is worked on writes nothing to a closed transport, and the ones behind it never begin."""
     port = Port()
     protocol, transport = port.connect()
@@ -373,7 +373,7 @@ PUT = b"PUT /put HTTP/1.1\r\nhost: x\r\ncontent-length: 3\r\n\r\nabc"
 
 @pytest.mark.parametrize("requests", [GET, PUT, PUT + GET, GET + PUT + GET], ids=["get", "put", "two", "three"])
 @pytest.mark.parametrize("rest", [b"", GET[:20], PUT[:-1]], ids=["nothing", "half a head", "half a body"])
-async def test_a_client_that_closes_its_sending_side_is_answered(requests: bytes, rest: bytes) -> None:
+async def test_half_closed_client_gets_responses_to_its_complete_requests(requests: bytes, rest: bytes) -> None:
     """Half-closed (`nc -N`, socat, proxies): what was asked for whole is answered, and then the connection closes."""
     port = Port()
     protocol, transport = port.connect()
@@ -389,7 +389,7 @@ async def test_a_client_that_closes_its_sending_side_is_answered(requests: bytes
 
 @pytest.mark.parametrize("rest", [GET[:20], PUT[:-1]], ids=["half a head", "half a body"])
 @pytest.mark.parametrize("before", [b"", GET], ids=["alone", "after another"])
-async def test_half_a_request_is_told_so(before: bytes, rest: bytes) -> None:
+async def test_truncated_request_is_rejected_with_400(before: bytes, rest: bytes) -> None:
     port = Port()
     protocol, transport = port.connect()
     if before:
@@ -403,7 +403,7 @@ async def test_half_a_request_is_told_so(before: bytes, rest: bytes) -> None:
     assert port.rejected["cut_short"] == 1
 
 
-async def test_a_connection_that_asks_nothing_closes_without_a_word() -> None:
+async def test_connection_without_a_request_closes_without_a_response() -> None:
     """Probes of a port, and kept-alive connections."""
     port = Port()
     for before in (b"", GET):
@@ -417,7 +417,7 @@ async def test_a_connection_that_asks_nothing_closes_without_a_word() -> None:
     assert sum(port.rejected.values()) == 0
 
 
-async def test_an_answer_that_lasts_ends_with_its_client() -> None:
+async def test_streaming_response_ends_when_the_client_half_closes() -> None:
     port = Port()
     protocol, _ = port.connect()
     protocol.data_received(GET)
@@ -428,7 +428,7 @@ async def test_an_answer_that_lasts_ends_with_its_client() -> None:
     await port.settle()
 
 
-async def test_connections_beyond_the_bound_are_told() -> None:
+async def test_connection_over_the_limit_is_rejected_with_503() -> None:
     """Rule 33: the bound is reached, answered and counted, and a place that is given back is given out."""
     port = Port()
     first, _ = port.connect()
@@ -446,7 +446,7 @@ async def test_connections_beyond_the_bound_are_told() -> None:
     assert not again.closed
 
 
-async def test_a_request_on_its_way_to_a_port_that_goes_down_is_answered(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_request_that_arrives_during_shutdown_gets_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cut off, a write would have an unknown outcome. The answer is the last one there; an idle connection ends."""
     monkeypatch.setattr("oarlock.api.http.connection.PARTING_SECONDS", 0)
     port = Port()

@@ -90,7 +90,7 @@ REQUESTS = {
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-async def test_both_ways_say_the_same(member: RunningMember, name: str) -> None:
+async def test_fast_path_and_asgi_path_return_the_same_response(member: RunningMember, name: str) -> None:
     app = Counting(member)
 
     async def usual(scope: Any, receive: Any, send: Any) -> None:
@@ -109,7 +109,7 @@ async def test_both_ways_say_the_same(member: RunningMember, name: str) -> None:
 
 
 @pytest.mark.parametrize("path", [b"/v1/kv/%ff%00", b"/v1/kv?key_b64=/wAB"])
-async def test_binary_keys(member: RunningMember, path: bytes) -> None:
+async def test_fast_path_serves_binary_keys(member: RunningMember, path: bytes) -> None:
     app = Counting(member)
     transport = await exchange(app, put(path, path))
     assert transport.written.startswith(b"HTTP/1.1 201")
@@ -118,7 +118,7 @@ async def test_binary_keys(member: RunningMember, path: bytes) -> None:
     assert app.served == 1
 
 
-async def test_a_body_in_pieces_is_gathered(member: RunningMember) -> None:
+async def test_fast_path_reassembles_a_fragmented_request(member: RunningMember) -> None:
     app = Counting(member)
     request = put(b"/v1/kv/pieces", b"x" * 3000)
     transport = await exchange(app, request[:20], request[20:200], request[200:-1], request[-1:])
@@ -138,14 +138,16 @@ async def test_a_body_in_pieces_is_gathered(member: RunningMember) -> None:
         put(b"/v1/leases/77/keepalive"),
     ],
 )
-async def test_what_is_not_small_and_whole_goes_the_usual_way(member: RunningMember, request_: bytes) -> None:
+async def test_large_chunked_or_unsupported_request_bypasses_the_fast_path(
+    member: RunningMember, request_: bytes
+) -> None:
     app = Counting(member)
     transport = await exchange(app, request_, answers=2 if b"expect" in request_ else 1)
     assert transport.written
     assert app.served == 0
 
 
-async def test_pipelined_puts_are_answered_in_order(member: RunningMember) -> None:
+async def test_pipelined_puts_get_their_responses_in_order(member: RunningMember) -> None:
     """None of them needs a task: a client that does not wait for its answers costs no more than one that does."""
     requests, app = b"".join(put(b"/v1/kv/pipelined-%d" % n) for n in range(20)), Counting(member)
     transport = await exchange(app, requests, answers=20)
@@ -153,7 +155,7 @@ async def test_pipelined_puts_are_answered_in_order(member: RunningMember) -> No
     assert re.findall(rb'"key":"pipelined-([0-9]+)"', transport.written) == [b"%d" % n for n in range(20)]
 
 
-async def test_one_without_an_answer_in_time_is_told_that_it_may_have_happened(
+async def test_timed_out_put_returns_504_with_unknown_outcome(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(member.node, "submit", lambda *_, **__: None)  # nobody will ever answer
@@ -164,7 +166,7 @@ async def test_one_without_an_answer_in_time_is_told_that_it_may_have_happened(
 
 
 @pytest.mark.parametrize(("error", "status"), [(stopping(), 503), (RuntimeError("a bug"), 500)])
-async def test_what_goes_wrong_is_an_answer_and_nothing_else(
+async def test_exception_on_submit_becomes_an_error_response(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch, error: Exception, status: int
 ) -> None:
     def submit(*_: object, **__: object) -> None:
@@ -175,7 +177,7 @@ async def test_what_goes_wrong_is_an_answer_and_nothing_else(
     assert transport.written.startswith(b"HTTP/1.1 %d" % status)
 
 
-async def test_a_client_that_leaves_is_not_answered(member: RunningMember) -> None:
+async def test_no_response_is_written_to_a_disconnected_client(member: RunningMember) -> None:
     port = Port()
     port.app = Counting(member)  # type: ignore[method-assign, assignment]
     protocol, transport = port.connect()

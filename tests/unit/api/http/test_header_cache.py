@@ -67,7 +67,7 @@ def get(key: str) -> bytes:
     return f"GET /v1/kv/{key} HTTP/1.1\r\nHost: x\r\n\r\n".encode()
 
 
-async def test_what_differs_in_key_and_value_alone(member: RunningMember) -> None:
+async def test_requests_that_differ_only_in_key_and_value_skip_the_parser(member: RunningMember) -> None:
     port = port_of(member)
     first, second = Client(port), Client(port)
     assert b" 201 " in await first.ask(put("a", b"1"))
@@ -96,7 +96,9 @@ async def test_what_differs_in_key_and_value_alone(member: RunningMember) -> Non
         [b"PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nHost: x\r\nContent-Length: 1\r\n\r\nv"],
     ],
 )
-async def test_everything_else_is_parsed(member: RunningMember, pieces: list[bytes]) -> None:
+async def test_request_that_does_not_match_the_cache_is_parsed_normally(
+    member: RunningMember, pieces: list[bytes]
+) -> None:
     """And says what it says to a client that has sent nothing before."""
     port = port_of(member)
     known = Client(port)
@@ -109,7 +111,7 @@ async def test_everything_else_is_parsed(member: RunningMember, pieces: list[byt
     assert numbers.sub(b"", said) == numbers.sub(b"", await Client(port_of(member)).ask(*pieces))
 
 
-async def test_calls_of_leases_are_told_apart(member: RunningMember) -> None:
+async def test_cache_distinguishes_keepalive_from_a_similar_lease_path(member: RunningMember) -> None:
     """A keepalive is served directly, and what has the same lines beside it is no keepalive."""
     client = Client(port_of(member))
     ask = "POST /v1/leases/12/{} HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n"
@@ -118,7 +120,7 @@ async def test_calls_of_leases_are_told_apart(member: RunningMember) -> None:
         assert b'"no_such_route"' in await client.ask(ask.format("keep").encode())
 
 
-async def test_the_last_request_of_one_client_is_no_other_ones(member: RunningMember) -> None:
+async def test_connection_close_header_is_honored_on_each_connection(member: RunningMember) -> None:
     port, last = port_of(member), "Connection: close\r\n"
     closing, staying = Client(port), Client(port)
     assert b"connection: close" in await closing.ask(put("a", b"v", last))
@@ -127,7 +129,7 @@ async def test_the_last_request_of_one_client_is_no_other_ones(member: RunningMe
     assert staying.transport.closed
 
 
-async def test_the_date_moves_on(member: RunningMember) -> None:
+async def test_cached_request_gets_the_current_date_header(member: RunningMember) -> None:
     port = port_of(member)
     client = Client(port)
     await client.ask(put("a", b"v"))
@@ -136,7 +138,7 @@ async def test_the_date_moves_on(member: RunningMember) -> None:
     assert client.parsed == 1
 
 
-async def test_two_in_one_piece(member: RunningMember) -> None:
+async def test_two_requests_in_one_read_go_through_the_parser(member: RunningMember) -> None:
     client = Client(port_of(member))
     await client.ask(put("a", b"v"))
     client.protocol.data_received(put("a", b"v") + put("b", b"w"))
@@ -146,7 +148,7 @@ async def test_two_in_one_piece(member: RunningMember) -> None:
     assert client.parsed == 2
 
 
-async def test_what_is_new_every_time_is_looked_up_no_more(member: RunningMember) -> None:
+async def test_cache_is_disabled_if_the_headers_change_with_every_request(member: RunningMember) -> None:
     port = port_of(member)
     client = Client(port)
     for number in range(MAX_UNLIKE + 2):
@@ -155,7 +157,7 @@ async def test_what_is_new_every_time_is_looked_up_no_more(member: RunningMember
     assert client.protocol.unlike == MAX_UNLIKE
 
 
-async def test_an_answer_that_comes_twice_is_not_the_next_requests(member: RunningMember) -> None:
+async def test_late_result_after_a_timeout_sends_no_second_response(member: RunningMember) -> None:
     """The timeout of one request, and its result a moment later."""
     told: list[int] = []
 
@@ -169,7 +171,7 @@ async def test_an_answer_that_comes_twice_is_not_the_next_requests(member: Runni
     assert told == [504]
 
 
-async def test_a_client_that_leaves_and_a_port_that_closes(member: RunningMember) -> None:
+async def test_cached_request_in_flight_handles_shutdown_and_disconnect(member: RunningMember) -> None:
     """While a request with a known head is under way: it counts as one."""
     port = port_of(member)
     closing, leaving = clients = [Client(port), Client(port)]
@@ -188,7 +190,7 @@ async def test_a_client_that_leaves_and_a_port_that_closes(member: RunningMember
     assert [client.transport.written.count(b"HTTP/1.1 ") for client in clients] == [2, 1]
 
 
-async def test_whose_request_it_is_is_asked_each_time(member: RunningMember) -> None:
+async def test_cached_request_is_authenticated_every_time(member: RunningMember) -> None:
     """With the same lines as before, whatever has become of the token meanwhile."""
     await member.peer.post("/admin/access", json={"enabled": True})
     token = await issued(member, "web", write=["web/"])
@@ -204,7 +206,7 @@ async def test_whose_request_it_is_is_asked_each_time(member: RunningMember) -> 
     assert b" 20" in await client.ask(put("a", b"", lines)), "everybody may write again"
 
 
-async def test_what_happens_to_a_connection_while_its_answer_waits_in_a_burst(
+async def test_batched_response_handles_disconnect_half_close_and_pipelining(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.unit.api.http.test_connection.LIMITS", member.limits)  # for more than two connections

@@ -31,7 +31,7 @@ class Streaming(Port):
 
 
 @pytest.mark.parametrize("connection", [b"", b"connection: keep-alive\r\n"])
-async def test_an_answer_of_unknown_length_ends_with_the_connection(connection: bytes) -> None:
+async def test_response_of_unknown_length_is_delimited_by_closing_the_connection(connection: bytes) -> None:
     transport = await Streaming().exchange(b"GET / HTTP/1.0\r\n" + connection + b"\r\n")
     head, _, body = transport.written.partition(b"\r\n\r\n")
     assert body == b"onethree"
@@ -40,19 +40,19 @@ async def test_an_answer_of_unknown_length_ends_with_the_connection(connection: 
     assert transport.closed
 
 
-async def test_an_answer_of_known_length_is_left_alone() -> None:
+async def test_response_of_known_length_keeps_its_content_length() -> None:
     transport = await Streaming((b"content-length", b"8")).exchange(b"GET / HTTP/1.0\r\n\r\n")
     assert transport.written.endswith(b"\r\n\r\nonethree")
     assert transport.written.count(b"content-length: 8") == 1
 
 
-async def test_a_client_of_today_gets_chunks() -> None:
+async def test_http11_client_gets_a_chunked_response() -> None:
     transport = await Streaming().exchange(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
     assert transport.written.endswith(b"\r\n\r\n3\r\none\r\n5\r\nthree\r\n0\r\n\r\n")
 
 
 @pytest.mark.parametrize(("version", "told"), [(b"1.0", 0), (b"1.1", 1)])
-async def test_only_a_client_that_knows_it_is_told_to_continue(version: bytes, told: int) -> None:
+async def test_100_continue_is_sent_only_to_http11_clients(version: bytes, told: int) -> None:
     """RFC 9110, 10.1.1."""
     head = b"PUT / HTTP/" + version + b"\r\nhost: x\r\ncontent-length: 1\r\nexpect: 100-continue\r\n\r\n"
     port = Port()

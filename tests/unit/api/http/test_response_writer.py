@@ -40,7 +40,7 @@ class Answering(Port):
 @pytest.mark.parametrize("method", [b"GET", b"HEAD", b"DELETE"])
 @pytest.mark.parametrize("version", [b"1.1", b"1.0"])
 @pytest.mark.parametrize("connection", [b"", b"connection: close\r\n", b"connection: keep-alive\r\n"])
-async def test_whole_answer_is_the_same_bytes(
+async def test_single_write_response_is_identical_to_the_uvicorn_response(
     status: int, body: bytes, method: bytes, version: bytes, connection: bytes
 ) -> None:
     request = method + b" /a HTTP/" + version + b"\r\nhost: x\r\n" + connection + b"\r\n"
@@ -50,12 +50,12 @@ async def test_whole_answer_is_the_same_bytes(
     assert whole.closed == usual.closed
 
 
-async def test_pipelined_whole_answers_follow_each_other() -> None:
+async def test_pipelined_requests_each_get_a_single_write_response() -> None:
     transport = await Answering(200, b"v", whole=True).exchange(b"GET /a HTTP/1.1\r\nhost: x\r\n\r\n" * 3)
     assert transport.written.count(b"HTTP/1.1 200 OK\r\n") == 3
 
 
-async def test_whole_answer_is_refused_while_the_client_takes_nothing() -> None:
+async def test_single_write_response_is_declined_while_writing_is_paused() -> None:
     """Back-pressure is ASGI's: the usual way waits, this one must not buffer."""
     port = Answering(200, b"v", whole=True)
     protocol, transport = port.connect()
@@ -71,7 +71,7 @@ async def test_whole_answer_is_refused_while_the_client_takes_nothing() -> None:
     assert transport.status == 200
 
 
-async def test_whole_answer_to_nobody_is_dropped() -> None:
+async def test_single_write_response_to_a_closed_connection_is_dropped() -> None:
     port = Answering(200, b"v", whole=True)
     protocol, transport = port.connect()
     protocol.data_received(b"GET /a HTTP/1.1\r\nhost: x\r\n\r\n")
