@@ -1,0 +1,216 @@
+"""Runs the tutorials in docs/getting-started as a reader would, and compares the output with what the pages show.
+
+The `sh` blocks of a page run in order in one bash process with `set -e`. The `text` blocks after an `sh` block are its
+expected output, in which a line `...` stands for omitted lines. The tests differ from a reader in these ways only:
+
+* The ports of the page are replaced with free ports, and `PID` is replaced with the leader's process ID.
+* Nothing is installed. `.venv/bin` contains scripts that run the code under test, and `make .venv/member` does nothing.
+  For `make demo`, the test checks that the recipe in the Makefile is `oarlock dev`, and starts that command.
+* `oarlock dev` occupies the reader's first terminal, so it runs in a separate process next to the shell.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from tests.support import manual
+from tests.support.process_cluster import OARLOCK, free_ports
+
+TIMEOUT_SECONDS = 120.0
+MAKEFILE = manual.DOCS.parent / "Makefile"
+DEV = ".venv/bin/oarlock dev"
+
+# The pages use the default ports of `oarlock dev`: three consecutive ports for each member, and members are 10 apart.
+FIRST_PORT = 2379
+PORT_OFFSETS = [member + port for member in (0, 10, 20) for port in range(3)]
+PAGE_PORT = re.compile(rf"\b(?:{'|'.join(str(FIRST_PORT + offset) for offset in PORT_OFFSETS)})\b")
+
+TIME = r"\d\d:\d\d:\d\d"
+# The parts of the output that differ between runs. They are masked in both the expected and the actual output.
+VARIABLE_PARTS = [
+    r"\b[0-9a-f]{16,}\b",  # IDs, hashes, and the revision after a restore
+    rf"^{TIME}",
+    r"(?<=pid )\d+",
+    r"(?:(?<=term )|(?<=\"term\": )|(?<=log index )|(?<=with token ))\d+",
+    r"\d+(?= bytes)",
+    r"/\S*oarlock-dev-[\w./]+",
+    # Any member can be the leader.
+    r"\bm\d(?= \(pid| was killed| restarted)|(?<=\"leader\": \")m\d",
+]
+
+
+def masked_lines(output: str) -> list[str]:
+    """Returns the lines that are not blank, with variable parts masked and each run of spaces reduced to one space."""
+    output = re.sub("|".join(VARIABLE_PARTS), "*", output, flags=re.MULTILINE)
+    output = re.sub(r"(?<=voter) +yes\b", "", output)  # The LEADER column of `oarlock member list`.
+    return [" ".join(line.split()) for line in output.splitlines() if line.strip()]
+
+
+def shows(output: str, expected: str) -> bool:
+    """Returns True if the output has the expected lines in order. A slow host can add notes and elections between."""
+    remaining = iter(masked_lines(output))
+    return all(line in remaining for line in masked_lines(expected) if line != "...")
+
+
+def free_first_port() -> int:
+    """Returns a port to use instead of FIRST_PORT, for which all ports of the three members are free."""
+    for _ in range(50):
+        (first,) = free_ports(1)
+        with contextlib.suppress(OSError):
+            for offset in PORT_OFFSETS:
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", first + offset))
+            return first
+    pytest.fail("found no range of free ports")
+
+
+def wait_until(condition: Callable[[], bool], process: subprocess.Popen[bytes], log: Path, what: str) -> None:
+    """Waits for the condition. Fails with the log if the process exits first, or if the timeout expires."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        assert process.poll() is None, f"exit code {process.returncode} while waiting for:\n{what}\n{log.read_text()}"
+        assert time.monotonic() < deadline, f"timed out while waiting for:\n{what}\n{log.read_text()}"
+        time.sleep(0.05)
+
+
+class Reader:
+    """A reader's clone of the repository, with a shell and an optional `oarlock dev` in one process group."""
+
+    def __init__(self, root: Path) -> None:
+        self.clone = root / "clone"
+        self._root = root
+        self._first_port = free_first_port()
+        self._dev: subprocess.Popen[bytes] | None = None
+        self._dev_log = root / "dev.log"
+
+        programs = self.clone / ".venv/bin"
+        programs.mkdir(parents=True)
+        for name, command in {"oarlock": OARLOCK, "python": [sys.executable]}.items():
+            (programs / name).write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+            (programs / name).chmod(0o755)
+        (root / ".curlrc").write_text("silent\n")  # curl shows a progress meter only if its output is not a terminal.
+        self._environment = {
+            "PATH": "/usr/bin:/bin",
+            "PYTHONPATH": os.environ.get("PYTHONPATH", ""),
+            "HOME": str(root),
+            "TMPDIR": str(root),
+            # The default URLs get free ports too, so that no command can reach a cluster that the test did not start.
+            "OARLOCK_ENDPOINTS": f"http://127.0.0.1:{self._first_port}",
+            "OARLOCK_PEERS": f"http://127.0.0.1:{self._first_port + 1}",
+        }
+        self._shell = subprocess.Popen(
+            ["bash", "-e"], stdin=subprocess.PIPE, bufsize=0, cwd=self.clone, env=self._environment, process_group=0
+        )
+        self._type('make() { test "$*" = .venv/member; }')
+
+    def follow(self, page: str) -> None:
+        """Runs every `sh` block of the page, and checks the `text` blocks between it and the next `sh` block."""
+        text = PAGE_PORT.sub(lambda port: str(int(port[0]) - FIRST_PORT + self._first_port), manual.page(page))
+        steps = re.split(r"^(?= *```sh$)", text, flags=re.MULTILINE)[1:]
+        assert steps, f"{page} has no commands"
+        differences = []
+        for step in steps:
+            (commands,) = manual.code_blocks(step, "sh")
+            output = self._run(commands)
+            print(commands, output, sep="")  # pytest shows this transcript if the test fails.
+            for expected in manual.code_blocks(step, "text"):
+                if re.match(TIME, expected):  # Only the first terminal prints lines that start with the time.
+                    self._wait_for_dev(expected)
+                elif not shows(output, expected):
+                    differences.append(f"{commands}The page shows:\n{expected}The output was:\n{output}")
+        assert not differences, "\n".join(differences)
+
+    def close(self) -> None:
+        """Stops everything. The members of `oarlock dev` are outside the process group, but they exit with it."""
+        try:
+            self._stop_dev()
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._shell.pid, signal.SIGKILL)
+            self._shell.communicate()
+
+    def _run(self, commands: str) -> str:
+        """Runs one block in the terminal that it belongs in, and returns its stdout and stderr."""
+        if commands == "make demo\n":
+            return self._start_dev(DEV)
+        if commands.startswith(DEV):
+            return self._start_dev(commands)
+        script, log, done = (self._root / name for name in ("block.sh", "block.log", "block.done"))
+        script.write_text(re.sub(r"\bPID\b", lambda _: self._leader_pid(), commands))
+        log.write_text("")
+        done.unlink(missing_ok=True)
+        self._type(f"source {shlex.quote(str(script))} < /dev/null >> {shlex.quote(str(log))} 2>&1")
+        self._type(f": > {shlex.quote(str(done))}")
+        wait_until(done.exists, self._shell, log, commands)
+        return log.read_text()
+
+    def _type(self, line: str) -> None:
+        assert self._shell.stdin is not None
+        self._shell.stdin.write(f"{line}\n".encode())
+
+    def _start_dev(self, command: str) -> str:
+        """Replaces the running `oarlock dev`, if any, and returns the output as soon as the cluster has a leader."""
+        self._stop_dev()
+        with self._dev_log.open("wb") as log:
+            self._dev = subprocess.Popen(
+                [*shlex.split(command), "--port", str(self._first_port)],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self.clone,
+                env=self._environment,
+                process_group=self._shell.pid,
+            )
+        wait_until(lambda: " is the leader" in self._dev_log.read_text(), self._dev, self._dev_log, command)
+        return self._dev_log.read_text()
+
+    def _stop_dev(self) -> None:
+        """Sends the signal of Ctrl-C."""
+        if self._dev is not None and self._dev.poll() is None:
+            self._dev.send_signal(signal.SIGINT)
+            assert self._dev.wait(TIMEOUT_SECONDS) == 0, self._dev_log.read_text()
+
+    def _wait_for_dev(self, expected: str) -> None:
+        """Waits until the first terminal has shown these events since the first election, in any order."""
+
+        def shown() -> bool:
+            events = self._dev_log.read_text().partition(" is the leader")[2]
+            return all(shows(events, line) for line in expected.splitlines())
+
+        assert self._dev is not None
+        wait_until(shown, self._dev, self._dev_log, expected)
+
+    def _leader_pid(self) -> str:
+        return str(re.findall(r"\(pid (\d+)\) is the leader", self._dev_log.read_text())[-1])
+
+
+@pytest.fixture
+def reader(tmp_path: Path) -> Iterator[Reader]:
+    with contextlib.closing(Reader(tmp_path)) as reader:
+        yield reader
+
+
+@pytest.mark.slow
+def test_local_cluster_tutorial_works_as_shown(reader: Reader) -> None:
+    makefile = MAKEFILE.read_text()
+    assert "\nBIN := .venv/bin\n" in makefile
+    assert re.findall(r"^demo: \.venv/member .*\n((?:\t.*\n)+)", makefile, re.MULTILINE) == ["\t@$(BIN)/oarlock dev\n"]
+    reader.follow("getting-started/local-cluster.md")
+
+
+@pytest.mark.slow
+def test_secure_cluster_tutorial_works_as_shown(reader: Reader) -> None:
+    assert "\n.venv/member:" in MAKEFILE.read_text()
+    reader.follow("getting-started/secure-cluster.md")
+    assert [path.name for path in reader.clone.iterdir()] == [".venv"], "the tutorial must delete the files it created"
