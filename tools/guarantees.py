@@ -81,7 +81,7 @@ def main() -> int:
 
     tiers = [path for tier in TIERS for path in tier.paths]
     faults, promises = judge(PAGE.read_text(), tiers)
-    print(*faults, f"{promises} promises, {len(faults)} faults", sep="\n")
+    print(*faults, f"{promises} guarantees, {len(faults)} faults", sep="\n")
     return 1 if faults or not promises else 0
 
 

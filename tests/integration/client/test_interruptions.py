@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import anyio
+import httpx
 import pytest
 from tests.integration.support.shared_cluster import eventually, shared_cluster
 
@@ -105,6 +106,28 @@ async def test_canceling_all_tasks_at_any_iteration_leaves_no_queue_entry_or_lea
         if not task.cancelled():
             task.result()
             break
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_cancellation_undoes_a_request_that_was_already_applied(member, kind, monkeypatch):
+    """The member has applied the first request, but the client is cancelled before it sees the response."""
+    send, applied = httpx.AsyncClient.send, asyncio.Event()
+
+    async def send_and_withhold_the_response(http, request):
+        monkeypatch.undo()
+        (await send(http, request)).raise_for_status()
+        applied.set()
+        await asyncio.Future()
+
+    async with AsyncClient(member.urls) as client:
+        monkeypatch.setattr(httpx.AsyncClient, "send", send_and_withhold_the_response)
+        entering = asyncio.create_task(KINDS[kind](client, "job").__aenter__())
+        await applied.wait()
+        assert member.leases()
+        entering.cancel()
+        await asyncio.wait([entering])
+        assert entering.cancelled()
+        assert (member.entries("job"), member.leases()) == ([], [])
 
 
 async def test_cancelled_calls_leave_no_connection_open(member):

@@ -129,7 +129,7 @@ async def test_invalid_handshake_is_rejected_without_side_effects(
 
 
 @pytest.mark.parametrize(
-    ("path", "hello", "status"),
+    ("path", "handshake", "status"),
     [
         ("/raft/stream", HandshakeKind.CONTROL, 400),
         ("/raft/stream?kind=gossip", HandshakeKind.CONTROL, 400),

@@ -104,6 +104,7 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
 
 @pytest.mark.slow
 @example([[Put(b"a", b""), Txn((Compare(b"a", Target.VERSION, Operator.EQ, 0, True),))]], False)
+@example([[Put(b"a/1", b"x"), Txn((Compare(b"a", Target.VALUE, Operator.EQ, b"x", True),))]], False)
 @example([[GrantLease(1, 5000), Txn((), tuple(PutKey(key, b"x", 1) for key in KEYS[:5]))], [RevokeLease(1)]], True)
 @settings(max_examples=400, deadline=None)
 @given(batches, st.booleans())

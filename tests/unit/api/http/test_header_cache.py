@@ -202,8 +202,12 @@ async def test_cached_request_is_authenticated_every_time(member: RunningMember)
     await member.peer.delete("/admin/tokens/web")
     assert b'"unauthenticated"' in await client.ask(put("web/a", b"", lines))
     assert client.parsed == 2, "it may be known in a moment: somebody has to wait for that"
+    token = await issued(member, "other", write=["web/"])
+    lines = f"Authorization: Bearer {token}\r\n"
+    for _ in range(2):
+        assert b'"forbidden"' in await client.ask(put("a", b"", lines))
     await member.peer.post("/admin/access", json={"enabled": False})
-    assert b" 20" in await client.ask(put("a", b"", lines)), "everybody may write again"
+    assert b" 201 " in await client.ask(put("a", b"", lines)), "the cached headers must not keep the earlier caller"
 
 
 async def test_batched_response_handles_disconnect_half_close_and_pipelining(
