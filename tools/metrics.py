@@ -40,8 +40,9 @@ the normal range of each value. The [runbook](../runbook.md) explains the alerts
 
 These conventions apply to all tables:
 
-* The Labels column shows only the labels that Oarlock sets. Prometheus adds target labels such as `namespace` and
-  `pod`, or `instance`. The `peer` label contains the node ID of another member.
+* The Labels column shows only the labels that Oarlock sets. Prometheus adds target labels, such as `namespace`, `pod`
+  and `instance`. The `peer` label contains the node ID of another member.
+* A command is a write that goes through the Raft log. The store is the member's key-value store.
 * Counters start at 0 when the process starts.
 * Each histogram is exported as three series, with the suffixes `_bucket`, `_sum` and `_count`.
 * A metric that is marked "Leader only" is measured by the current leader. On other members, it is absent or 0.
@@ -136,7 +137,10 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
         ),
         "oarlock_reads_total": Row("Linearizable reads that the member has received.", "reads"),
         "oarlock_reads_waiting": Row("Linearizable reads that are waiting for a response.", "reads"),
-        "oarlock_idempotency_records": Row("Number of stored idempotency records.", "records"),
+        "oarlock_idempotency_records": Row(
+            "Number of stored results of writes with an idempotency key, which make those writes safe to retry.",
+            "records",
+        ),
         "oarlock_leases": Row("Number of active leases. The limit is 100,000.", "leases"),
         "oarlock_access_rights": Row("Whether authentication is enabled, so that clients need a token.", FLAG),
         "oarlock_tokens": Row("Number of stored client tokens.", "tokens"),
@@ -221,8 +225,8 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
             "Connections from this member that a peer rejected, by error code.", "connections"
         ),
         "oarlock_peer_duplicates": Row(
-            "Number of node IDs for which the member rejected a duplicate process, or a member from a different scope, "
-            "in the last five minutes.",
+            "Number of node IDs that the member rejected in the last five minutes, because a second process used the "
+            "ID or because the sender belongs to a different scope (installation of the cluster).",
             "node IDs",
         ),
     },
@@ -232,7 +236,8 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
             "Resident memory of the process. It includes the resident pages of the memory-mapped store."
         ),
         "process_virtual_memory_bytes": Row(
-            "Virtual address space of the process. It is always above 1 TiB, because the store maps that much."
+            "Virtual address space of the process. It is always above 1 TiB, because the store's memory map has that "
+            "size."
         ),
         "process_open_fds": Row("Number of open file descriptors, including connections.", "file descriptors"),
         "process_max_fds": Row("Maximum number of open file descriptors.", "file descriptors"),

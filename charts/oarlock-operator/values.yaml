@@ -19,11 +19,12 @@ nodeImage:
   tag: ""
 
 crds:
-  # Whether to install the CustomResourceDefinitions. Set it to false if another release or `kubectl apply` manages them.
+  # Whether to install the CustomResourceDefinitions. Set it to false if another release or `kubectl apply` manages
+  # them.
   install: true
 
-# If set, the operator only manages this namespace, and gets a Role there instead of a ClusterRole. If empty, it manages
-# all namespaces.
+# The only namespace that the operator manages. If set, the operator gets a Role there instead of a ClusterRole. If
+# empty, it manages all namespaces.
 watchNamespace: ""
 
 rbac:
@@ -43,7 +44,7 @@ log:
   level: INFO
 
 serviceAccount:
-  # Name of the operator's ServiceAccount. Defaults to the full name of the release.
+  # Name of the operator's ServiceAccount. Defaults to the name of the operator's Deployment.
   name: ""
   # Annotations for the operator's ServiceAccount.
   annotations: {}
@@ -93,7 +94,7 @@ podLabels: {}
 podSecurityContext: {}
 # Labels that a Node must have to run the operator.
 nodeSelector: {}
-# Additional tolerations for the operator's Pod. It always tolerates an unreachable or unready Node for 20 seconds.
+# Additional tolerations for the operator's Pod. The Pod always tolerates an unreachable or unready Node for 20 seconds.
 tolerations: []
 # Affinity rules of the operator's Pod.
 affinity: {}

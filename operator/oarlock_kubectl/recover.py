@@ -54,8 +54,8 @@ def recover(
     """Recover a cluster that has permanently lost its quorum, or whose volumes were restored.
 
     The command shows which disks are lost and asks for confirmation. The operator then creates a new cluster from the
-    member with the most recent data, and adds the other members to it. Writes that only the lost members had stored are
-    lost. You can interrupt the command and run it again.
+    member with the most recent data, and adds the other members to it. Writes that were stored only on the lost disks
+    cannot be recovered. You can interrupt the command and run it again.
 
     Examples:
 

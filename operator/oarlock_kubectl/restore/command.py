@@ -68,7 +68,7 @@ def restore(
     cluster_id: Annotated[str, typer.Option(help="With --latest, consider only backups with this cluster ID.")] = "",
     prefix: Annotated[str, typer.Option(help="Restore only the keys that start with this prefix.")] = "",
     keep_tokens: Annotated[
-        bool, typer.Option("--keep-tokens", help="Keep the client tokens in the backup valid in the new cluster.")
+        bool, typer.Option("--keep-tokens", help="Let the new cluster accept the client tokens in the backup.")
     ] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Print the RaftCluster manifest instead of creating the cluster.")
@@ -92,8 +92,8 @@ def restore(
     """Create a RaftCluster from a backup, and wait until it is available.
 
     Use a new name to create a copy. If a cluster or volumes with this name already exist, the command lists them and
-    asks before deleting them. The new cluster gets the spec of the old cluster if that still exists, and otherwise the
-    spec that is recorded in the backup.
+    asks before deleting them. If the old RaftCluster still exists, the new cluster gets its spec. Otherwise, the new
+    cluster gets the spec that is recorded in the backup.
 
     Examples:
 

@@ -90,7 +90,7 @@ class MemberStatus(Model):
 
 
 class BootstrapStatus(Model):
-    seed: str = Field(description="Name of the seed Pod, whose member bootstraps the cluster.")
+    seed: str = Field(description="Name of the Pod of the seed member, which is the first member of the new cluster.")
     node_id: str = Field(description="Node ID of the seed member at the time when it was chosen.")
     request_id: str = Field(
         default="",
