@@ -74,15 +74,15 @@ def enable(
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
     name: Annotated[
-        str, typer.Option(help="Name of the admin token. An existing token with this name is revoked.")
+        str, typer.Option(help="Name of the administrator token. An existing token with this name is revoked.")
     ] = "admin",
     timeout: TimeoutOption = 30.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Enable authentication and print a new admin token.
+    """Enable authentication and print a new administrator token.
 
-    Afterward, every client needs a token. If you lose the admin token, run this command again to issue a new one. The
-    command needs only the cluster token.
+    Afterward, every client needs a token. If you lose the administrator token, run this command again to issue a new
+    one. The command needs only the cluster token.
 
     Examples:
 

@@ -41,7 +41,7 @@ def bootstrap(
         str, typer.Option(help="Name of the cluster. A random suffix is appended to form the cluster ID.")
     ] = "oarlock",
     min_voters: Annotated[
-        int, typer.Option(help="Reject writes until the cluster has first reached this many voters.", min=1, max=9)
+        int, typer.Option(help="Reject writes until the new cluster has grown to this many voters.", min=1, max=9)
     ] = 1,
     request_id: Annotated[
         str | None, typer.Option(help="Request ID of an earlier attempt with an unknown outcome, to retry it safely.")
@@ -58,7 +58,9 @@ def bootstrap(
     ] = False,
     timeout: Annotated[
         float | None,
-        typer.Option(help="Timeout for the whole command, in seconds.", min=1.0, show_default="30; 3600 with --from"),
+        typer.Option(
+            help="Timeout for the whole command, in seconds.", min=1.0, show_default="30, or 3600 with --from"
+        ),
     ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
@@ -67,7 +69,7 @@ def bootstrap(
     Run this command once, and then add the other members with `oarlock member add`.
 
     With --from, the backup is verified and then restored into the new cluster. If authentication was enabled in the
-    backup, it stays enabled. Run `oarlock auth enable` afterward to issue a new admin token.
+    backup, it stays enabled. Run `oarlock auth enable` afterward to issue a new administrator token.
 
     Examples:
 

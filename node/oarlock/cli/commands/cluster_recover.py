@@ -52,8 +52,8 @@ def recover_cluster(
             "--peer",
             "-p",
             envvar="OARLOCK_PEERS",
-            help="Peer URLs of all surviving members (port 2380 by default). Repeat the option or separate URLs with"
-            " commas.",
+            help="Peer URLs of all members, including the lost ones (port 2380 by default). Repeat the option or"
+            " separate URLs with commas.",
         ),
     ] = DEFAULT_PEERS,
     gone: Annotated[
@@ -86,12 +86,12 @@ def recover_cluster(
     the newest data becomes the first voter of a new cluster, and the other members join it. Writes that were stored
     only on the lost members are lost. You can interrupt the command and run it again.
 
-    For members in the Copied state, pass the URLs of all members of the copy to --peer. The original cluster is not
-    contacted.
+    If the members run on copied data directories (state Copied), pass the URLs of all members of the copy to --peer.
+    The original cluster is not contacted.
 
     Examples:
 
-      oarlock cluster recover -p http://10.0.0.1:2380 --token-file token
+      oarlock cluster recover -p http://m1:2380,http://m2:2380,http://m3:2380 --token-file token
 
       oarlock cluster recover --token-file token --gone m2-0123456789abcdef --gone m3-0123456789abcdef
 

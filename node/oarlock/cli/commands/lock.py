@@ -27,7 +27,9 @@ WaitOption = Annotated[
 TtlOption = Annotated[
     float,
     typer.Option(
-        "--ttl", help="Seconds until the lock expires if oarlock is killed, suspended or disconnected.", min=1.0
+        "--ttl",
+        help="Seconds until the lock or leadership expires if oarlock is killed, suspended or disconnected.",
+        min=1.0,
     ),
 ]
 CommandArgument = Annotated[

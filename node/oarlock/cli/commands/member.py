@@ -361,8 +361,9 @@ def reset(
     The member must have been removed from the cluster first, unless its data is damaged (Corrupt) or belongs to a
     different cluster (Stale).
 
-    The old data is moved to a `quarantine-...` directory inside the data directory. The quarantine of a removed member
-    is deleted automatically when the disk runs low on space. You must delete any other quarantine yourself.
+    The old data is moved to a `quarantine-N` directory inside the data directory. If the member was removed, and the
+    members' states were known to match, it deletes that directory when the disk runs low on space. In any other case,
+    you must delete the directory yourself.
 
     Example:
 

@@ -104,8 +104,8 @@ def serve(
         typer.Option(
             envvar="OARLOCK_SKIP",
             min=1,
-            help="Index of a state machine command to skip because it never finishes, as reported by the log event"
-            " command_stuck. Pass the same value to all members. Repeatable.",
+            help="Log index of a state machine command to skip because it never finishes. The log event command_stuck"
+            " reports the index. Pass the same value to all members. Repeatable.",
         ),
     ] = None,
     name: Annotated[
@@ -164,7 +164,8 @@ def serve(
         str,
         typer.Option(
             envvar="OARLOCK_PEERS",
-            help="Comma-separated peer URLs to try for members that do not respond at their configured URLs.",
+            help="Additional peer URLs, separated by commas, at which to look for members that have moved and do not"
+            " respond at their configured URLs.",
         ),
     ] = "",
     scope: Annotated[
