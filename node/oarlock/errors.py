@@ -78,7 +78,7 @@ class Held(Error):
 
 
 class Lost(Error):
-    """The lock, the leadership or the lease has been lost, or may have been. Stop the work that depends on it."""
+    """The lock, the leadership or the lease is lost or was not renewed in time. Stop the work that depends on it."""
 
     code = "stale_fence"
     status = 412

@@ -45,7 +45,10 @@ class _Watched(TypedMachine):
 
 
 class LocalMember(Generic[M]):
-    """Runs a state machine in this process. `wall_time` is the Unix time that commands see in `self.context`."""
+    """Runs a state machine in this process, without a cluster. Use it in a `with` block, or call `close`.
+
+    `wall_time` is the Unix time that commands see in `self.context`. Time passes only when you call `advance`.
+    """
 
     def __init__(self, machine: type[M], *, wall_time: float = 1_700_000_000.0) -> None:
         self.wall_time = wall_time
@@ -69,7 +72,7 @@ class LocalMember(Generic[M]):
         self._directory.cleanup()
 
     def do(self, command: Callable[Concatenate[M, P], R], *arguments: P.args, **named: P.kwargs) -> R:
-        """Runs a command, and returns its result. Raises Rejected, MachineError and TypeError as a member does."""
+        """Runs a command and returns its result. Raises `Rejected`, `MachineError` or `TypeError`, like `Member.do`."""
         call = call_of(self._machine.cls, command)
         batch = Batch(int(self.wall_time * 1000), (Command(payload_of(call, arguments, named)),))
         (result,) = self._apply(EntryKind.COMMANDS, encode_batch(batch))
@@ -82,7 +85,7 @@ class LocalMember(Generic[M]):
 
     @contextmanager
     def read(self) -> Iterator[M]:
-        """Yields a read-only view of the state."""
+        """Returns a context manager that provides a read-only instance of the state machine."""
         with self._environment.reader() as trees:
             yield self._machine.view(trees, self._time_ms)  # type: ignore[misc]  # it is an M
 

@@ -33,9 +33,9 @@ class AsyncStepRunner(Protocol):
 class Lease(LeaseBlock):
     """A lease that is renewed during an `async with` block, and revoked at its end. `AsyncClient.lease` creates it.
 
-    A background task sends a keepalive every third of the TTL. `lost` becomes true if the lease has expired or may
-    have, and leaving the block then raises `Lost`. Leaving the block raises `Error` if no member confirms the
-    revocation. Neither replaces an exception that is already propagating.
+    A background task sends a keepalive every third of the TTL. If the lease has expired or could not be renewed in
+    time, `lost` becomes true, and leaving the block raises `Lost`. Leaving the block raises `Error` if no member
+    confirms the revocation. Neither exception is raised if the block ends with an exception of its own.
     """
 
     def __init__(self, client: AsyncStepRunner, ttl: float) -> None:
@@ -132,5 +132,5 @@ class Term(Lock):
     """
 
     async def proclaim(self, value: str) -> None:
-        """Changes the value that `leader` returns to all clients. Raises `Lost` if the leadership has ended."""
+        """Changes the value that this leader publishes. Raises `Lost` if the leadership has ended."""
         await self._client.run(self._client._calls.proclaim(self._place, value))

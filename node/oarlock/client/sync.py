@@ -33,10 +33,21 @@ class Client:
     """A blocking client for an Oarlock cluster. Use it in a `with` block, or call `close` when you are done.
 
     Each call tries the endpoints in turn until the timeout expires, and a write is applied at most once. Any call can
-    raise `Error`. Its `outcome` is `not_applied` if nothing was changed, and `unknown` if the write may have been
-    applied.
+    raise `Error`. The error's `outcome` is `not_applied` if nothing was changed, and `unknown` if the write may have
+    been applied.
 
     Threads may share a client. A forked child may use it too, and gets its own connections.
+
+    The constructor takes these arguments:
+
+    * `endpoints`: the members' client URLs, as separate arguments, in a list, or separated by commas. The default
+      is `OARLOCK_ENDPOINTS`, or else `http://127.0.0.1:2379`.
+    * `timeout`: the time in seconds for all attempts of one call.
+    * `token`: the client token, if authentication is enabled. The default is `OARLOCK_CLIENT_TOKEN`.
+    * `ca_file`: the path of the CA certificate that signs the members' certificates. The default is
+      `OARLOCK_CA_FILE`, or else the system's CAs.
+
+    It raises `ValueError` for an unusable URL, timeout or token, and `oarlock.tls.TlsError` for an unusable `ca_file`.
     """
 
     def __init__(
@@ -46,17 +57,7 @@ class Client:
         token: str | None = None,
         ca_file: str | None = None,
     ) -> None:
-        """Creates a client. No connection is opened before the first call.
-
-        * `endpoints`: the members' client URLs, as separate arguments, in a list, or separated by commas. The default
-          is `OARLOCK_ENDPOINTS`, or else `http://127.0.0.1:2379`.
-        * `timeout`: the time in seconds for all attempts of one call.
-        * `token`: the client token, if authentication is enabled. The default is `OARLOCK_CLIENT_TOKEN`.
-        * `ca_file`: the path of the CA certificate that signs the members' certificates. The default is
-          `OARLOCK_CA_FILE`, or else the system's CAs.
-
-        Raises `ValueError` for an unusable URL, timeout or token, and `oarlock.tls.TlsError` for an unusable `ca_file`.
-        """
+        """Creates a client. No connection is opened before the first call."""
         self._calls = Calls(endpoints, timeout)
         headers, context = default_headers(token), trusted(ca_file)
         self._pools = Pools(lambda: httpx.Client(headers=headers, verify=context, trust_env=False))
@@ -73,9 +74,9 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Closes the connections, after waiting up to 3 seconds for releases that are in progress.
+        """Closes the connections, after waiting up to 3 seconds for pending releases of locks and leases.
 
-        Leases and locks that are still held are not renewed afterwards, so they expire. Further calls raise
+        Leases and locks that are still held are not renewed afterward, so they expire. Further calls raise
         `RuntimeError`.
         """
         finish_releases(lambda keeper: keeper.client is self and keeper.claim.ending)
@@ -99,11 +100,11 @@ class Client:
 
         * `lease`: a `Lease` or a lease ID. The key is deleted when that lease expires or is revoked.
         * `ttl`: the number of seconds after which the key expires. Use either `lease` or `ttl`.
-        * `if_revision`: writes only if the key was last modified at this revision. 0 means that it must not exist.
-        * `fence`: a held `Lock` or `Term`. The write is applied only while its fencing token still holds the lock.
+        * `if_revision`: writes only if the key was last modified at this revision. With 0, the key must not exist.
+        * `fence`: a held `Lock` or `Term`. The write is applied only if that lock or leadership is still held.
 
-        Raises `Conflict` if `if_revision` does not match, and `Lost` if the lease or the fencing lock has ended. Raises
-        `ValueError` for a `Lease`, and `TypeError` for a `fence`, whose block has never been entered.
+        Raises `Conflict` if `if_revision` does not match, and `Lost` if `lease` or `fence` has been lost. Passing an
+        object whose `with` block has never been entered raises `ValueError` for `lease`, and `TypeError` for `fence`.
         """
         return self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
@@ -119,15 +120,15 @@ class Client:
         """Deletes a key. Returns True if it was deleted, and False if it did not exist.
 
         With `if_revision`, raises `Conflict` unless the key was last modified at that revision. With `fence`, which is
-        a held `Lock` or `Term`, raises `Lost` unless its fencing token still holds the lock.
+        a held `Lock` or `Term`, raises `Lost` unless that lock or leadership is still held.
         """
         return self.run(self._calls.delete(key, if_revision, fence_of(fence)))
 
     def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
 
-        An empty prefix deletes every key. With `fence`, which is a held `Lock` or `Term`, raises `Lost` unless its
-        fencing token still holds the lock.
+        An empty prefix deletes every key. With `fence`, which is a held `Lock` or `Term`, raises `Lost` unless that
+        lock or leadership is still held.
         """
         return self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
@@ -135,7 +136,8 @@ class Client:
         """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
 
         All items are read at the same revision, which is `revision` or else the current one. The client's timeout
-        applies to each page of up to 1,000 keys. Raises `Compacted` if the revision is compacted before the last page.
+        applies to each page of up to 1,000 keys. Raises `Compacted` if the revision is compacted before the last page
+        has been read.
         """
         return self.run(self._calls.listing(prefix, revision)).items
 
@@ -154,8 +156,9 @@ class Client:
         different member. The watch starts when the iteration starts.
 
         * `since`: the first revision to report. By default, the watch starts with the next change.
-        * `current`: first reports each existing key as a put, and ignores `since`. If the watch later falls behind the
-          compaction revision, or the cluster is replaced, it reports the differences to the current keys and continues.
+        * `current`: first reports each existing key as a put, and ignores `since`. If history that the watch needs is
+          later compacted, or the cluster is replaced, the watch reads the keys again, reports what has changed, and
+          continues.
         * `previous`: sets `Change.previous` to the value that the key had before the change.
 
         Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, raises `Compacted` if a
@@ -217,7 +220,7 @@ class Client:
     def lease(self, ttl: float = 10.0) -> Lease:
         """Returns a `Lease` to use in a `with` block. Entering the block grants the lease.
 
-        `ttl` is in seconds, from one second to one year. Keys that are written with `put(..., lease=lease)` are deleted
+        `ttl` is in seconds, from one second to 366 days. Keys that are written with `put(..., lease=lease)` are deleted
         when the block ends, or about `ttl` seconds after the last keepalive if the program dies.
         """
         return Lease(self, ttl)
@@ -227,7 +230,7 @@ class Client:
 
         Waiters get the lock in the order of their arrival. Locks are not reentrant.
 
-        * `ttl`: the number of seconds after the last keepalive at which the lock expires, if the program dies.
+        * `ttl`: the time to live in seconds. If the program dies, the lock expires this long after the last keepalive.
         * `wait`: the number of seconds to wait for the lock. None waits indefinitely, and 0 does not wait.
         * `owner`: the name under which other clients see the holder. The default is `HOSTNAME:PID`.
 
@@ -238,9 +241,9 @@ class Client:
     def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
         """Returns a `Term` to use in a `with` block. Entering the block waits to win the election `name`.
 
-        `value` is what `leader` returns while this client leads, for example its address. `ttl` and `wait` are in
-        seconds, and work as for `lock`. Entering the block raises `Held` if another client still leads after `wait`
-        seconds. Leaving the block resigns the leadership.
+        `value`, such as this program's address, is what the method `leader` returns while this client leads. `ttl` and
+        `wait` work as for `lock`. Entering the block raises `Held` if another client still leads after `wait` seconds.
+        Leaving the block resigns the leadership.
         """
         return Term(self, "elections", name, {"value": value}, ttl, wait)
 

@@ -100,9 +100,9 @@ atexit.register(finish_releases, lambda keeper: keeper.claim.ending or not keepe
 class Lease(LeaseBlock):
     """A lease that is renewed during a `with` block, and revoked at its end. `Client.lease` creates it.
 
-    A background thread sends a keepalive every third of the TTL. `lost` becomes true if the lease has expired or may
-    have, and leaving the block then raises `Lost`. Leaving the block raises `Error` if no member confirms the
-    revocation. Neither replaces an exception that is already propagating.
+    A background thread sends a keepalive every third of the TTL. If the lease has expired or could not be renewed in
+    time, `lost` becomes true, and leaving the block raises `Lost`. Leaving the block raises `Error` if no member
+    confirms the revocation. Neither exception is raised if the block ends with an exception of its own.
     """
 
     def __init__(self, client: StepRunner, ttl: float) -> None:
@@ -172,5 +172,5 @@ class Term(Lock):
     """
 
     def proclaim(self, value: str) -> None:
-        """Changes the value that `leader` returns to all clients. Raises `Lost` if the leadership has ended."""
+        """Changes the value that this leader publishes. Raises `Lost` if the leadership has ended."""
         self._client.run(self._client._calls.proclaim(self._place, value))

@@ -33,9 +33,10 @@ class LeaseBlock:
 
     @property
     def lost(self) -> bool:
-        """True if the lease has expired or been revoked, or may have. Stop the protected work when this is true.
+        """True if the lease has expired or been revoked, or could not be renewed in time.
 
-        It stays true for the rest of the block. It is also true before the first block, and in a forked child.
+        Stop the work that depends on the lease when this becomes true. It stays true for the rest of the block. It is
+        also true before the block is first entered, and in a forked child.
         """
         claim = self._claim()
         return claim is None or claim.lost

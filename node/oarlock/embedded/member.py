@@ -82,6 +82,23 @@ class Member(Generic[M]):
     Run only one process for each data directory, and use the member only from the event loop that started it. Methods
     and properties that need a running member raise `Error` with the code `not_started` before `start`, and with the
     code `member_failed` after a fatal error such as a disk failure.
+
+    The constructor takes these arguments:
+
+    * `machine`: the `Machine` subclass to replicate. Pass the class, not an instance.
+    * `name`: a stable name for this member, from which its node ID is derived.
+    * `data_dir`: the directory for this member's log and state.
+    * `url`: the URL at which the other members reach `asgi`, including the port and the mount path.
+    * `token` or `token_file`: the cluster token, which must be the same on all members. It may be omitted only
+      if all URLs are loopback addresses.
+    * `join`: the URLs of all members, in the same order on each member. A member with an empty data directory
+      joins the cluster that it finds there. If all other members report that they have no cluster, the first
+      member in the list bootstraps one. With an empty list, the member bootstraps its own cluster.
+    * `timeout`: the time limit in seconds for each `do` and `read`.
+    * `scope`: names this installation of the cluster, like `oarlock serve --scope`.
+
+    It raises `ValueError` for an invalid scope or a missing or invalid token, and `OSError` if `token_file` cannot be
+    read.
     """
 
     def __init__(
@@ -97,23 +114,7 @@ class Member(Generic[M]):
         timeout: float = REQUEST_SECONDS,
         scope: str = "",
     ) -> None:
-        """Configures the member. The data directory is not opened before `start`.
-
-        * `machine`: the `Machine` subclass to replicate. Pass the class, not an instance.
-        * `name`: a stable name for this member, from which its node ID is derived.
-        * `data_dir`: the directory for this member's log and state.
-        * `url`: the URL at which the other members reach `asgi`, including the port and the mount path.
-        * `token` or `token_file`: the cluster token, which must be the same on all members. It may be omitted only
-          if all URLs are loopback addresses.
-        * `join`: the URLs of all members, in the same order on each member. A member with an empty data directory
-          joins the cluster that it finds there. If all other members report that they have no cluster, the first
-          member in the list bootstraps one. With an empty list, the member bootstraps its own cluster.
-        * `timeout`: the time limit in seconds for each `do` and `read`.
-        * `scope`: names this installation of the cluster, like `oarlock serve --scope`.
-
-        Raises `ValueError` for an invalid scope or a missing or invalid token, and `OSError` if `token_file` cannot be
-        read.
-        """
+        """Configures the member. The data directory is not opened before `start`."""
         check_scope(scope)
         self._machine = TypedMachine(machine)
         self._url, self._join = url.rstrip("/"), [one.rstrip("/") for one in join]
@@ -147,7 +148,7 @@ class Member(Generic[M]):
         """Opens the data directory and starts the member. A `Member` can be started only once.
 
         This method does not wait for the cluster. The member joins in the background as soon as the application serves
-        `asgi`, and `ready` waits for that.
+        `asgi`. To wait until it has joined, call `ready`.
 
         Raises `Error` with the code `data_directory` if the directory cannot be used, for example because another
         process has it open, and with the code `already_started` on a second call.
@@ -379,7 +380,7 @@ class Member(Generic[M]):
         return [Peer(m.id, m.peer_url, votes, m.id == status.leader) for group, votes in groups for m in group]
 
     async def events(self) -> AsyncIterator[Event]:
-        """Yields events that describe the member's current status, and then an `Event` for each change.
+        """Yields member events: first those that describe the current status, and then one for each change.
 
         Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
         iteration ends when the member stops.
@@ -398,10 +399,10 @@ class Member(Generic[M]):
                     await node.changed.wait()
 
     async def transfer(self, target: str = "") -> None:
-        """Transfers leadership to the voter with the node ID `target`, by default the first voter that is not leading.
+        """Transfers leadership to the voter with the node ID `target`. This method works on any member.
 
-        It can be called on any member. Raises `Error` if the target is not a suitable voter or does not become the
-        leader in time.
+        The default target is the first voter in `members` that is not the leader. Raises `Error` if the target is not a
+        suitable voter or does not become the leader in time.
         """
         leader = next((peer.url for peer in self.members if peer.leader), self._url)
 

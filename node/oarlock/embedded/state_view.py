@@ -21,7 +21,7 @@ TOO_LATE = "this view of the state is closed; read it only inside `async with me
 
 
 class StateView(Generic[M]):
-    """An async context manager that provides a read-only instance of the state machine."""
+    """An async context manager that provides a read-only instance of the state machine. `Member.read` returns it."""
 
     def __init__(self, machine: TypedMachine, confirmed: Callable[[], Awaitable[Environment]]) -> None:
         self._machine, self._confirmed = machine, confirmed

@@ -33,7 +33,7 @@ class Table(MutableMapping[K, V]):
     `self.carts[who].append(x)`, is also written when the command succeeds.
 
     Keys can be `str`, `bytes`, `int`, `UUID`, `datetime` with a time zone, or tuples of these. A key of the wrong type
-    raises `TypeError`. An encoded key and the table's name together can have about 1,800 bytes, and writing a longer
+    raises `TypeError`. An encoded key and the table's name together can have up to 1,800 bytes, and writing a longer
     key raises `Rejected` with the code `key_too_long`.
 
     Values can have any type that msgspec supports, nested in up to 100 levels. They are checked against the declared
