@@ -131,7 +131,7 @@ ALERTS = (
         5,
         "oarlock_storage_free_bytes and oarlock_storage_low_on_space == 1",
         f"The disk of member {MEMBER} has only {{{{ $value | humanize1024 }}}}B free. "
-        "The cluster rejects puts when a majority of its voters is low on space.",
+        "The cluster rejects puts when half or more of its voters are low on space.",
         "A member is low on disk space. The cluster rejects puts when half or more of its voters are low on space.",
     ),
     Alert(

@@ -2168,7 +2168,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Disk problems of each member. Normal: all series are 0. If a majority is 'low on space', puts are rejected until space is freed. The series 'failed' means that a write failed and the member is stopping; replace its volume. The series 'truncated' shows the bytes of a torn write that the member removed at its last start, for example after a power failure. The other members still have any committed entries from that write.",
+       "description": "Disk problems of each member. Normal: all series are 0. If half the voters are 'low on space', puts are rejected until space is freed. The series 'failed' means that a write failed and the member is stopping; replace its volume. The series 'truncated' shows the bytes of a torn write that the member removed at its last start, for example after a power failure. The other members still have any committed entries from that write.",
        "fieldConfig": {
         "defaults": {
          "custom": {

@@ -82,7 +82,7 @@ def _row(command: str, signature: str, help_: str) -> tuple[str, str]:
     description, notes = re.fullmatch(r"(?s)(.*?)(?:(?:^|  )\[([^\n]*)\])?", help_).groups("")  # type: ignore[union-attr]
     if not description:
         raise ValueError(f"`{command}` has no help text for {signature}")
-    sentences = [description, *(_note(note) for note in notes.split("; ") if note)]
+    sentences = [description, *(_note(note) for note in re.split(r"; (?![^(]*\))", notes) if note)]
     return f"`{signature.partition(' <')[0]}`", cell(" ".join(sentences))
 
 

@@ -68,6 +68,7 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     ("Testing", "Import `LocalMember` from `oarlock.testing`.", (testing.LocalMember,)),
 )
 _SIGNATURE_WIDTH = 100
+_INTERNAL = {"run"}  # The clients' locks and leases call this method.
 
 
 def render() -> str:
@@ -103,7 +104,8 @@ def _members(cls: type, section: tuple[Any, ...]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for base in bases:
         for name, value in vars(base).items():
-            if not name.startswith("_") and (inspect.isfunction(value) or isinstance(value, property)):
+            public = not name.startswith("_") and name not in _INTERNAL
+            if public and (inspect.isfunction(value) or isinstance(value, property)):
                 found.setdefault(name, value)
     return found
 

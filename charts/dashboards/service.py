@@ -50,7 +50,7 @@ def disk() -> list[Panel]:
         ),
         graph(
             "Disk faults",
-            "Disk problems of each member. Normal: all series are 0. If a majority is 'low on space', puts are "
+            "Disk problems of each member. Normal: all series are 0. If half the voters are 'low on space', puts are "
             "rejected until space is freed. The series 'failed' means that a write failed and the member is stopping; "
             "replace its volume. The series 'truncated' shows the bytes of a torn write that the member removed at its "
             "last start, for example after a power failure. The other members still have any committed entries from "

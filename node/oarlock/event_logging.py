@@ -1,4 +1,6 @@
-"""Writes a member's log events. Each event is a name with values, not a sentence. docs/runbook.md lists the events.
+"""Writes a member's log events. Each event is a name with values, not a sentence.
+
+docs/reference/log-events.md lists the events.
 
 Events go to structlog if the program has configured it. Otherwise, as in a program that embeds a member, they go to the
 standard library's logger `oarlock`, so that the program's logging configuration applies.

@@ -74,7 +74,7 @@ class Story:
         return found
 
     def labels(self, number: int) -> dict[str, str]:
-        """Of a target, as docs/concepts/how-the-operator-works.md has it."""
+        """Of a target, as docs/guides/monitoring.md has it."""
         at = {"job": "db", "instance": f"10.0.0.{number}:2381"}
         return {**at, "job": "oarlock", "namespace": "shop", "pod": f"db-{number}"} if self.kubernetes else at
 

@@ -122,7 +122,7 @@ CASES = {
     "a disk that is full": Case(
         *("DiskFillingUp", "critical", 5),
         "The disk of member shop/db-2 has only 57.22MiB free. "
-        "The cluster rejects puts when a majority of its voters is low on space.",
+        "The cluster rejects puts when half or more of its voters are low on space.",
         {2: {"oarlock_storage_free_bytes": "60000000", "oarlock_storage_low_on_space": "1"}},
         of(2),
     ),

@@ -36,8 +36,8 @@ DEFAULTS = {
     **dict.fromkeys(("ServiceError", "invalid_argument"), False),
 }
 """The classes and functions that make errors, with the value that `retryable` has unless the call sets it."""
-NEEDS_A_CHANGE = re.compile(r"with another Idempotency-Key|reset it, and try again|\bretry (without|with)\b")
-"""These texts ask for a different request or for a repair. The same request would fail again."""
+NEEDS_A_CHANGE = re.compile(r"with another Idempotency-Key|before you retry|\bretry (without|with)\b")
+"""These texts ask for a different request, or for a check first. The same request must not simply be sent again."""
 
 
 def text_of(node: ast.AST, assignments: list[ast.Assign | ast.AnnAssign], line: int) -> str:

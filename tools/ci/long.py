@@ -243,7 +243,7 @@ def soak(hours: float) -> Result:
         told = tell(hours, began)
     finally:
         code = recipes.wait()
-    counts = {"stories": told["seeds"], "failed": told["failed"], "writes acknowledged": told["acknowledged"]}
+    counts = {"simulation runs": told["seeds"], "failed": told["failed"], "writes acknowledged": told["acknowledged"]}
     return {"passed": not told["failed"] and code == 0, "seconds": time.time() - began, "counts": counts}
 
 

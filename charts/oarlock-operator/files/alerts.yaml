@@ -79,7 +79,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has only {{ $value | humanize1024 }}B free. The cluster rejects puts when a majority of its voters is low on space."
+          summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has only {{ $value | humanize1024 }}B free. The cluster rejects puts when half or more of its voters are low on space."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
       - alert: OarlockSnapshotFailing
         expr: |-

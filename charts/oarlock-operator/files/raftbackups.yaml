@@ -315,10 +315,10 @@ spec:
                 type: integer
               conditions:
                 description: Conditions of the backup. Succeeded is True when the backup is stored and has been verified by
-                  reading it back. Removed reports on the deletion of the stored backup while the RaftBackup is being deleted;
-                  if it is False, its message explains what prevents the deletion. Stalled is present while a Job cannot run.
-                  Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster,
-                  in which case this RaftBackup never deletes it.
+                  reading it back. Removed is present while the stored backup is being deleted with the RaftBackup. If Removed
+                  is False, its message explains what prevents the deletion. Stalled is present while a Job cannot run. Owned
+                  is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster, in which
+                  case this RaftBackup never deletes it.
                 items:
                   properties:
                     type:

@@ -783,7 +783,7 @@ spec:
               bootstrap:
                 properties:
                   seed:
-                    description: Name of the seed Pod, whose member bootstraps the cluster.
+                    description: Name of the Pod of the seed member, which is the first member of the new cluster.
                     type: string
                   nodeID:
                     description: Node ID of the seed member at the time when it was chosen.

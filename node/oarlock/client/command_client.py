@@ -1,7 +1,7 @@
 """Defines the client that the `oarlock` CLI commands use. It is not part of the public API.
 
 It is a `Client`, whose calls retry until their timeout. `read` and `write` add the retry rule that
-docs/guides/run-without-kubernetes.md documents for `get`, `put`, `delete`, `list` and `token`:
+docs/guides/command-line.md documents for `get`, `put`, `delete`, `list` and `token`:
 
 * A write goes to the next member only if it was never sent, has an idempotency key, or was certainly not applied
   according to safety rule 8 (write outcomes).

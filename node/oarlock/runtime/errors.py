@@ -144,9 +144,9 @@ def unknown_outcome(code: str, why: str) -> RequestError:
 def out_of_space(outgrown: NodeId = NOBODY) -> RequestError:
     """Returns the error for a write that needs more space than the cluster has.
 
-    `outgrown` names the member that is out of address space. Without it, a majority is low on disk space.
+    `outgrown` names the member that is out of address space. Without it, too many voters are low on disk space.
     """
-    why = "a majority of members is low on disk space; delete keys or expand the volumes (reads and deletes still work)"
+    why = "too many voters are low on disk space; delete keys or expand the volumes (reads and deletes still work)"
     if outgrown:
         why = (
             f"the host of {outgrown} has no address space for a larger state; delete keys, or replace that member with"

@@ -183,7 +183,7 @@ def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
         log.warning(
             "disk_space_low",
             free_bytes=disk_bytes,
-            effect="puts are rejected with 507 once a majority of voters is low on space",
+            effect="puts are rejected with 507 once half or more of the voters are low on space",
         )
     elif reports.low_on_space and not low:
         log.warning("disk_space_sufficient", free_bytes=disk_bytes, free_in_store_bytes=pages.spare)

@@ -62,8 +62,8 @@ class TokensResponse(BaseModel):
 class AuthRequest(BaseModel):
     """A request to enable or disable authentication.
 
-    Every request that enables authentication also issues an admin token, even if authentication is already enabled. An
-    existing token with the same name is revoked.
+    Every request that enables authentication also issues an administrator token, even if authentication is already
+    enabled. An existing token with the same name is revoked.
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)

@@ -8,6 +8,7 @@ from decimal import Decimal
 
 from oarlock.wire.admin_models import State
 from oarlock_kubectl.doctor.finding import Finding, on, raft
+from oarlock_kubectl.observe import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
 
@@ -27,7 +28,8 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
         return
     ready = [one["metadata"]["name"] for one in seen.pods if is_ready(one)]
     if not seen.statuses and ready:  # A Ready member has a leader, so the cluster probably has a quorum.
-        ask = f"exec {ready[0]} -- oarlock member status --token-file /etc/oarlock/token/token"
+        pod = next(one for one in seen.pods if is_ready(one))
+        ask = f"exec {ready[0]} -- oarlock member status {TOKEN_FILE} --peer={own_url(pod)}"
         why = seen.silent.get(ready[0], "no reason was given")
         what = "The members are running but could not be queried, so the state of the quorum and the disks is unknown."
         yield Finding("NotAsked", what, why, (on(seen, ask),), "docs/guides/kubectl-plugin.md#permissions")

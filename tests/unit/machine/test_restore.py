@@ -237,7 +237,7 @@ def test_damaged_or_foreign_backup_is_rejected_and_left_unchanged(kv: Driver) ->
     value, pages = whole.index(bytes(8000)), whole.index(b"revisions\0") + 34  # of that tree; see MDB_db in mdb.c
     spoilt = {
         "damaged .*pages": whole[:pages] + b"\xff" + whole[pages + 1 :],
-        "compressed: use `gunzip`": OLD.read_bytes(),
+        "compressed; decompress it with `gunzip`": OLD.read_bytes(),
         "not an Oarlock snapshot": b"a text\n" * 5000,
         "not an Oarlock snapshot, or it is truncated": b"",
         "damaged": whole[:-4096],

@@ -41,7 +41,7 @@ def restore(
     if found.access.on and not keep_tokens:
         print_note(
             "authentication is enabled, and the tokens in the backup are not valid: run `oarlock auth enable` to issue"
-            " an admin token"
+            " an administrator token"
         )
     return answer
 
