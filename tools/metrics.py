@@ -155,8 +155,8 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
     "Disk": {
         "oarlock_storage_free_bytes": Row("Free space on the data volume, excluding space that the member reserves."),
         "oarlock_storage_low_on_space": Row(
-            "Whether the member is low on disk space. The cluster rejects puts when half or more of its voters are low on "
-            "space.",
+            "Whether the member is low on disk space. The cluster rejects puts when half or more of its voters are "
+            "low on space.",
             FLAG,
         ),
         "oarlock_storage_healthy": Row("Whether the member's disk works. It is 0 after a disk failure.", FLAG),
