@@ -27,13 +27,16 @@ def kubectl_page() -> str:
 
 
 def page(program: str, app: typer.Typer, introduction: str) -> str:
-    commands = dict(_leaves(program, typer.main.get_command(app)))
+    root = typer.main.get_command(app)
+    commands = dict(_leaves(program, root))
     index = table(
         ("Command", "Purpose"),
         ((f"[`{name}`](#{name.replace(' ', '-')})", cell(_summary(command))) for name, command in commands.items()),
     )
     head = f"This page lists every command and option of `{program}`. `--help` prints the same text. {introduction}"
-    sections = (_section(name, command) for name, command in commands.items())
+    sections = [_section(name, command) for name, command in commands.items()]
+    if options := _options(program, root):
+        sections.insert(0, f"## Global options\n\nThese options go before the command.\n\n{options}")
     return "\n\n".join((GENERATED, f"# {program} command reference", head, index, *sections)) + "\n"
 
 
@@ -53,13 +56,16 @@ def _summary(command: Any) -> str:
 
 
 def _section(name: str, command: Any) -> str:
+    usage = " ".join((name, *command.collect_usage_pieces(command.context_class(command))))
+    parts = [f"## {name}", f"```text\n{usage}\n```", *_paragraphs(command.help), _options(name, command)]
+    return "\n\n".join(part for part in parts if part)
+
+
+def _options(name: str, command: Any) -> str:
+    """Returns the table of a command's arguments and options, or an empty string if it has none."""
     context = command.context_class(command)
-    usage = " ".join((name, *command.collect_usage_pieces(context)))
-    records = [record for parameter in command.params if (record := parameter.get_help_record(context))]
-    parts = [f"## {name}", f"```text\n{usage}\n```", *_paragraphs(command.help)]
-    if records:
-        parts.append(table(("Argument or option", "Description"), (_row(name, *record) for record in records)))
-    return "\n\n".join(parts)
+    rows = [_row(name, *record) for parameter in command.params if (record := parameter.get_help_record(context))]
+    return table(("Argument or option", "Description"), rows) if rows else ""
 
 
 def _paragraphs(text: str) -> list[str]:

@@ -112,7 +112,9 @@ def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> Cal
 def _not_trusted(url: str, error: ssl.SSLCertVerificationError) -> str:
     """Describes the certificate that the server presents, and how to fix the verification error."""
     place = httpx.URL(url)
-    remedy = REMEDIES.get(error.verify_code, "Pass the CA certificate with --ca-file or OARLOCK_CA_FILE")
+    remedy = REMEDIES.get(
+        error.verify_code, "Pass the CA certificate with `oarlock --ca-file FILE COMMAND` or OARLOCK_CA_FILE"
+    )
     try:
         pem = ssl.get_server_certificate((place.host, place.port or 443), timeout=CONNECT_SECONDS)
         return f"Its certificate is {certificate_infos(pem.encode())[0]}. {remedy}"

@@ -14,7 +14,10 @@ from oarlock.runtime.errors import Outcome, RequestError
 from oarlock.service.types import Contender
 
 PERMISSIONS_CHANGED: Final = "the token's permissions changed while the request was in progress; retry the request"
-UNKNOWN_TOKEN: Final = "the token is not valid; it may be mistyped, expired or revoked"
+UNKNOWN_TOKEN: Final = (
+    "the token is not valid; it may be mistyped, expired or revoked, or predate a restore; "
+    "an administrator can issue a new one with `oarlock token create`"
+)
 
 
 class ServiceError(RequestError):

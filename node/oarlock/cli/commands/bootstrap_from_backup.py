@@ -37,7 +37,8 @@ def restore(
             " then repeat the restore"
         )
         raise CommandError(text, UNKNOWN, reason="content_differs")
-    print_note(f"restored {restored.keys} keys at revision {restored.revision}; the content hash matches the backup")
+    keys = "1 key" if restored.keys == 1 else f"{restored.keys} keys"
+    print_note(f"restored {keys} at revision {restored.revision}; the content hash matches the backup")
     if found.access.on and not keep_tokens:
         print_note(
             "authentication is enabled, and the tokens in the backup are not valid: run `oarlock auth enable` to issue"
