@@ -1,7 +1,8 @@
 """Finds the leader through the admin API, and changes the membership.
 
-A change is a compare-and-set on the configuration's ID. If the precondition fails, nothing was appended, so the client
-reads the configuration again and retries. An unknown outcome is resolved by reading the configuration.
+A change is a compare-and-set on the configuration's ID. If the precondition fails, nothing was appended to the log, so
+the client reads the configuration again and retries. A change with an unknown outcome is not retried. The user can read
+the configuration to find out whether it was applied.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ Model = TypeVar("Model", bound=BaseModel)
 POLL_SECONDS = 0.3
 SILENT_SECONDS = 2.0  # An election takes about this long. After that, the command reports what it is waiting for.
 STATUS_SECONDS = 5.0  # A member serves its status from memory.
-SEARCH_SECONDS = 1.0  # The initial timeout per member during the search for the leader. It grows with each miss.
+SEARCH_SECONDS = 1.0  # The timeout per member in the search for the leader. It grows each time that the member fails.
 MAX_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
 MAX_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
 
@@ -120,7 +121,8 @@ class AdminClient:
         began, told = time.monotonic(), False
         while True:
             errors: list[CallError] = []
-            silent = electing = False  # Whether any member may still be starting, and whether any may find a leader.
+            # `silent`: a member did not respond, and may still be starting. `electing`: a member may find a leader.
+            silent = electing = False
             for url in self._known():
                 try:
                     status = self.status(url, self._patience(url))

@@ -100,7 +100,8 @@ def removing(node_id: str) -> Edit:
 
 
 def swapping(old_id: str, new: MemberModel) -> Edit:
-    """Replaces `old_id` with the learner `new` in one joint change, which avoids an intermediate even voter count."""
+    """Replaces `old_id` with the learner `new` in one joint consensus change, so that the cluster does not pass through
+    an even number of voters."""
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         if any(m.id == new.id for m in now.voters) and all(m.id != old_id for m in now.voters):

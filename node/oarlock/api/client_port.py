@@ -54,7 +54,8 @@ class ClientApp:
 
     def knows_caller(self, scope: Scope) -> bool:
         """Returns False if authentication is enabled and the token is missing or unknown. Such a request takes the
-        ASGI path, which can wait until this member has applied the creation of the token."""
+        ASGI path instead of the fast path, because the token may be new and only the ASGI path can wait for this
+        member to apply the token's creation."""
         if not self._node.auth.state.on:
             return True
         for name, value in scope["headers"]:

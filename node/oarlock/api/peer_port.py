@@ -72,8 +72,8 @@ class _Status:
 
 
 class RequireCertificate:
-    """Requires a peer to present a certificate for the host in its handshake. A certificate that the same CA issued to
-    a client is therefore not sufficient."""
+    """Requires a peer's certificate to be valid for the host that the peer advertises in its peer handshake. A
+    certificate that the same CA issued to a client is therefore not sufficient."""
 
     def __init__(self, app: App) -> None:
         self._app = app

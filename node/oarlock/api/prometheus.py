@@ -28,7 +28,7 @@ from oarlock.wire.admin_models import Role, State
 CONTENT_TYPE = CONTENT_TYPE_LATEST.encode()
 
 NEVER = float("nan")
-"""The contact age before the first contact. Zero would make the member look healthy."""
+"""The value of a contact age metric before the first contact. Zero would make the member look healthy."""
 
 
 class Exposition:
@@ -178,7 +178,11 @@ def _quorum(node: Node, status: NodeStatus) -> Iterator[Metric]:
 
 
 def _leader_contact_age(node: Node, status: NodeStatus) -> float:
-    """Returns NaN only before Raft has started, so that an alert also fires if a leader has never been found."""
+    """Returns the time since the last contact with a leader, or NaN before Raft has started.
+
+    If there was no contact, the time counts from the start of Raft, so that an alert also fires for a member that has
+    never found a leader.
+    """
     if status.leader_contact_age_seconds is not None:
         return status.leader_contact_age_seconds
     return node.host.monotonic() - node.driver.since if node.driver is not None else NEVER

@@ -99,7 +99,7 @@ class _Server(uvicorn.Server):
         self.started = True
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        """uvicorn closes only the connections that it tracks, so newly accepted ones are handed over to it first."""
+        """Hands newly accepted connections to uvicorn first, because it closes only the connections that it tracks."""
         for acceptor in self.servers:
             acceptor.close()
             await acceptor.wait_closed()

@@ -15,9 +15,10 @@ WRAPPERS = ("lock", "elect")
 def main() -> None:
     """Runs the CLI. Heavy imports are deferred until a command runs, so that `--help` is fast."""
     gc.set_threshold(100_000)  # Imports create many objects but no garbage.
-    if sys.argv[1:] and sys.argv[1] in LONG_RUNNING:  # This comes first, because a usage error is output too.
+    if sys.argv[1:] and sys.argv[1] in LONG_RUNNING:
+        # This precedes argument parsing, so that a usage error is also written by the background threads.
         stdio.write_in_background()
-        # PID 1 of a container ignores SIGTERM unless it has a handler. The command installs its own a second later.
+        # PID 1 of a container ignores SIGTERM unless it has a handler. The command soon replaces this handler.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if sys.argv[1:] and sys.argv[1] in WRAPPERS and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during the imports must not print a traceback

@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # Importing the state machine modules takes a third of a seco
 
 HEAD_BYTES = 64
 PIECE_BYTES = 1 << 20
-LMDB_MAGIC = (0xBEEFC0DE).to_bytes(4, "little")  # Every backup has it within its first HEAD_BYTES.
+LMDB_MAGIC = (0xBEEFC0DE).to_bytes(4, "little")  # Every backup contains these bytes within its first HEAD_BYTES.
 
 
 class BackupFile(NamedTuple):
@@ -41,7 +41,8 @@ def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
     """
     try:
         with _as_file(name) as path:
-            found = _inspect(name, path, prefix)  # It comes first because it rejects other files by their first page.
+            # Inspect before hashing, because a file that is not a backup is rejected after only its first page.
+            found = _inspect(name, path, prefix)
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()
                 size = file.tell()

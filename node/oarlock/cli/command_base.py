@@ -48,7 +48,8 @@ def _redacting() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _printing_help() -> Iterator[None]:
-    """`--help` and `--version` print while the arguments are parsed, and stdout may be a file on a full disk."""
+    """Reports a failure to write to stdout, such as a full disk, while the arguments are parsed. `--help` and
+    `--version` print at that stage."""
     try:
         yield
     except BrokenPipeError:

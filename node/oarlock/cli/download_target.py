@@ -30,7 +30,8 @@ POLL_SECONDS = 0.1
 def open_target(name: str) -> Iterator[BinaryIO]:
     """Yields a stream for writing to `name` (`-` for stdout). A file is replaced only if the block succeeds.
 
-    Raises CommandError. An OSError in the block is reported as a write error, so the block must raise it only for that.
+    Raises CommandError. Any OSError in the block is reported as a failure to write to `name`, so the block must not
+    raise OSError for other reasons.
     """
     if not os.path.basename(name):
         raise CommandError(f"{name!r} is not a file name", USAGE)
@@ -80,7 +81,7 @@ def _into(name: str, found: os.stat_result) -> Iterator[BinaryIO]:
 
 
 def _open_pipe(name: str) -> int:
-    """Opens a named pipe. It waits only READER_SECONDS for a reader, because the reader may have exited."""
+    """Opens a named pipe. Waits at most READER_SECONDS for a reader, because the intended reader may have exited."""
     deadline = time.monotonic() + READER_SECONDS
     while True:
         try:
@@ -132,7 +133,7 @@ def _keep_rights(descriptor: int, before: os.stat_result) -> None:
 
 @contextlib.contextmanager
 def _ended_by_exceptions() -> Iterator[None]:
-    """Makes SIGTERM and SIGHUP raise SystemExit so that cleanup runs, unless the parent process set them to ignored."""
+    """Makes SIGTERM and SIGHUP raise SystemExit so that cleanup runs. An ignored signal stays ignored."""
 
     def end(number: int, frame: object) -> None:
         sys.exit(128 + number)

@@ -11,7 +11,8 @@ from oarlock.cli.output import Output
 
 
 class EnvironmentNames(list[str]):
-    """The environment variables of an option, in order of precedence. It formats itself to fit Typer's quotes."""
+    """The environment variables of an option, in order of precedence. `str()` omits the outer quotes, because Typer
+    adds them."""
 
     def __str__(self) -> str:
         return "' or '".join(self)

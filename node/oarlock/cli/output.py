@@ -76,7 +76,7 @@ def _to_stderr(line: str) -> None:
     try:
         typer.echo(line, err=True)
     except OSError:
-        sys.stderr = None  # Python would otherwise flush it again at exit, and exit with 120.
+        sys.stderr = None  # Python would otherwise flush stderr again at exit, and change the exit code to 120.
 
 
 def stdout_is_terminal() -> bool:

@@ -1,7 +1,7 @@
 """Implements the leases, locks and elections of `AsyncClient`.
 
-A release runs in its own task. A cancellation of the block is delayed until the release is complete, but for no longer
-than INTERRUPTED_SECONDS.
+The release of a lease or a lock runs in its own task. If the task that runs the `async with` block is canceled, the
+cancellation is delayed until the release is complete, but for no longer than INTERRUPTED_SECONDS.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class Lease(LeaseBlock):
                     return
 
     async def _release(self, claim: LeaseLifecycle, cause: type[BaseException] | None) -> bool:
-        """Starts the release, and waits for it for a limited time. Returns whether it has a result."""
+        """Starts the release, and waits for a limited time. Returns False if the release is still in progress."""
         claim.end()
         if not claim.needs_release or claim.inherited:
             return True

@@ -80,7 +80,10 @@ def _drop_closed_loops(pools: Pools[httpx.AsyncClient]) -> None:
 
 
 async def cancellable(call: Awaitable[T]) -> T:
-    """Awaits an httpx call, and re-raises a cancellation that anyio swallowed because it coincided with anyio's own."""
+    """Awaits an httpx call, and re-raises a cancellation of this task that anyio has swallowed.
+
+    anyio swallows a cancellation that arrives at the same time as one of its own cancellations.
+    """
     task = asyncio.current_task()
     before = task.cancelling() if task else 0
     try:

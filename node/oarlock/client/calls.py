@@ -25,8 +25,11 @@ from oarlock.client.retries import Retrier, Steps, WriteIdentity, sent_at, uuid7
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
 TIMEOUT_SECONDS = 10.0
-ATTEMPTS_PER_TTL = 8  # a keepalive or a release has to reach a healthy member before the lease expires
-ELECTION_SECONDS = 4.0  # a keepalive outlasts an election, because the new leader restarts the TTL
+# A keepalive or a release has time for this many attempts per TTL, to reach a healthy member before the lease expires.
+ATTEMPTS_PER_TTL = 8
+# A keepalive is retried for the duration of a Raft election even if the TTL is shorter, because a new leader restarts
+# the TTL.
+ELECTION_SECONDS = 4.0
 JSON = {"content-type": "application/json"}
 
 
@@ -57,7 +60,7 @@ class Calls:
     def __init__(self, endpoints: Sequence[str | Sequence[str]], timeout: float) -> None:
         self.endpoints = Endpoints(parse_urls(endpoints))
         self.urls, self.timeout = self.endpoints.urls, timeout
-        self.waiters: set[object] = set()  # the claims that are in the queue of a lock
+        self.waiters: set[object] = set()  # this client's lock acquisitions (`LockLifecycle`) that are still waiting
         self.send = Retrier(self.endpoints, timeout).send
 
     # -- keys -------------------------------------------------------------------------------------------------------
@@ -171,7 +174,7 @@ class Calls:
         return (yield from self.send(method, last, content, headers, **options))
 
     def leave(self, kind: str, place: LockEntry, write: WriteIdentity, ttl: float) -> Steps[bool]:
-        """Releases a lock. Returns False if this token no longer held it."""
+        """Releases a lock. Returns False if the fencing token in `place` no longer held the lock."""
         options = {"write": write, "longest": ttl / ATTEMPTS_PER_TTL}
         answer = yield from self.send_to_lock("DELETE", kind, place.name, b"", _if_token(place), **options)
         return found(answer, "stale_fence")
@@ -211,5 +214,6 @@ def _if_token(place: LockEntry) -> dict[str, str]:
 
 
 def _at(revision: int | None) -> dict[str, str]:
-    """With `min_revision`, a member that lags waits for the revision instead of rejecting it."""
+    """Returns the query parameters for a read at `revision`. `min_revision` makes a lagging member wait for that
+    revision instead of rejecting the read."""
     return {} if revision is None else {"revision": str(revision), "min_revision": str(revision)}

@@ -1,12 +1,13 @@
 """Defines the client that the `oarlock` CLI commands use. It is not part of the public API.
 
-It is a `Client`, whose calls retry until their timeout. `read` and `write` add the retry rule that
-docs/guides/command-line.md documents for `get`, `put`, `delete`, `list` and `token`:
+`CommandClient` is a `Client`, and the calls that it inherits retry until their timeout. Its methods `read` and `write`
+instead follow the retry rules that docs/guides/command-line.md documents for `get`, `put`, `delete`, `list` and
+`token`:
 
 * A write goes to the next member only if it was never sent, has an idempotency key, or was certainly not applied
   according to safety rule 8 (write outcomes).
-* A request that may be repeated gets a fixed number of rounds.
-* With several endpoints, members are probed first, so a silent member costs only a second.
+* A request that is safe to repeat gets a fixed number of rounds. Each round tries every endpoint.
+* With several endpoints, members are probed first, so an unresponsive member delays the request by only a second.
 * A wrong URL is reported immediately, because neither time nor another member corrects it.
 """
 
@@ -28,7 +29,7 @@ SILENCE_SECONDS = 15.0  # the longest wait for the next bytes of a response
 ROUNDS = 4  # how often all endpoints are tried for a request that may be repeated
 PAUSE_SECONDS = 0.5  # multiplied by the number of failed rounds
 RETRY_SECONDS = 30.0  # No further round starts after this time.
-PROBE_SECONDS = (1.0, 3.0)  # The second round is for slow networks, and runs only if no member responded in the first.
+PROBE_SECONDS = (1.0, 3.0)  # Probe timeouts. The second is for slow networks, and is used only if no member responded.
 RECORDED = (404, 409, 412)  # A repeated write gets these errors only if its first attempt changed nothing either.
 TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
 
@@ -36,7 +37,7 @@ TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
 class CommandClient(Client):
     def __init__(self, *urls: str, token: str | None = None) -> None:
         super().__init__(*urls, token=token)
-        self._urls = list(urls)  # A user repeats the URL of a load balancer to get retries.
+        self._urls = list(urls)  # Duplicates are kept, because users repeat the URL of a load balancer to get retries.
         self._ordered: list[str] | None = None
 
     @property
@@ -92,7 +93,7 @@ class CommandClient(Client):
                 unused.close()
 
     def ordered_urls(self) -> list[str]:
-        """Returns the URLs in their order, except that those which failed the first probe or timed out come last."""
+        """Returns the URLs in the given order, but with those that failed the initial probe or timed out at the end."""
         if self._ordered is None:
             with self.connection() as http:
                 self._ordered = _responsive_first(self._urls, http)
@@ -143,10 +144,10 @@ class CommandClient(Client):
 
 
 def _responsive_first(urls: list[str], client: httpx.Client) -> list[str]:
-    """Returns the URLs in their order, except that those which fail a probe come last.
+    """Returns the URLs in the given order, except that URLs which fail a probe come last.
 
-    A stopped member accepts connections and never responds. A request that is sent to it would wait for its whole
-    timeout, and a write would end with an unknown outcome.
+    A member whose process is suspended accepts connections but never responds. A request to that member would wait for
+    its whole timeout, and a write would end with an unknown outcome.
     """
     for seconds in PROBE_SECONDS if len(urls) > 1 else ():
         failed: list[str] = []
@@ -160,7 +161,7 @@ def _responsive_first(urls: list[str], client: httpx.Client) -> list[str]:
                 failed.append(url)
                 timed_out = True
             except httpx.HTTPError:
-                pass  # The request will fail as quickly, and will report a wrong scheme or certificate.
+                pass  # The real request will fail just as quickly, and will report a wrong scheme or certificate.
         if not timed_out:
             break
     return list(urls)

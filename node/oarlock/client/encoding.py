@@ -1,7 +1,7 @@
 """Encodes the user's keys, names and values for URLs, headers and JSON so that they arrive unchanged.
 
-Proxies decode and normalize paths, and httpx removes dot segments. Anything that they would change is sent as base64 in
-the query instead.
+Proxies decode and normalize paths, and httpx removes dot segments. A key or name that a proxy or httpx would change is
+sent as base64 in the query instead.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def quoted_name(name: str) -> str:
 
 
 def lock_paths(kind: str, name: str) -> list[str]:
-    """Returns the paths of a lock or an election, the preferred one first. Older members know only the last one."""
+    """Returns the URL paths of a lock or an election in order of preference. Older members support only the last."""
     raw, quoted = to_bytes(name), quoted_name(name)
     if _UNSAFE_NAME.search(raw):
         return [f"/v1/{kind}{query_of({'name_b64': to_base64(raw)})}", f"/v1/{kind}/{quoted.replace('.', '%2E')}"]

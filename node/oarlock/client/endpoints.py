@@ -35,18 +35,18 @@ def parse_urls(given: Iterable[str | Sequence[str]]) -> list[str]:
 
 
 class Endpoints:
-    """The URLs of one client. Threads share it without a lock, because a lost update only changes the order."""
+    """The URLs of one client. Threads share this object without a lock, because a race only changes the URLs' order."""
 
     def __init__(self, urls: Sequence[str]) -> None:
         self.urls = list(dict.fromkeys(urls))
-        self._first = 0  # the leader's position, if it is known
+        self._first = 0  # the index of the leader's URL, if the leader is known
         self._members: dict[str, str] = {}  # the URL of each node ID
         self._tried: set[str] = set()
         self._avoided_until: dict[str, float] = {}
 
     @property
     def confirmed(self) -> bool:
-        """True if a member has ever responded, so that a failure is an outage rather than a wrong address."""
+        """True if a member has ever responded, which means that a failure is an outage rather than a wrong address."""
         return bool(self._members)
 
     def is_member(self, url: str) -> bool:

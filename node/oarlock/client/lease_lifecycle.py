@@ -2,8 +2,9 @@
 
 One such acquisition is called a claim. Invariants:
 
-* Acquiring may stop at any step. A claim records each write before it is sent, so `release` can always undo it: it
-  repeats the write with the same idempotency key to learn the lease, and then revokes that lease.
+* An acquisition may be interrupted at any step. A claim records each write before sending it, so `release` can always
+  undo the write. `release` repeats the write with the same idempotency key to learn the lease ID, and then revokes that
+  lease.
 * A lease's TTL is counted from the moment at which the request was sent, never from the response.
 * A claim belongs to the process that created it. In a forked child it counts as lost.
 """
@@ -37,11 +38,16 @@ INTERRUPTED_SECONDS = 3.0
 """How long a cancellation, Ctrl-C or `close` waits for a release, which then continues in the background."""
 RETRY_RELEASE_SECONDS = 60.0
 MAX_WAIT_SECONDS = 7 * 24 * 3600
-LEAST_WAIT_SECONDS = 0.001  # with 0, a repeat would be a different request under the same idempotency key
-OLD_MEMBER_WAIT_SECONDS = 4.0  # a member without heartbeats renews a queue entry after a request has waited for 3 s
-POLLS_PER_SECOND = 25  # the total for all waiters of a client; with more waiters, each asks for a longer interval
+# The smallest `wait_seconds` that a waiting request sends. With 0, the member would treat a retry as a different
+# request under the same idempotency key.
+LEAST_WAIT_SECONDS = 0.001
+# How long a request stays open on an older member, which sends no heartbeats. Such a member renews the queue entry only
+# after the request has waited for 3 s.
+OLD_MEMBER_WAIT_SECONDS = 4.0
+# The total request rate of all lock waiters of a client. With more waiters, each asks for a longer heartbeat interval.
+POLLS_PER_SECOND = 25
 LONGEST_HEARTBEAT_SECONDS = 60
-KEY_LIFETIME_SECONDS = 240.0  # a younger idempotency key is reported as expired only if a clock is wrong
+KEY_LIFETIME_SECONDS = 240.0  # members reject a younger idempotency key as expired only if a clock is wrong
 
 
 class LeaseLifecycle:
@@ -50,7 +56,7 @@ class LeaseLifecycle:
     def __init__(self, calls: Calls, ttl: float) -> None:
         self.lease, self.token = "", 0
         self.acquired = False
-        self.ending = False  # set by the owner; nothing is acquired or renewed afterwards
+        self.ending = False  # set when the block ends; nothing is acquired or renewed afterwards
         self.failure: Error | None = None  # the error of the latest release attempt
         self._calls, self._ttl = calls, ttl
         self._pid = os.getpid()
@@ -84,7 +90,8 @@ class LeaseLifecycle:
         yield from self._obtain()
         self._calls.waiters.discard(self)
         self._renewed(asked_at)
-        if time.monotonic() > asked_at + min(self._ttl / 10, HEARTBEAT_SECONDS):  # the block starts with a full TTL
+        # After a slow acquisition, renew immediately so that the block starts with a full TTL.
+        if time.monotonic() > asked_at + min(self._ttl / 10, HEARTBEAT_SECONDS):
             self._renewed((yield from self._calls.keep(self.lease, self._ttl)))
         self.acquired = True
 
@@ -117,14 +124,14 @@ class LeaseLifecycle:
         self._calls.waiters.discard(self)
 
     def release_seconds(self, cause: type[BaseException] | None) -> float:
-        """Returns how long the end of the block waits for the release. `cause` is the exception that ends it."""
+        """Returns how long leaving the block waits for the release. `cause` is the type of the block's exception."""
         if not self.acquired and cause is not None and issubclass(cause, Error):
             return 0.0  # the failed acquisition has used up the timeout
         interrupted = cause is not None and not issubclass(cause, Exception)
         return INTERRUPTED_SECONDS if interrupted or self._lost or not self.acquired else self._calls.timeout
 
     def release(self) -> Steps[None]:
-        """Gives up whatever the claim holds or may hold. It can be repeated, and it stores errors in `failure`."""
+        """Releases any lease or lock that the claim may hold. It is safe to repeat, and stores errors in `failure`."""
         try:
             if not self.lease and self._acquiring.may_be_applied:
                 yield from self._find_lease()
@@ -135,14 +142,16 @@ class LeaseLifecycle:
             self.failure = error
 
     def retry_release(self) -> Steps[None]:
-        """Retries during an outage, because a frozen member may apply a request that it received when it resumes."""
+        """Retries a failed release during an outage. A suspended member may have received the request that acquires
+        the lease or lock, and may still apply that request when it resumes."""
         deadline = time.monotonic() + RETRY_RELEASE_SECONDS
         while self.failure is not None and is_temporary(self.failure) and time.monotonic() < deadline:
             yield PauseStep(LAST_PAUSE_SECONDS)
             yield from self.release()
 
     def _release_write(self) -> WriteIdentity:
-        """Creates the release's identity on first use, because members reject idempotency keys after five minutes."""
+        """Returns the release's WriteIdentity. It is created on first use, because members reject an idempotency key
+        that is more than five minutes old."""
         self._releasing = self._releasing or WriteIdentity()
         return self._releasing
 
@@ -165,7 +174,7 @@ class LeaseLifecycle:
 
 
 class LockLifecycle(LeaseLifecycle):
-    """The claim on a lock or an election, which is an entry in its queue. The member creates the lease."""
+    """The claim on a lock or an election. It corresponds to one queue entry, whose lease the member creates."""
 
     def __init__(
         self, calls: Calls, ttl: float, kind: str, name: str, fields: dict[str, Any], wait: float | None
@@ -188,7 +197,8 @@ class LockLifecycle(LeaseLifecycle):
         return LockEntry(self._name, self.token, self.lease)
 
     def _obtain(self) -> Steps[None]:
-        """A member returns 202 after each heartbeat interval, so a member that stays silent is frozen."""
+        """Repeats the lock request until the lock is acquired. A healthy member returns 202 after each heartbeat
+        interval, so a member that stays silent for longer is treated as unresponsive."""
         self._calls.waiters.add(self)
         while not self.ending:
             try:
@@ -237,7 +247,8 @@ class LockLifecycle(LeaseLifecycle):
         self.token, self.lease = entry["token"], entry["lease"]
 
     def _wait_out(self, error: Error) -> Steps[None]:
-        """Keeps a waiter waiting through an outage. Raises `error` if the time is up or no member ever responded."""
+        """Lets the caller keep waiting through an outage. Raises `error` if the error is permanent, the wait has timed
+        out, or no member has ever responded."""
         left = self._wait_until - time.monotonic()
         if not is_temporary(error) or left <= 0:
             raise error
@@ -253,7 +264,8 @@ class LockLifecycle(LeaseLifecycle):
         yield PauseStep(min(left, LAST_PAUSE_SECONDS))
 
     def _cluster_responds(self, seconds: float) -> Steps[bool]:
-        """Distinguishes frozen members from members of an older version, which wait without heartbeats."""
+        """Returns True if a member responds to a read of the lock. This distinguishes an outage from older members,
+        which send no heartbeats while a request waits."""
         try:
             timeout = min(seconds, PATIENCE_SECONDS, self._calls.timeout / 3)
             yield from self._calls.send_to_lock("GET", self._kind, self._name, timeout=timeout)
@@ -262,7 +274,8 @@ class LockLifecycle(LeaseLifecycle):
         return True
 
     def _find_lease(self) -> Steps[None]:
-        """Repeats the request without waiting, so the member removes the queue entry unless it holds the lock."""
+        """Repeats the lock request without waiting. If the queue entry holds the lock, the response contains its lease
+        ID. Otherwise the member removes the entry."""
         self._wait_until = time.monotonic()
         answer = yield from self._request()
         if answer.is_success:
@@ -271,7 +284,8 @@ class LockLifecycle(LeaseLifecycle):
             self._acquiring.may_be_applied = False
 
     def _give_back(self) -> Steps[bool]:
-        """Only a holder can release by token. Revoking the lease also removes an entry that is still waiting."""
+        """Releases a held lock by its fencing token. If the claim is still waiting or is lost, revokes the lease
+        instead, which also removes the queue entry."""
         if self.acquired and not self._lost:
             return (yield from self._calls.leave(self._kind, self.place, self._release_write(), self._ttl))
         return (yield from super()._give_back())

@@ -1,7 +1,8 @@
 """Pools the idle HTTP connections of a client, separately for each process and event loop.
 
-Each attempt borrows an httpx client of its own, and closes it unless the attempt completes. A pool that httpx shares
-among requests takes quadratic time, leaks connections on cancellation, and can deadlock in a finalizer.
+Each attempt borrows an httpx client of its own, and closes it unless the attempt completes. Requests do not share one
+httpx client, because httpx's connection pool takes quadratic time, leaks connections on cancellation, and can deadlock
+in a finalizer.
 
 A forked child shares its parent's sockets, so it must not read, write or close them. It must not let the garbage
 collector close them either: an event loop would unregister them from the parent's poller, and a daemon may have reused
@@ -26,7 +27,7 @@ USER_AGENT = f"oarlock-client/{__version__}"
 IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for longer
 
 inherited: list[object] = []
-"""Objects of a parent process that hold its sockets."""
+"""The objects that a forked child has inherited and must keep, because they hold its parent's sockets."""
 
 
 def default_headers(token: str | None) -> dict[str, str]:
@@ -37,7 +38,8 @@ def default_headers(token: str | None) -> dict[str, str]:
 
 
 class Pools(Generic[H]):
-    """The idle httpx clients. There is no lock, because a lock that another thread holds at a fork is never freed."""
+    """The idle httpx clients. This class uses no lock, because a lock that another thread holds during a fork would
+    never be released in the child."""
 
     def __init__(self, create: Callable[[], H]) -> None:
         self.create = create

@@ -101,7 +101,7 @@ def item_of(key: str, answer: httpx.Response) -> Item | None:
     if not found(answer, "key_not_found"):
         return None
     headers = answer.headers
-    try:  # a proxy that compresses marks the ETag as weak
+    try:  # a proxy that compresses the response marks the ETag as weak
         revision, version = int(headers["etag"].removeprefix("W/").strip('"')), int(headers["oarlock-version"])
     except (KeyError, ValueError):
         why = f"the response from {_base_url(answer)} has no usable ETag; configure the proxy to pass that header on"
@@ -184,7 +184,7 @@ def error_of(answer: httpx.Response) -> Error:
     """Returns the `Error` that an unsuccessful `httpx.Response` describes, for programs that call the HTTP API
     directly.
 
-    The error is returned, not raised. It is a `Conflict`, `Held`, `Lost` or `Compacted` if its code has such a class.
+    The error is returned, not raised. Depending on its code, it may be a `Conflict`, `Held`, `Lost` or `Compacted`.
     Its code is `http_error` if the response does not come from a member, for example a proxy's error page.
     """
     try:

@@ -2,8 +2,8 @@
 
 This module does no I/O: it yields steps, which `sync.py` and `aio.py` perform.
 
-* The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. So
-  a frozen member cannot use up the timeout, and a slow member can still respond.
+* The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. An
+  unresponsive member therefore cannot use up the timeout, and a slow member can still respond.
 * All attempts of a write carry the same idempotency key, so the write is applied at most once.
 * An error has the outcome `not_applied` only if none of the attempts can have been applied.
 """
@@ -32,10 +32,11 @@ T = TypeVar("T")
 
 CONNECT_SECONDS = 2.0
 PATIENCE_SECONDS = 2.0
-"""How long a member may stay silent before the next attempt starts. It grows, so that attempts do not pile up."""
+"""How long a member may stay silent before the next attempt starts. This time grows after each timeout, so that
+attempts do not pile up."""
 PATIENCE_GROWTH = 1.5
 LONGEST_SECONDS = 24 * 3600.0  # the limit for any single wait, because the timeout may be infinite
-LATE_SECONDS = 0.05  # after the deadline, for open attempts to report whether they were sent at all
+LATE_SECONDS = 0.05  # extra time after the deadline, in which open attempts can report whether they were sent at all
 LAST_ATTEMPT_SECONDS = 0.5  # a write that was certainly not applied is retried only if this much time is left
 FIRST_PAUSE_SECONDS = 0.05
 LAST_PAUSE_SECONDS = 1.0
@@ -44,7 +45,8 @@ HEARTBEAT_SECONDS = 1
 """A member is asked to send something at this interval while a watch is idle or a lock is not yet granted."""
 
 _BEFORE_THE_LOG = (401, 403, 507)
-"""A member returns these statuses without looking up the idempotency key, so they say nothing about other attempts."""
+"""A member returns these statuses without looking up the idempotency key, so they do not reveal whether another attempt
+of the write was applied."""
 
 
 class AttemptStep(NamedTuple):
@@ -59,7 +61,8 @@ class AttemptStep(NamedTuple):
     call: object = None  # a step of a different call abandons all open attempts
 
     def build(self, http: httpx.Client | httpx.AsyncClient, seconds: float | None = None) -> httpx.Request:
-        """Builds the HTTP request. It times out after `seconds` of silence, by default the time until the deadline."""
+        """Builds the HTTP request, which times out after `seconds` of silence. The default is the time left until the
+        deadline."""
         if seconds is None:
             seconds = min(max(self.deadline - time.monotonic(), 0.001), LONGEST_SECONDS)
         timeout = httpx.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
@@ -83,12 +86,12 @@ Steps: TypeAlias = Generator[AttemptStep | PauseStep, AttemptResult | None, T]
 
 
 class WriteIdentity:
-    """The identity of one write across its attempts."""
+    """The idempotency key that all attempts of one write share, and whether any attempt may have been applied."""
 
     def __init__(self) -> None:
         self.key = uuid7()
         self.created_at = time.monotonic()
-        self.may_be_applied = False  # true while an attempt is in flight, so it is also correct after a cancellation
+        self.may_be_applied = False  # also true while an attempt is in flight, because the call may be canceled then
 
 
 class Retrier:
@@ -112,13 +115,15 @@ class Retrier:
         """Returns a member's response, which may be an error. Raises Error if no member gives a final response.
 
         `content` may be a function, which is called for each attempt. `wait` is how long a healthy member may hold the
-        request. `longest` limits the silence between two attempts, and `timeout` replaces the client's timeout.
+        request. `longest` limits how long a member may stay silent beyond `wait` before the next attempt starts.
+        `timeout` replaces the client's timeout.
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait
         headers = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
         patience = min(PATIENCE_SECONDS, timeout / 4, longest / 2)
-        if len(self.endpoints.urls) == 1:  # a load balancer may choose the same frozen member several times in a row
+        # A single URL may be a load balancer, which can pick the same unresponsive member repeatedly, so retry sooner.
+        if len(self.endpoints.urls) == 1:
             patience = min(patience, PATIENCE_SECONDS / 2)
         call, pause = _Call(self.endpoints, write, patience), FIRST_PAUSE_SECONDS
         reply: AttemptResult | None = None
@@ -127,7 +132,8 @@ class Retrier:
                 left = deadline - time.monotonic()
                 if call.errors and left <= 0:
                     break
-                # Without jitter, clients that retry in lockstep would each meet the same member behind a round robin.
+                # Without jitter, clients would retry in lockstep, and a round-robin load balancer would send each
+                # client to the same member every time.
                 patience = jittered(min(call.patience, longest))
                 body, seconds = content() if callable(content) else content, max(0.001, min(wait + patience, left))
                 request = AttemptStep(method, url + path, headers, body, seconds, deadline, call)
@@ -140,7 +146,7 @@ class Retrier:
             margin = min(LAST_ATTEMPT_SECONDS, timeout / 4) if write and not write.may_be_applied else 0.0
             if time.monotonic() + pause + margin >= deadline or not any(map(is_temporary, call.errors.values())):
                 break
-            if reply is None:  # waiting for the silent member was the pause
+            if reply is None:  # the wait for the silent member has already served as the pause
                 continue
             if (reply := (yield PauseStep(jittered(pause), call))) and (response := call.ended(reply)) is not None:
                 return response
@@ -170,7 +176,8 @@ class _Call:
         self._failed(url, unreachable(url, httpx.ReadTimeout("timed out")), timed_out=True)
 
     def ended(self, reply: AttemptResult) -> httpx.Response | None:
-        """Returns the response if it is final. Raises Error for a rejection that says nothing about other attempts."""
+        """Records the end of an attempt, and returns the response if it is final. Raises Error if a write was rejected
+        with a status in `_BEFORE_THE_LOG`."""
         _, url, started_at = self.open.pop(id(reply.request))
         result = reply.result
         if isinstance(result, httpx.HTTPError):
@@ -233,8 +240,9 @@ def jittered(seconds: float) -> float:
 def uuid7() -> str:
     """Returns a new version 7 UUID (RFC 9562, section 5.7) as a string, for use as an `Idempotency-Key`.
 
-    The UUID contains its creation time, so a member can reject a retry that is too old to be checked instead of
-    applying it twice. The clients generate such a key for each write automatically.
+    The UUID contains its creation time. If a retry is so old that the cluster may have forgotten its key, a member can
+    therefore reject the retry instead of applying the write twice. The clients generate such a key for each write
+    automatically.
     """
     number = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
     number = number & ~(0xF << 76) | 7 << 76

@@ -47,7 +47,8 @@ class Client:
     * `ca_file`: the path of the CA certificate that signs the members' certificates. The default is
       `OARLOCK_CA_FILE`, or else the system's CAs.
 
-    It raises `ValueError` for an unusable URL, timeout or token, and `oarlock.tls.TlsError` for an unusable `ca_file`.
+    The constructor raises `ValueError` for an unusable URL, timeout or token, and `oarlock.tls.TlsError` for an
+    unusable `ca_file`.
     """
 
     def __init__(
@@ -69,7 +70,8 @@ class Client:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if kind is not None and not issubclass(kind, Exception):  # the interrupt may have prevented a lock's __exit__
+        # An interrupt such as Ctrl-C may have prevented a lock's __exit__ from running.
+        if kind is not None and not issubclass(kind, Exception):
             finish_releases(lambda keeper: keeper.client is self and keeper.owner == threading.get_ident())
         self.close()
 
@@ -103,8 +105,8 @@ class Client:
         * `if_revision`: writes only if the key was last modified at this revision. With 0, the key must not exist.
         * `fence`: a held `Lock` or `Term`. The write is applied only if that lock or leadership is still held.
 
-        Raises `Conflict` if `if_revision` does not match, and `Lost` if `lease` or `fence` has been lost. Passing an
-        object whose `with` block has never been entered raises `ValueError` for `lease`, and `TypeError` for `fence`.
+        Raises `Conflict` if `if_revision` does not match, and `Lost` if `lease` or `fence` has been lost. Raises
+        `ValueError` if the `with` block of `lease` has never been entered, and `TypeError` in that case for `fence`.
         """
         return self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
@@ -163,7 +165,7 @@ class Client:
 
         Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, raises `Compacted` if a
         needed revision has been compacted or the cluster has been replaced. Once any member has responded to this
-        client, the watch retries through outages. Before that, it raises `Error` after the client's timeout.
+        client, the watch retries through outages. Until then, the watch raises `Error` after the client's timeout.
         """
         watch = WatchState(self._calls, key, prefix, since, previous, current)
         while True:
@@ -241,9 +243,9 @@ class Client:
     def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
         """Returns a `Term` to use in a `with` block. Entering the block waits to win the election `name`.
 
-        `value`, such as this program's address, is what the method `leader` returns while this client leads. `ttl` and
-        `wait` work as for `lock`. Entering the block raises `Held` if another client still leads after `wait` seconds.
-        Leaving the block resigns the leadership.
+        While this client is the leader, the method `leader` returns `value`, which could be this program's address.
+        `ttl` and `wait` work as for `lock`. Entering the block raises `Held` if another client still leads after `wait`
+        seconds. Leaving the block resigns the leadership.
         """
         return Term(self, "elections", name, {"value": value}, ttl, wait)
 

@@ -1,7 +1,8 @@
 """Implements the leases, locks and elections of `Client`.
 
-Python raises KeyboardInterrupt only in the main thread, so each claim has a thread that renews and releases it. The
-block signals that thread through a SimpleQueue, whose operations are atomic even under a signal handler.
+Each claim (one acquisition of a lease or a lock) has a background thread that renews and releases it. Ctrl-C cannot
+interrupt that thread, because Python raises KeyboardInterrupt only in the main thread. The `with` block notifies the
+background thread through a SimpleQueue, whose operations are atomic even if a signal handler interrupts them.
 """
 
 from __future__ import annotations
@@ -93,7 +94,8 @@ def finish_releases(ends: Callable[[RenewalThread], bool]) -> None:
         keeper.wait(deadline - time.monotonic())
 
 
-# A lock that a daemon thread still holds is left to expire, because that thread may still be doing protected work.
+# At exit, a lock that a daemon thread still holds is not released, because that thread may still be doing protected
+# work. The lock expires instead.
 atexit.register(finish_releases, lambda keeper: keeper.claim.ending or not keeper.claim.acquired)
 
 

@@ -69,7 +69,7 @@ class StepExecutor:
         try:
             response = _exchange(http, request, seconds)
             self._latency = time.monotonic() - began
-            unused = []  # an interrupt must not close a client that another thread has already borrowed
+            unused = []  # if give_back is interrupted, `finally` must not close a client that is back in the pool
             unused = self._pools.give_back(http)
             return AttemptResult(request, response)
         except httpx.HTTPError as error:

@@ -44,12 +44,13 @@ log = logging.getLogger("oarlock.client")
 
 QUIET_SECONDS = 3.0 * HEARTBEAT_SECONDS
 LONGEST_QUIET_SECONDS = 25.0
-"""The silence limit doubles up to this value, because older members report progress only every ten seconds."""
+"""The time that a watch tolerates a silent stream doubles up to this value, because older members report progress only
+every ten seconds."""
 HEADERS = {"accept": "application/x-ndjson", "oarlock-heartbeat": str(HEARTBEAT_SECONDS)}
 
 
 class Reconnect(Exception):
-    """The stream is closed on purpose, because the watch has to check something first."""
+    """Closes the stream on purpose, so that the watch can verify the cluster's revision before it reconnects."""
 
 
 class WatchState:
@@ -89,7 +90,10 @@ class WatchState:
         return self._listed((yield from self._calls.listing(self._key, only_first=not self._is_prefix)))
 
     def _verify(self, now: KeyListing) -> None:
-        """Checks a linearizable read after a member reported an old revision. Raises Compacted unless it only lags."""
+        """Checks the revision of a linearizable read after a member reported an unexpectedly old revision.
+
+        Raises Compacted if the cluster's revision has gone back, and returns normally if that member was only lagging.
+        """
         self._must_verify = False
         if now.revision < self._seen:
             raise self._changed(f"its revision went back from {self._seen} to {now.revision}")
@@ -105,7 +109,8 @@ class WatchState:
         return Compacted(f"{why}; read the keys again and start a new watch", code="cluster_changed")
 
     def _forget_revisions(self) -> None:
-        """Marks all known keys as changed, because an equal revision in another cluster may have a different value."""
+        """Marks all known keys as changed, because in another cluster a key may have the same revision but a different
+        value."""
         if self._known is not None:
             self._known = dict.fromkeys(self._known, 0)
 
@@ -145,7 +150,7 @@ class WatchState:
     # -- during a connection ----------------------------------------------------------------------------------------
 
     def opened(self, answer: httpx.Response) -> None:
-        """Checks the response that opens the stream. If it is an error, the caller must have read its body."""
+        """Checks the response that opens the stream. For an error response, the caller must have read the body."""
         if not is_from_member(checked(answer)):
             raise foreign_response(answer)
         self._calls.endpoints.responded(self._url, answer.headers)
@@ -181,7 +186,7 @@ class WatchState:
         if is_first and revision + 1 < (self._next or 0) and (revision < self._seen or not self._checked_start):
             self._must_verify = True
             raise Reconnect
-        if not is_first:  # a member without a leader also sends the first line
+        if not is_first:  # the first line does not prove recovery, because even a member without a leader sends it
             self._recovered()
         changes = [change_in(event) for event in message.get("events", ())]
         if self._known is not None:

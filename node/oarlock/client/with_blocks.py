@@ -14,11 +14,11 @@ from oarlock.client.lease_lifecycle import LeaseLifecycle, log
 from oarlock.errors import Lost
 
 _entered: ContextVar[tuple[tuple[LeaseBlock, LeaseLifecycle], ...]] = ContextVar("oarlock_blocks", default=())
-"""The blocks around the running code. A task that is created within a block inherits them."""
+"""The `with` blocks that enclose the running code. A task that is created within a block inherits them."""
 
 
 class LeaseBlock:
-    """A lease object that can be entered repeatedly, also by several threads or tasks. Each sees its own claim."""
+    """A lease object that can be entered repeatedly, even by several threads or tasks. Each block has its own claim."""
 
     def __init__(self, new_claim: Callable[[], LeaseLifecycle]) -> None:
         self._new_claim = new_claim
@@ -44,8 +44,9 @@ class LeaseBlock:
     def _claim(self, *, open_only: bool = False) -> LeaseLifecycle | None:
         """Returns the claim of the enclosing block.
 
-        Outside of any block, such as in a worker thread, this is the oldest open claim. If a newer claim holds the
-        lock, the oldest is lost, so a fenced write is rejected instead of borrowing the newer token.
+        Outside of any block, such as in a worker thread, it returns the oldest open claim. If a newer claim holds the
+        lock, the oldest claim must have been lost. A fenced write is then rejected, instead of succeeding with the
+        newer claim's fencing token.
         """
         own = [claim for block, claim in _entered.get() if block is self and (claim in self._open or not open_only)]
         return own[-1] if own else next(iter(self._open.copy()), self._latest)

@@ -1,6 +1,7 @@
 """Streams a completed snapshot as an HTTP response.
 
-Clients download the same file on the client port as the operator's backups do on the peer port.
+Clients download snapshots on the client port, and the operator downloads backups on the peer port. Both get the same
+file.
 """
 
 from __future__ import annotations

@@ -132,7 +132,8 @@ def cluster_caller(_: Request) -> Caller:
 
 
 def client_caller(request: Request) -> Caller:
-    """Returns the caller on the client port. Raises a 409 while authentication is disabled, as anyone could call."""
+    """Returns the caller on the client port. Raises a 409 while authentication is disabled, because any client could
+    otherwise manage tokens."""
     caller: Caller | None = request.scope.get(CALLER_KEY)
     if caller is None or caller is ANONYMOUS:
         why = "authentication is disabled, so tokens are ignored; enable it first with `oarlock auth enable`"
@@ -143,7 +144,7 @@ def client_caller(request: Request) -> Caller:
 def _issue(
     name: str, sha256: str | None, rights: Permissions, ttl_ms: int, *, replace: bool = False
 ) -> tuple[IssueToken, str | None]:
-    """Returns the change that issues a token, and the generated secret. It is None if the caller supplied a digest."""
+    """Returns the change that issues a token, and the generated secret. The secret is None if `sha256` is given."""
     if sha256 is not None:
         return IssueToken(name, bytes.fromhex(sha256), rights, ttl_ms, replace), None
     secret = generate_client_token(name)

@@ -78,7 +78,8 @@ class RequestGuard:
                     raise too_large(f"the request body exceeds the limit of {self._limit} bytes")
             await self._app(scope, counted_receive, watched_send)
         except Exception as raised:
-            error = to_problem(raised, writes=True).with_traceback(None)  # The traceback would form a cycle.
+            # Keeping the traceback would create a reference cycle.
+            error = to_problem(raised, writes=True).with_traceback(None)
         if error is not None:
             if status:  # The response has already started, so it can only be aborted.
                 raise error

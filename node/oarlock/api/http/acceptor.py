@@ -80,8 +80,8 @@ class Acceptor:
         self._loop.add_reader(self._listener.fileno(), self._accept)
 
     def _accept(self) -> None:
-        """Accepts waiting connections. A full port accepts only one per loop iteration, because more could use up the
-        file descriptors that the Raft log needs."""
+        """Accepts waiting connections. A port at its connection limit accepts only one per loop iteration, because
+        accepting more could use up the file descriptors that the Raft log needs."""
         room = min(self._room(), MAX_AT_THE_DOOR) - len(self._at_the_door)
         for _ in range(max(1, min(room, MAX_AT_ONCE))):
             try:

@@ -42,13 +42,14 @@ from oarlock.service.long_operations import Disconnected
 _POSITION_LINES: Final = b"oarlock-revision: %d\r\noarlock-term: %d\r\noarlock-leader: %s\r\noarlock-member: %s\r\n"
 
 HEADERS_KEY: Final = "oarlock.headers"
-"""The scope key for the parsed headers of a fast-path request. Later requests reuse them through header_cache.py."""
+"""The scope key for the parsed headers of a fast-path request. Later requests with identical headers reuse the parsed
+headers (see header_cache.py)."""
 
 CALLER_KEY: Final = "oarlock.caller"
 """The scope key for the caller of a FastAPI route. It is set only while authentication is enabled."""
 
 Handler: TypeAlias = Callable[[Scope, RequestHeaders, Receive, Send], Awaitable[Response | int]]
-"""Returns the response, or the status of a response that it has sent itself."""
+"""A route's handler. It returns the response to send, or only the status if it has already sent the response."""
 
 
 class RouteMatch(NamedTuple):
@@ -88,7 +89,7 @@ class RawApp:
         route, writes = OTHER, False
         headers = NO_HEADERS
         auth = node.auth.state
-        # The writer refers to the scope. Leaving it in the scope would create a reference cycle for every request.
+        # The writer refers to the scope, so leaving the writer in the scope would create a reference cycle.
         write: WriteResponse | None = scope.pop(SCOPE_KEY, None)
         try:
             if node.stopping:
@@ -105,7 +106,7 @@ class RawApp:
             if isinstance(response, int):
                 self.count(route, response, perf_counter() - started)
                 return
-            # A token may have expired while the request waited, which does not change `auth`.
+            # Check the token even if `auth` is unchanged, because the token may have expired while the request waited.
             if not writes and (headers.context.caller is not ANONYMOUS or auth is not node.auth.state):
                 check_still_valid(node, headers.context.caller)
             status, lines, body, revision = response
@@ -118,7 +119,7 @@ class RawApp:
             self.count(route, CLIENT_CLOSED, perf_counter() - started)
             return
         except Exception as raised:
-            # The traceback forms a cycle with this frame, which would retain the body until a garbage collection.
+            # The traceback and this frame form a reference cycle, which would keep the body until a garbage collection.
             error = to_problem(raised, writes=writes).with_traceback(None)
             raised.__traceback__ = None
         caller = headers.context.caller
@@ -151,7 +152,8 @@ class RawApp:
             raise body_too_large(limit)
         body = await read_body(receive, limit, self._bodies)
         if not body and b"upgrade" in headers:
-            # BoundedProtocol removes the header. uvicorn's protocol, in a program that embeds a member, loses the body.
+            # BoundedProtocol removes the Upgrade header, so this happens only if a program embeds a member and uses
+            # uvicorn's own protocol, which loses the body of such a request.
             why = (
                 "the request body was lost because the request has an Upgrade header; retry without that header"
                 " (in Java: HttpClient.Version.HTTP_1_1)"
@@ -161,7 +163,7 @@ class RawApp:
 
     async def skip_body(self, receive: Receive) -> None:
         """Waits for the end of a body that the handler does not use. An incomplete request must change nothing, because
-        the protocol reports `not_applied` if the rest is malformed or never arrives."""
+        BoundedProtocol reports `not_applied` if the rest of the body is malformed or never arrives."""
         await read_body(receive, self.limits.max_body_bytes, self._bodies)
 
     # -- the fast path (fast_path.py) -------------------------------------------------------------------------------
@@ -171,7 +173,8 @@ class RawApp:
         raise NotImplementedError
 
     def prepare_fast(self, scope: Scope, headers: RequestHeaders, body: bytes, request: FastRequest) -> PreparedCall:
-        """Prepares a fast-path request. It must set the route of `request` first, so that errors count under it."""
+        """Prepares a fast-path request. Implementations must set `request.route` first, so that errors are counted
+        under that route."""
         raise NotImplementedError
 
     def serve_fast(self, scope: Scope, body: bytes, write: WriteResponse) -> None:
@@ -184,7 +187,7 @@ class RawApp:
             if headers is None:
                 headers = scope[HEADERS_KEY] = parse_headers(scope)
             request.headers = headers
-            headers.context.caller = ANONYMOUS  # An earlier request may have used the same headers.
+            headers.context.caller = ANONYMOUS  # A cached `headers` object may still hold an earlier request's caller.
             if len(body) > self.limits.max_body_bytes:
                 raise body_too_large(self.limits.max_body_bytes)
             if node.auth.state.on:

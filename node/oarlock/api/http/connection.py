@@ -5,8 +5,8 @@ to receive a head, to receive a body and to send a response.
 
 * A connection that exceeds a limit is closed and counted by reason. An error response is sent first if the client can
   still match it to the right request.
-* Complete requests may already have been proposed, so they always get their own responses. An error of this layer is
-  sent only for an incomplete request, and no application acts on an incomplete request.
+* A complete request may already have been proposed to Raft, so it always gets the application's response. This module
+  sends its own error only for an incomplete request, and no application acts on an incomplete request.
 * There are no per-request timers. One sweep per second checks every connection of the port, so a request costs only a
   few attribute writes.
 * A port at its connection limit makes room for a new connection by closing the one that has been idle longest. It
@@ -37,7 +37,7 @@ from oarlock.api.http.response_writer import SCOPE_KEY, ResponseBatch, ResponseW
 from oarlock.event_logging import log
 
 SWEEP_SECONDS = 1.0
-SETTLED_SECONDS = 1.0  # A connection that has been idle for less time may have a request in transit.
+SETTLED_SECONDS = 1.0  # A connection must be idle this long before it is evicted, because a request may be in transit.
 PARTING_SECONDS = 0.25  # At shutdown, a request that arrives within this time is still served.
 MAX_UNLIKE = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
@@ -67,11 +67,15 @@ class FastPathApp(Protocol):
     """An application that serves some requests through a callback, without creating a task for each request."""
 
     def has_fast_path(self, scope: Scope) -> bool:
-        """Is called after the headers are parsed. May return True only for a small body, because it is buffered."""
+        """Returns True if `serve_fast` can serve the request. This method is called after the headers are parsed.
+
+        It may return True only if the body is small, because the fast path buffers the whole body.
+        """
         ...
 
     def knows_caller(self, scope: Scope) -> bool:
-        """Returns True if the caller is still known. The application has served a request with this head before."""
+        """Returns True if the request needs no token or its token is still known. This method is called only for a
+        request whose headers were found in the header cache."""
         ...
 
     def serve_fast(self, scope: Scope, body: bytes, answer: WriteResponse) -> None:
@@ -160,7 +164,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self.resting.pop(self, None)
         self.unlike = 0
         self.active = self.cycle = answering.again(self.server_state.default_headers)
-        # Batching does not speed up writes. Calling a bound method is faster than calling an object.
+        # Only GET responses are batched, because batching does not speed up write requests. The other responses use
+        # the bound method `__call__`, which is faster than calling the object.
         answer = partial(self.burst.add, answering) if scope["method"] == "GET" else answering.__call__
         self.fast_app.serve_fast(scope, body, answer)  # type: ignore[union-attr]  # as the one before
 
@@ -268,7 +273,7 @@ class BoundedProtocol(HttpToolsProtocol):
         if self._goes_directly(cycle):
             if cycle.more_body:
                 self.gathering = cycle
-            else:  # This pipelined request runs in the next loop iteration, as the previous response is being written.
+            else:  # The previous response is still being written, so this pipelined request waits one loop iteration.
                 self.loop.call_soon(self._serve_directly, cycle)
             return
         if self.scheme == "https":
@@ -321,7 +326,8 @@ class BoundedProtocol(HttpToolsProtocol):
             self.resting[self] = None
 
     def shutdown(self) -> None:
-        """Closes the connection after a short delay. Otherwise the outcome of a request in transit would be unknown."""
+        """Closes the connection after a short delay, so that a request in transit is still served. Otherwise its client
+        would not know the outcome."""
         self.parting = True
         if self.cycle is not None:
             self.cycle.keep_alive = False
@@ -414,7 +420,8 @@ class BoundedProtocol(HttpToolsProtocol):
     def _let_go(self) -> None:
         """Stops the active request from writing, and discards the pipelined requests behind it.
 
-        uvicorn notifies only the most recent request, so an earlier pipelined one would write to a closed transport.
+        uvicorn reports a disconnect only to the most recent request, so an earlier pipelined request would write to a
+        closed transport.
         """
         self.pipeline.clear()
         self.gathering = None

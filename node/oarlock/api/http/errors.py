@@ -30,9 +30,11 @@ CHALLENGE: Final = (b"www-authenticate", b'Bearer realm="oarlock"')
 
 
 class ApiError(Exception):
-    """An error response. `extra` adds fields to its body. `revision` is the store's, or 0 if it was not involved.
+    """An error response. `extra` adds fields to its body. `revision` is the revision of the store, or 0 if the error
+    did not involve the store.
 
-    `status` is only for codes that the table cannot know, such as those of a user's state machine.
+    Pass `status` only for a code that is not in the table in `oarlock.error_codes`, such as a code of a user's state
+    machine.
     """
 
     def __init__(
@@ -59,7 +61,8 @@ class ApiError(Exception):
 
 
 class BodyRejected(ApiError):
-    """The rest of the request's body is not read, so the connection closes after the response (`asgi.reject_body`)."""
+    """An error after which the rest of the request body is not read, so the connection closes after the response. See
+    `asgi.reject_body`."""
 
     def __init__(self, code: str, detail: str, *, retryable: bool = False, wait: bool = False) -> None:
         headers = [(b"connection", b"close"), *([(b"retry-after", b"1")] if wait else [])]
@@ -75,7 +78,10 @@ def too_large(detail: str) -> BodyRejected:
 
 
 def to_problem(error: Exception, *, writes: bool = False) -> ApiError:
-    """Logs an unexpected error. If the request `writes`, such an error and a timeout have the outcome `unknown`."""
+    """Converts an exception to an ApiError, and logs the exception if it is unexpected.
+
+    If `writes` is True, unexpected exceptions and timeouts have the outcome `unknown`.
+    """
     if isinstance(error, ApiError):
         return error
     if isinstance(error, RequestError):
@@ -119,7 +125,8 @@ def _fields(error: RequestError) -> dict[str, Any]:
 
 
 def lock_held(error: service.LockHeld, field: str) -> ApiError:
-    """Adds the holder, whose value is called `owner` for a lock and `value` for an election."""
+    """Returns the error for a held lock, with the holder's fencing token and value. `field` is the JSON name of that
+    value: `owner` for a lock, and `value` for an election."""
     problem = to_problem(error)
     if error.holder is not None:
         name, text = text_or_base64(field, error.holder.value)

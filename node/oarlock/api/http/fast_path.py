@@ -1,9 +1,12 @@
-"""Serves a small write, a keepalive or the read of a key without a task, which halves the overhead of a request.
+"""Implements the fast path, which serves small writes, keepalives and single-key reads without an asyncio task.
+
+This halves the overhead of a request. All other requests take the ASGI path, which creates a task for each request.
 
     request parsed --> operation started --> [disks, quorum, state machine] --> callback writes the response
 
-A future would wake a task one loop iteration later. `FastRequest` replaces the future and writes the response
-immediately. It runs inside the parser or the driver, so it must not raise any exception. It responds exactly once.
+Completing a future would wake a task only one loop iteration later. `FastRequest` replaces the future and writes the
+response immediately. It is called from the HTTP parser or the Raft driver, so it must not raise any exception. It
+responds exactly once.
 """
 
 from __future__ import annotations
@@ -26,10 +29,11 @@ MAX_BODY_BYTES = 16 << 10
 """Larger bodies take the ASGI path, because uvicorn buffers only 64 KiB of a body until the application reads it."""
 
 Response: TypeAlias = tuple[int, HeaderBytes, bytes, int]
-"""The status, the headers, the body, and the revision that the response reports, or 0."""
+"""The status, the headers, the body, and the revision to report in the response (0 if there is none)."""
 
 PreparedCall: TypeAlias = tuple[Prepared[Any], Callable[[Any], Response]]
-"""An operation of the service, and the function that encodes its result. Both paths serve a route from this pair."""
+"""An operation of the service layer, and the function that encodes its result. The fast path and the ASGI path both
+serve a route from this pair."""
 
 
 class FastPathOwner(Protocol):
@@ -60,7 +64,7 @@ class FastRequest:
 
     __slots__ = ("_app", "_done", "_since", "_write_response", "encode", "finish", "headers", "route", "writes")
 
-    finish: Callable[[Any], Any]  # These two are set before the operation starts.
+    finish: Callable[[Any], Any]  # `finish` and `encode` are set before the operation starts.
     encode: Callable[[Any], Response]
 
     def __init__(self, app: FastPathOwner, write_response: WriteResponse) -> None:

@@ -5,10 +5,10 @@ callback each, would cost a third of a write, so each port caches the parser's r
 
 Invariants:
 * The cache serves only a request that arrives complete, in one read, on an idle connection. All other data goes to the
-  parser, whose state stays valid because it is between two requests whenever the cache is used.
-* Except for the body length, the headers must be identical to those of a request that was served on the fast path
-  (fast_path.py). The path must have no escapes or query string, and must be under the same route. Only the routes in
-  `_PATH` qualify, because the application handles all paths under them in the same way.
+  parser. The parser's state stays valid, because the cache is used only when the parser is between two requests.
+* Except for the body length, the headers must be identical to those of an earlier request that was served on the fast
+  path (fast_path.py). The URL must have no escapes or query string, and must belong to the same route as that earlier
+  request. Only the routes in `_PATH` qualify, because the application handles all URLs under them in the same way.
 * Requests with a header that is different every time, such as Idempotency-Key, are not cached.
 """
 
@@ -27,12 +27,13 @@ ALWAYS_NEW: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparen
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
 
 RequestShape: TypeAlias = tuple[bytes, bytes, bytes, bytes | None]
-"""A request without its key and body: the method, the route, and the rest of the head before and after the body length.
-The last item is None if the request has no Content-Length and no body."""
+"""The parts that requests must share to use the same cache entry: the method, the route, the rest of the head before
+the Content-Length value, and the head after that value. The last item is None for a request without Content-Length."""
 
 
 def cut(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
-    """Splits `data` into shape, path and body, which together determine all of its bytes. Returns None if it cannot.
+    """Splits `data` into shape, path and body, which together determine all of its bytes. Returns None if `data` cannot
+    be split in this way.
 
     Only the parser can decide whether `data` is exactly one valid request.
     """

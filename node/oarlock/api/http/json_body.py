@@ -19,8 +19,8 @@ from msgspec import Struct
 from oarlock.api.http.errors import bad_request
 
 MAX_PARTS: Final = 8192
-"""The limit for objects and strings together. A batch of 1,000 operations has at most 7,000, and a transaction of 128
-operations has fewer."""
+"""The maximum total number of objects and strings in a body. A batch of 1,000 operations contains at most 7,000, and a
+transaction of 128 operations contains fewer."""
 
 
 class DuplicateKey(ValueError):
@@ -73,9 +73,10 @@ _NO_TYPES: Mapping[str, type[Struct]] = {}
 
 
 def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] = _NO_TYPES) -> T:
-    """Decodes a body as JSON, regardless of its Content-Type. An empty body means `{}`. Raises a 400 if it is invalid.
+    """Decodes a body as JSON, regardless of its Content-Type. Raises a 400 for an invalid body.
 
-    For an unknown field, the error lists the known ones. `inner` gives the types of the objects in the body's lists.
+    An empty body means `{}`. For an unknown field, the error lists the supported fields. `inner` maps the name of each
+    list in the body to the type of its items, so that the error can also list the fields of an item.
     """
     check_size(body)
     try:

@@ -14,19 +14,23 @@ class Limits:
 
     max_key_bytes: int = 1536  # See safety rule 23 (key size).
     max_body_bytes: int = 1536 * 1024  # A client request with a larger body gets 413.
-    max_bodies_bytes: int = 64 << 20  # The total size of bodies above 16 KiB that are being read. The excess gets 429.
+    # The total size of all bodies above 16 KiB that are being read. A request that would exceed this total gets 429.
+    max_bodies_bytes: int = 64 << 20
     max_admin_body_bytes: int = 64 * 1024
-    # A larger request line and headers get 431. A key of 1,536 bytes takes up to 4.5 KiB when percent-encoded.
+    # The size of the request line and headers, above which a request gets 431. A key of 1,536 bytes takes up to 4.5 KiB
+    # when percent-encoded.
     max_head_bytes: int = 32 * 1024
-    # Connections on the client port. At the limit, the longest idle one is closed, or the new one gets 503.
+    # Connections on the client port. At the limit, the connection that has been idle longest is closed. If none is
+    # idle, the new connection gets 503.
     max_connections: int = 4096
     max_peer_connections: int = 4096  # Connections from peers and administrators.
     max_ops_connections: int = 4096  # Connections from probes and scrapers.
     head_seconds: float = 10.0  # The time from connecting, or from a request's first byte, to the end of the headers.
     body_seconds: float = 30.0  # The time from the end of the headers to the end of the body.
     stalled_write_seconds: float = 30.0  # A client that reads none of its response for this long is disconnected.
-    snapshot_bytes_per_second: int = 1 << 20  # A snapshot download may take as long as it would at this rate.
-    snapshot_seconds: float = 60.0  # A snapshot download gets this much additional time before it is aborted.
+    # A snapshot download is aborted after `snapshot_seconds` plus the time that the file takes at this rate.
+    snapshot_bytes_per_second: int = 1 << 20
+    snapshot_seconds: float = 60.0
     # The idle timeout of the client port. It is longer than that of Envoy (one hour) and of Google's load balancers
     # (600 s), because these proxies return 502 if they send a request on a connection that the member has closed.
     idle_seconds: float = 3660.0

@@ -44,7 +44,8 @@ class RequestHeaders(dict[bytes, bytes]):
         self.id_line = b""  # The response header that echoes the client's request ID, if it sent a valid one.
 
     def write_context(self, *, fences: bool = True) -> RequestContext:
-        """Returns the context with the idempotency key and the fence, which reads ignore. Raises a 400 if invalid."""
+        """Returns the context for a write, which includes the Idempotency-Key and Oarlock-Fence headers. Raises a 400
+        if either header is invalid. Reads ignore both headers."""
         if fences:
             self.context.fence = fence_of(self)
         if b"idempotency-key" in self:

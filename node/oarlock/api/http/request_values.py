@@ -63,7 +63,8 @@ def parse_query(query_string: bytes, known: frozenset[str]) -> Mapping[str, byte
 
 
 def flag(parameters: Mapping[str, bytes], name: str) -> bool:
-    """Parses a boolean parameter. `?name` and `?name=true` are True. `?name=false` and an absent one are False."""
+    """Parses a boolean parameter. Returns True for `?name` and `?name=true`, and False for `?name=false` or if the
+    parameter is absent."""
     value = parameters.get(name)
     if value is None or value == b"false":
         return False

@@ -2,8 +2,8 @@
 
 uvicorn writes the headers and the body of a response with separate system calls, and scans every header for invalid
 characters that Oarlock's headers cannot contain. The protocol therefore puts a `ResponseWriter` into the scope, which
-sends both in one write. If the scope has no writer (in tests, or under another ASGI server), or if the writer declines,
-the response is sent through ASGI.
+sends the headers and the body in one write. If the scope has no writer (in tests, or under another ASGI server), or if
+the writer declines, the response is sent through ASGI.
 
 Use a writer only if Oarlock generated all headers of the response, and no part of the response has been sent yet.
 """
@@ -29,14 +29,15 @@ STREAM_KEY = "oarlock.stream"
 
 STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10
-"""How much a stream buffers for a client that is not reading before it pauses, and how much the kernel buffers."""
+"""How much data a stream and the kernel each buffer for a client that is not reading. The stream then pauses."""
 
 BURST_BODY_BYTES = 4 << 10
 """A larger response is sent immediately, so that a `ResponseBatch` holds little data for each connection. See safety
 rule 33 (bounded resources)."""
 
 WriteResponse: TypeAlias = Callable[[int, HeaderBytes, bytes, bool], bool]
-"""Takes the status, the headers, the body, and whether to omit the body. Returns False if it did nothing."""
+"""A function that writes a response. It takes the status, the headers, the body, and whether to omit the body. It
+returns False if it wrote nothing."""
 
 
 class ResponseStream(Protocol):

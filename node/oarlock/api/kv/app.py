@@ -145,7 +145,8 @@ class KvApp(RawApp):
 
 
 def _take_name(scope: Scope) -> bytes:
-    """Removes `name_b64` from the query, and returns the name as a path segment. Proxies decode %2F in a path."""
+    """Removes `name_b64` from the query, and returns the name as a path segment. The parameter exists because proxies
+    decode %2F in a path, which breaks names that contain a slash."""
     given = dict(parse_query(scope["query_string"], frozenset({"name_b64", "consistency"})))
     name = decode_base64(given.pop("name_b64"), "name_b64")
     scope["query_string"] = urlencode(given).encode()

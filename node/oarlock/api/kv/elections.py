@@ -59,7 +59,7 @@ class ElectionRoutes:
     ) -> Response:
         check_origin(headers)
         parse_query(scope["query_string"], frozenset())
-        headers.context.caller.check_lock(name)  # A missing permission is reported before a missing token.
+        headers.context.caller.check_lock(name)  # A missing permission is reported before a missing fencing token.
         token = token_of(headers)
         text = decode_body(await self._app.body(headers, receive), ProclaimBody).value
         value = text.encode()

@@ -68,7 +68,8 @@ class KeyRoutes:
         self._app, self._node, self._limits, self._keys = app, app.node, app.limits, store.keys
 
     async def put(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        key, conditions, lease = self._put_target(scope, headers)  # A rejected request need not send its body.
+        # Validating before the body is read spares the client from sending the body of a rejected request.
+        key, conditions, lease = self._put_target(scope, headers)
         value = await self._app.body(headers, receive)
         operation = self._keys.prepare_put(headers.write_context(), key, value, conditions, lease)
         return put_response(await self._app.consensus.run(headers.context, operation))
@@ -110,7 +111,7 @@ class KeyRoutes:
                 disconnect=partial(_until_closed, scope, receive),
             ):
                 return 304, NO_STORE_LINE, b"", self._node.revision
-            freshness = STALE  # The wait has made the state fresh enough.
+            freshness = STALE  # The wait has already brought the local state up to the requested consistency.
         item = await self._app.consensus.run(context, self._keys.prepare_get(context, key, revision), freshness)
         return self._get_response(headers, revision, item)
 

@@ -70,7 +70,7 @@ class ListRoutes:
 
 
 async def _stream(send: Send, headers: Headers, scan: Scan, page: Page, left: int | None, keys_only: bool) -> int:
-    """Sends one item per line. An error becomes the last line, which has the field `code`, unlike any item."""
+    """Sends one item per line. An error is sent as the last line, and only that line has the field `code`."""
     await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_STREAMED]})
     while True:
         lines = [msgspec.json.encode(item_json(item, with_value=not keys_only)) for item in page.items]

@@ -1,7 +1,7 @@
 """Serves the routes under `/v1/locks`.
 
-With `Oarlock-Heartbeat`, a request that is still waiting after that interval returns 202 and keeps its queue entry. The
-client resumes with `Oarlock-Queue-Entry`, on any member.
+If a request has the header `Oarlock-Heartbeat` and is still waiting after that many seconds, it returns 202 and keeps
+its queue entry. The client then resumes waiting on any member, by sending the header `Oarlock-Queue-Entry`.
 """
 
 from __future__ import annotations
@@ -88,7 +88,8 @@ class LockRoutes:
     async def enqueue(
         self, request: LockRequest, scope: Scope, headers: RequestHeaders, receive: Receive, field: str
     ) -> LockResult:
-        """Acquires the lock or waits for it. If it stays held, raises a 409 with the holder's value in `field`."""
+        """Acquires the lock, waiting for it if necessary. If another client still holds the lock when the wait ends,
+        raises a 409 with the holder's value in the JSON field `field`."""
         if request.wait_seconds > 0:
             scope[UNTIL_CLOSED] = True
         try:
@@ -119,7 +120,7 @@ class LockRoutes:
     async def release(
         self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
     ) -> Response:
-        headers.context.caller.check_lock(name)  # A missing permission is reported before a missing token.
+        headers.context.caller.check_lock(name)  # A missing permission is reported before a missing fencing token.
         parse_query(scope["query_string"], frozenset())
         return no_content(await self._locks.release(headers.write_context(), name, token_of(headers)))
 

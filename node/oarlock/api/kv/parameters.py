@@ -95,8 +95,8 @@ def checked_prefix(prefix: bytes, limits: Limits) -> bytes:
 def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
     """Returns how many seconds a member may stay silent while the request waits, or None without the header.
 
-    A client cannot tell a frozen member from an idle one unless the idle member sends something, and proxies close
-    silent connections. This is a header because members of older versions reject unknown query parameters.
+    A client cannot tell an unresponsive member from an idle one unless the idle member sends something, and proxies
+    close silent connections. The interval is sent in a header because older members reject unknown query parameters.
     """
     given = headers.get(HEARTBEAT)
     if given is None:

@@ -57,7 +57,7 @@ class TxnRoutes:
         results: Sequence[PutResult | DeleteResult | Exception]
         try:
             context.fence = fence_of(headers)
-        except ApiError as error:  # The fence belongs to each operation, so each of them reports it.
+        except ApiError as error:  # Oarlock-Fence applies to each operation, so each operation reports the error.
             check_batch(context.caller, steps)
             results = [error.with_traceback(None)] * len(steps)
         else:
@@ -66,7 +66,8 @@ class TxnRoutes:
 
 
 class _ItemEncoder:
-    """Omits the values that do not fit into the response. It cannot fail, because the transaction has taken effect."""
+    """Encodes items, and omits the values that do not fit into the response. An oversized response must not cause an
+    error, because the transaction has already taken effect."""
 
     def __init__(self, max_bytes: int) -> None:
         self._left = max_bytes

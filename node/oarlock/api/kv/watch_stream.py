@@ -143,7 +143,7 @@ S = TypeVar("S", bound=EventStream)
 
 
 def open_stream(kind: type[S], app: RawApp, scope: Scope, headers: RequestHeaders) -> S:
-    """Creates the stream for a request. Nothing is written until it is started."""
+    """Creates the stream for a request. Nothing is written until the stream is started."""
     ndjson, heartbeat = NDJSON in headers.get(b"accept", b""), heartbeat_of(headers)
 
     def on_start() -> Headers:
@@ -157,7 +157,8 @@ def open_stream(kind: type[S], app: RawApp, scope: Scope, headers: RequestHeader
 
 
 class _NoStream:
-    """A placeholder for ASGI servers other than Oarlock's. It fails only in `begin`, so other errors come first."""
+    """A placeholder stream for ASGI servers other than Oarlock's. It fails only in `begin`, so that any error in the
+    request is reported first."""
 
     paused = False
 

@@ -128,7 +128,7 @@ def _switch(admin: AdminClient, body: dict[str, Any]) -> None:
 
 
 def _wait(admin: AdminClient, *, on: bool) -> None:
-    """Waits until every member has stored the setting. On timeout, raises CommandError with those that have not."""
+    """Waits until every member has stored the setting. On timeout, the CommandError names the members that have not."""
     while True:
         now = admin.configuration()
         members = (*now.voters, *now.learners)

@@ -20,7 +20,7 @@ from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, St
 def restore(
     admin: AdminClient, url: str, backup: BackupFile, body: dict[str, Any], *, prefix: str, keep_tokens: bool
 ) -> BootstrapResponse:
-    """Uploads the backup and bootstraps the member. `body` is the request of a bootstrap without a backup.
+    """Uploads the backup and bootstraps the member. `body` is the bootstrap request, without the backup's fields.
 
     Raises CallError if that fails, or if the content of the new cluster differs from the backup.
     """
@@ -50,7 +50,8 @@ def restore(
 def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
     """Uploads the backup if the member is Idle.
 
-    Otherwise an earlier attempt may have restored it already, which the response to the bootstrap request will show.
+    If the member is not Idle, an earlier attempt may already have restored the backup. The response to the bootstrap
+    request will show whether it did.
     """
     while (status := admin.status(url)).state is State.IDLE:
         try:

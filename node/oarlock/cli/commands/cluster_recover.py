@@ -80,7 +80,7 @@ def recover_cluster(
     timeout: Annotated[float, typer.Option(help="Maximum time to wait, in seconds.", min=1.0)] = 300.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Recover a cluster that has permanently lost its quorum, or turn a copy into an independent cluster.
+    """Recover a cluster that has permanently lost its quorum, or turn a copy of a cluster into an independent cluster.
 
     The command freezes the surviving members and shows the last log entry of each. After you confirm, the member with
     the newest data becomes the first voter of a new cluster, and the other members join it. Writes that were stored
@@ -155,7 +155,8 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     except httpx.HTTPError as e:
         raise no_response(call.url, e, write=changes) from None
     problem = problem_of(response) if response.status_code >= 400 else {}
-    # Every version serves the status route, so for a read this error means that the URL is wrong.
+    # For a write, no_such_route means that the member is too old. For a read, it means that the URL is wrong, because
+    # every version serves the status route.
     if changes and problem.get("code") == "no_such_route":
         return AdminFailure(
             "too_old", "its version is too old to be frozen: stop it permanently, and name it with --gone"
@@ -193,9 +194,10 @@ def _clusters(found: Found) -> tuple[str, str | None]:
 
 
 def _copy_and_original(statuses: Mapping[str, StatusResponse]) -> tuple[str, str] | None:
-    """Returns the URLs of a copy and of a member that a recovery of this copy must not freeze, if both were named.
+    """Returns the URLs of two members that must not be recovered together, or None if there is no such pair.
 
-    A member that has no configuration yet cannot tell whether it is a copy, so only its scope is compared.
+    The first member runs on copied data. The second belongs to the original cluster, or to a different copy. A member
+    that has no configuration yet cannot tell whether its data is a copy, so only its scope is compared.
     """
     for url, copy in statuses.items():
         for other_url, other in statuses.items():
@@ -301,7 +303,8 @@ def _notes(found: Found, gone: Collection[str]) -> list[str]:
 
 
 def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
-    """Describes the missing members that are certain to block the recovery, so that it can fail before freezing."""
+    """Describes the missing members that are certain to block the recovery, so that the command can fail before it
+    freezes any member."""
     here = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     of_lost = [one for one in here.values() if one.cluster_id == lost]
     known = {m.id: m for one in of_lost if one.configuration is not None for m in members_of(one.configuration)}
@@ -338,7 +341,8 @@ def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
             idle[now.node_id] = member_of(now, promote=learners.isdisjoint((url, now.peer_url)))
     if newcomers := list(idle.values()):
         print_note(f"adding {', '.join(m.id for m in newcomers)}")
-        admin.change(adding(newcomers), wait_on=("member_unreachable",))  # They are busy right after their reset.
+        # A member is briefly busy after its reset, so `member_unreachable` is retried.
+        admin.change(adding(newcomers), wait_on=("member_unreachable",))
         voters = {m.id for m in newcomers if m.promote}
         admin.wait_until(lambda now: voters <= {m.id for m in now.voters}, "the promotion of the other members")
     return [m.id for m in admin.configuration().voters]

@@ -114,7 +114,7 @@ def txn(
 def _transaction(saved: bytes) -> bytes:
     """Returns the user's JSON in UTF-8, otherwise unchanged. Raises CommandError if it is not JSON.
 
-    Decoding and encoding it again would hide a duplicate key from the member, and could round numbers.
+    Decoding the JSON and encoding it again would hide a duplicate key from the member, and could round numbers.
     """
     utf16 = saved.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # Windows PowerShell saves files this way.
     try:

@@ -2,7 +2,7 @@
 
 The members are real processes with real data directories, and they are set up with the same commands and API calls that
 an administrator would use, so the cluster behaves as it does in production. The members always exit with this command,
-even if it is killed.
+even if the command is killed.
 """
 
 from __future__ import annotations
@@ -261,7 +261,7 @@ class _Cluster:
                 self._join(admin, statuses)
                 return
             except CallError:
-                time.sleep(LOOK_SECONDS)  # A process closes its ports shortly before it has exited.
+                time.sleep(LOOK_SECONDS)  # If a member is exiting, its ports close shortly before its exit is visible.
                 self._keep_all_running()
                 if self._ends == ends:
                     raise
@@ -277,7 +277,7 @@ class _Cluster:
             admin.change(adding([member_of(s, promote=True) for s in newcomers]))
         wanted = {s.node_id for s in statuses}
         admin.wait_until(lambda now: wanted <= {m.id for m in now.voters}, "the promotion of all members")
-        for status in statuses:  # Their URLs may have changed since the previous run.
+        for status in statuses:  # The members' URLs may have changed since the previous run.
             admin.change(moving(member_of(status, promote=True)))
 
     def _wait_for(self, admin: AdminClient, process: MemberProcess) -> StatusResponse:

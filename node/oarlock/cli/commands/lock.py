@@ -39,7 +39,7 @@ CommandArgument = Annotated[
 
 
 class WrapperCommand(OutputCommand):
-    """Reads options only up to the first word of the argument `command`. All later words belong to that command."""
+    """Parses options only up to the first word of the wrapped command. All later words belong to that command."""
 
     def make_parser(self, ctx: Any) -> Any:
         parser = super().make_parser(ctx)

@@ -164,8 +164,8 @@ def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
         with ThreadPoolExecutor(len(new)) as threads:
             answers |= zip(new, threads.map(ask, new), strict=True)
         urls = [url for one in answers.values() if isinstance(one, StatusResponse) for _, url in one.peer_urls()]
-    # A member that was queried at two addresses is shown once. A duplicate process may advertise the same URL, but the
-    # cluster has rejected it, so its state differs.
+    # A member that was queried at two addresses is shown once. A duplicate process with the same node ID and URL is
+    # still shown separately, because the cluster has rejected that process and its state therefore differs.
     seen: set[tuple[str, str, State]] = set()
     for url, said in reversed(list(answers.items())):
         if isinstance(said, StatusResponse):
@@ -361,9 +361,9 @@ def reset(
     The member must have been removed from the cluster first, unless its data is damaged (Corrupt) or belongs to a
     different cluster (Stale).
 
-    The old data is moved to a `quarantine-N` directory inside the data directory. If the member was removed, and the
-    members' states were known to match, it deletes that directory when the disk runs low on space. In any other case,
-    you must delete the directory yourself.
+    The old data is moved to a `quarantine-N` directory inside the data directory. If the member had been removed from
+    its cluster, and the leader had reported that no member's state diverged, the member deletes the quarantine
+    directory when the disk runs low on space. In any other case, you must delete the directory yourself.
 
     Example:
 

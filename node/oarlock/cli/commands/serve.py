@@ -57,7 +57,7 @@ class ListenAddress:
         if not colon or "/" in host or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
             raise CommandError(f"{option} takes HOST:PORT, not {text!r}", USAGE)
         try:
-            host.encode("idna")  # The resolver would fail on the same encoding step.
+            host.encode("idna")  # The DNS resolver applies this encoding too, so it would fail on the same names.
         except UnicodeError:
             raise CommandError(f"{option} takes HOST:PORT, and {host!r} is not a valid host name", USAGE) from None
         return cls("" if host == "*" else host.removeprefix("[").removesuffix("]"), int(port))

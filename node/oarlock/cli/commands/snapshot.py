@@ -25,7 +25,7 @@ from oarlock.errors import WrongEndpoint
 
 app = typer.Typer(help="Save and inspect backups.", no_args_is_help=True)
 
-TAKING_SECONDS = 300.0  # The first byte can take this long, because the member copies a large store first.
+TAKING_SECONDS = 300.0  # How long to wait for the first byte, because the member may have to copy a large store first.
 
 
 @app.callback()

@@ -3,7 +3,8 @@
 Invariants:
 
 * The files are read once per attempt, and the bytes that were checked are the bytes that are used.
-* New files are rejected if they have a kind of problem that the files in use do not have, unless those have expired.
+* New files are rejected if they have a kind of problem that the files in use do not have. This check is skipped if the
+  certificate in use has expired.
 * Rejected files are checked again at every interval, because a certificate can become valid without changing.
 """
 
@@ -24,15 +25,16 @@ class CertificateReloader:
     """`now` holds the credentials in use. `changed` is called with new credentials."""
 
     def __init__(self, files: TlsFiles, peer_host: str | None = "", client_host: str | None = "") -> None:
-        """The hosts are those of the member's URLs, or None for a port without TLS. Raises TlsError."""
+        """`peer_host` and `client_host` are the hosts in the member's URLs, or None for a port without TLS. Raises
+        TlsError."""
         self._files, self._hosts = files, (peer_host, client_host)
         self._pem = read_pem(files)
         self.now = credentials_of(files, self._pem)._replace(problems=tuple(self._problems(self._pem).values()))
         self.changed: Callable[[Credentials], None] = lambda _: None
-        self.has_peers: Callable[[], bool] = lambda: False  # It is called in a thread.
+        self.has_peers: Callable[[], bool] = lambda: False  # This callback runs in a worker thread.
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Reloads the files periodically until the task is canceled."""
         from oarlock.event_logging import log
 
         reported, warned = "", None
@@ -67,7 +69,8 @@ class CertificateReloader:
 
         credentials = credentials_of(self._files, pem)
         before, after = self._problems(self._pem), self._problems(pem)
-        tolerated = {*before} if self.has_peers() else {*before, SELF_RENEWED}  # Only peers verify with the CA file.
+        # Only peers verify the certificate against the CA file, so SELF_RENEWED is harmless for a member without peers.
+        tolerated = {*before} if self.has_peers() else {*before, SELF_RENEWED}
         if EXPIRED not in before and (new := [why for kind, why in after.items() if kind not in tolerated]):
             raise TlsError(". Also, ".join(new))
         self._pem, self.now = pem, credentials._replace(problems=tuple(after.values()))

@@ -28,7 +28,8 @@ class ConnectionLimits:
 
 
 def divide_descriptors(files: int, wanted: int) -> ConnectionLimits:
-    """Divides `files` descriptors among the ports, which each want `wanted`. Raises ValueError if there are too few."""
+    """Divides `files` descriptors among the ports. `wanted` is the requested connection limit of each port. Raises
+    ValueError if there are too few descriptors."""
     if files < LEAST_FILES:
         raise ValueError(f"this process may open only {files} files, but a member needs at least {LEAST_FILES}")
     peer = max(LEAST_PEER_CONNECTIONS, min(wanted, files // 8))

@@ -35,7 +35,7 @@ class Children:
 
 
 def stop_with_parent() -> None:
-    """If `Children` started this process, sends it SIGTERM when its parent exits."""
+    """If `Children` started this process, arranges for this process to receive SIGTERM when its parent exits."""
     if (descriptor := os.environ.pop(_PIPE_VARIABLE, None)) is None:
         return
 

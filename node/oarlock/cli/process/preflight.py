@@ -69,8 +69,8 @@ def check_directory(path: Path) -> None:
 async def start_threads() -> None:
     """Starts all worker threads of the event loop in advance.
 
-    If the host refused a thread later, the operation that needed it would fail, and libuv, which resolves names in its
-    own threads, would abort the process.
+    If the host refused to create a thread later, the operation that needed the thread would fail. libuv, which resolves
+    host names in its own threads, would even abort the process.
     """
     loop = asyncio.get_running_loop()
     pool = ThreadPoolExecutor(WORKERS, thread_name_prefix="worker")

@@ -43,7 +43,8 @@ def read_token(path: Path) -> str:
 
 
 def _is_absent(path: Path) -> bool:
-    """Returns False for a file that cannot be examined, so that reading it reports the cause."""
+    """Returns True if the file does not exist. For any other error it returns False, so that the attempt to read the
+    file reports the cause."""
     try:
         path.stat()
     except OSError as e:

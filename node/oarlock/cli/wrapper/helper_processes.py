@@ -15,7 +15,8 @@ from oarlock.cli.wrapper import helper_program
 from oarlock.cli.wrapper.helper_program import EXPIRED, QUERY, READY
 from oarlock.cli.wrapper.signals import CAUGHT, IGNORED_BY_PYTHON, blocking
 
-# This is shorter than the shortest TTL, so that a slow listener cannot make the guardian miss the heartbeat.
+# How long the wrapper waits for the listener. This is less than the shortest TTL, so that a slow listener cannot delay
+# the wrapper's heartbeat until the guardian considers the lock expired.
 RESPONSE_SECONDS = 0.5
 # A service manager is assumed to signal all processes of a service within this time.
 BROADCAST_SECONDS = 0.5
@@ -67,7 +68,8 @@ class Guardian(_Helper):
         self._send(" ".join(map(str, groups)).encode() + b"\n")
 
     def has_terminated_command(self) -> bool:
-        """Returns True once after the guardian has sent SIGTERM because the wrapper was suspended for too long."""
+        """Returns True if the guardian has sent SIGTERM because the wrapper was suspended for too long. Each such event
+        is reported only once."""
         return EXPIRED in self._receive(0)
 
 
@@ -90,7 +92,8 @@ class Canary:
     """Detects a signal that was sent to every process of a service, as systemd does when it stops a unit.
 
     The command has then received the signal directly, so forwarding it would deliver it twice. The canary is an idle
-    `cat` in its own session. It is not a Python program, because `pkill -f oarlock` must not look like such a signal.
+    `cat` in its own session. It is not a Python program, because `pkill -f oarlock` would then kill it too, and the
+    wrapper would wrongly conclude that the command had received the signal.
     """
 
     def __init__(self) -> None:
@@ -110,7 +113,7 @@ class Canary:
             self._valid_until = time.monotonic() + BROADCAST_SECONDS
 
     def was_just_killed_by(self, number: int) -> bool:
-        """Returns True at most once."""
+        """Returns True if the signal `number` has just killed the canary. This is reported at most once."""
         if self._process is None or self._process.poll() != -number or time.monotonic() > self._valid_until:
             return False
         self._valid_until = -math.inf

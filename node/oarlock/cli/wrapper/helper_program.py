@@ -1,7 +1,7 @@
 """Implements the guardian and the listener. This program imports only the standard library, so it starts quickly.
 
-Each helper has a socket to the wrapper as its stdin, and starts with all signals blocked. It reads end of file when the
-wrapper dies, whatever the cause. After a normal run the wrapper kills it.
+Each helper has a socket to the wrapper as its stdin, and starts with all signals blocked. The helper reads end of file
+when the wrapper dies, whatever the cause. After a normal run, the wrapper kills both helpers.
 """
 
 import contextlib
@@ -31,7 +31,7 @@ def signal_groups(groups: list[int], number: int) -> list[int]:
 
 
 def guard(ttl_seconds: float, grace_seconds: float) -> None:
-    """Terminates the command if the wrapper dies, or is suspended until the lock has expired.
+    """Terminates the command if the wrapper dies, or if the wrapper stays suspended until the lock has expired.
 
     The wrapper sends a heartbeat several times a second: a line with the IDs of the command's process groups.
     """
@@ -53,9 +53,9 @@ def guard(ttl_seconds: float, grace_seconds: float) -> None:
                 os.write(0, EXPIRED)
                 groups = signal_groups(groups, signal.SIGTERM)
             else:
-                # SIGKILL would deny a command that was suspended by Ctrl-Z its cleanup when it is resumed.
+                # Unlike SIGKILL, SIGSTOP lets a command that was suspended by Ctrl-Z clean up when it is resumed.
                 groups = signal_groups(groups, signal.SIGSTOP)
-    # The lock was renewed at most a third of its TTL ago, so it outlasts this deadline.
+    # The wrapper has died. It renewed the lock at most a third of the TTL ago, so the lock outlasts this deadline.
     deadline = time.monotonic() + min(grace_seconds, ttl_seconds / 2)
     groups = signal_groups(signal_groups(groups, signal.SIGTERM), signal.SIGCONT)
     while groups and time.monotonic() < deadline:
@@ -67,7 +67,8 @@ def guard(ttl_seconds: float, grace_seconds: float) -> None:
 def listen(wrapper_group: int) -> None:
     """Reports the signals that the command's process group has received. This process is a member of that group.
 
-    The wrapper sends QUERY to get the pending signals, or a signal's number to discard a signal that it sent itself.
+    The wrapper sends QUERY to get the pending signals. After signaling the group itself, the wrapper sends that
+    signal's number, so that the listener discards the signal.
     """
     with contextlib.suppress(ConnectionError):
         while request := os.read(0, 1):

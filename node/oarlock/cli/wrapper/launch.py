@@ -26,7 +26,8 @@ def launch(
 
     def restore_signals() -> None:
         prepare()
-        # Python ignores SIGPIPE and SIGXFSZ at startup and forgets their state, so these two always get the default.
+        # Python ignores SIGPIPE and SIGXFSZ at startup without recording their inherited state, so the command always
+        # gets the default action for these two signals.
         for number in CAUGHT | IGNORED_BY_PYTHON:
             signal.signal(number, signal.SIG_IGN if number in signals.ignored else signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, signals.blocked)
@@ -99,5 +100,5 @@ def _original_environment() -> dict[str, str]:
         if "LC_CTYPE" in initial:
             environment["LC_CTYPE"] = initial["LC_CTYPE"]
     elif sys.flags.utf8_mode and not environment.get("LC_ALL") and not environment.get("PYTHONUTF8"):
-        environment.pop("LC_CTYPE", None)  # the C locale has also enabled UTF-8 mode (PEP 540)
+        environment.pop("LC_CTYPE", None)  # UTF-8 mode shows that Python started in the C locale (PEP 540)
     return environment

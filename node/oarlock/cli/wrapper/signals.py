@@ -1,7 +1,7 @@
 """Handles the signals that the wrapper receives.
 
-While the wrapper waits for the lock, a fatal signal raises `SignalReceived`, so that the client leaves the queue. Once
-the lock is held, every signal is queued for the command instead.
+While the wrapper waits for the lock, a fatal signal raises `SignalReceived`, so that the client leaves the lock's wait
+queue. Once the lock is held, every signal is instead stored until it can be forwarded to the command.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ def _named(*names: str) -> frozenset[int]:
 
 TERMINATING = _named("HUP", "INT", "QUIT", "TERM")
 IGNORED_BY_PYTHON = _named("PIPE", "XFSZ")
-# The others cannot be caught, or report a fault of the wrapper itself.
+# The signals named here are excluded because they cannot be caught, or because they report a fault of the wrapper.
 CAUGHT = frozenset(signal.valid_signals()) - IGNORED_BY_PYTHON - _named("KILL", "STOP", "SEGV", "BUS", "ILL", "FPE")
 _NOT_FATAL = _named("CHLD", "CONT", "INFO", "TSTP", "TTIN", "TTOU", "URG", "WINCH")
 
-# `timeout` signals its child and then its process group. Without the wrapper, the kernel merges the two.
+# Identical terminating signals within this time are forwarded only once. `timeout` signals its child and then its
+# process group, and without the wrapper the kernel would merge those two signals.
 MERGE_SECONDS = 0.05
-# Leaving the queue is not interrupted by a signal that follows the first within this time.
+# Further signals within this time after the first are ignored, so that the client can leave the lock's wait queue.
 CLEANUP_SECONDS = 1.0
 
 
@@ -66,7 +67,8 @@ class Signals:
         signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
         for number in CAUGHT:
             signal.signal(number, lambda *_: None)
-        if self._interrupted_by is not None:  # Python discards an exception that is raised inside a finalizer
+        # An earlier SignalReceived may have been lost, because Python discards exceptions raised inside a finalizer.
+        if self._interrupted_by is not None:
             raise SignalReceived(self._interrupted_by)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, CAUGHT)
 
@@ -119,7 +121,8 @@ def suspend(number: int, *, with_callers: bool) -> None:
 
 
 def die_by(number: int) -> NoReturn:
-    """Exits by a signal. A shell aborts its loop or script after Ctrl-C only if its child was killed by SIGINT."""
+    """Terminates the wrapper with the signal `number` instead of an exit code. After Ctrl-C, a shell aborts its loop or
+    script only if its child was killed by SIGINT."""
     system.disable_core_dumps()  # a core file of the wrapper would replace the command's
     if number != signal.SIGKILL:
         signal.signal(number, signal.SIG_DFL)

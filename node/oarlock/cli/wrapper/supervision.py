@@ -29,7 +29,8 @@ NOTICE_SECONDS = 1.0  # the delay before a user at a terminal is told why the wr
 
 _NEEDS_TERMINAL = frozenset({SIGTTIN, SIGTTOU})
 _FROM_TERMINAL = frozenset({signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, SIGWINCH})
-# Other signals, such as SIGUSR1, have a meaning only to the command, and would kill its children.
+# The signals that are forwarded to the command's whole process group. Other signals, such as SIGUSR1, go only to the
+# command, because they would kill its children.
 _FOR_GROUP = TERMINATING | _NEEDS_TERMINAL | {SIGTSTP, SIGCONT, SIGWINCH}
 
 
@@ -146,7 +147,7 @@ class Supervisor:
     def _handle_children(self) -> None:
         was_running = self._exit_code is None
         stop = self._reap()
-        # This comes after the reaping, so that a script receives Ctrl-C before it sees that the command has exited.
+        # Forward terminal signals after reaping, so that the calling script receives Ctrl-C before the wrapper exits.
         seen = self._listener.take_signals() if self._listener is not None else set()
         for number in seen & _FROM_TERMINAL:
             signal_callers(number)
@@ -165,7 +166,8 @@ class Supervisor:
             self._suspend(SIGTSTP)
 
     def _reap(self) -> tuple[int, int] | None:
-        """Reaps all children that have exited. Returns the signal and the group if a process of the command stopped."""
+        """Reaps all children that have exited. If a process of the command was stopped, returns the signal that stopped
+        it and its process group."""
         stop = None
         with contextlib.suppress(ChildProcessError):
             while (event := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
@@ -200,7 +202,7 @@ class Supervisor:
 
     def _handle_stop(self, number: int, group: int) -> None:
         if self.lost:
-            # The wrapper has to stay awake to send SIGKILL.
+            # The wrapper must not suspend itself, because it still has to send SIGKILL.
             if number in _NEEDS_TERMINAL:
                 self._grant_terminal(group)
         elif number in _NEEDS_TERMINAL and self._terminal.exists:
@@ -215,14 +217,14 @@ class Supervisor:
     def _suspend(self, number: int) -> None:
         """Stops the wrapper, and resumes the command when the wrapper is resumed."""
         if self._terminal.foreground in self._groups:
-            self._foreground_group = self._terminal.foreground  # an interactive shell moves it to its own group
+            self._foreground_group = self._terminal.foreground  # the command may have given the terminal to a new group
         self._terminal.take_from(self._groups)
         self._guardian.heartbeat(self._groups)
         suspend(number, with_callers=self._stop_callers)
         self._stop_requested = self._stop_callers = False
         received = self._signals.receive(0)
         if SIGCONT not in received:
-            time.sleep(POLL_SECONDS)  # another thread may be about to queue it
+            time.sleep(POLL_SECONDS)  # another thread may be about to queue the SIGCONT
             received += self._signals.receive(0)
         if SIGCONT not in received:
             if number in _NEEDS_TERMINAL and not self._job_is_in_foreground():
@@ -231,14 +233,17 @@ class Supervisor:
         self._handle_signals(received)
 
     def _orphan_command(self) -> None:
-        """Handles a command that needs the terminal when the wrapper's group is orphaned and no shell can grant it."""
+        """Handles a command that needs the terminal when no shell can grant it, because the wrapper's process group is
+        orphaned."""
         try:
-            os.setsid()  # this orphans the command's group too, so its access fails with EIO instead of stopping it
+            # This also orphans the command's group, so terminal access fails with EIO instead of stopping the command.
+            os.setsid()
         except PermissionError:
             self._signal_command(signal.SIGHUP)  # as the kernel does for an orphaned group with a stopped process
 
     def _grant_terminal(self, group: int) -> bool:
-        """Lets a group use the terminal, and resumes it. Returns False if the wrapper's job is in the background."""
+        """Gives the terminal to `group`, and resumes the command. Returns False if the wrapper's job is in the
+        background."""
         self._foreground_group = group
         if not self._job_is_in_foreground():
             return False

@@ -1,4 +1,5 @@
-"""Moves the controlling terminal between the caller and the command, because it has only one foreground group."""
+"""Moves the controlling terminal between the caller and the command, because a terminal has only one foreground
+process group."""
 
 from __future__ import annotations
 
@@ -11,7 +12,7 @@ from oarlock.cli.wrapper.signals import Signals, blocking
 
 
 class Terminal:
-    """The controlling terminal. All methods do nothing if the wrapper has none, or after a hangup."""
+    """The controlling terminal. All methods do nothing if the wrapper has no terminal, or after a hangup."""
 
     def __init__(self) -> None:
         try:
@@ -45,11 +46,14 @@ class Terminal:
 def command_starts_in_foreground(signals: Signals) -> bool:
     """Decides whether the command gets the terminal from the start, or only when it first tries to use it.
 
-    The caller keeps the terminal if it is likely to use it meanwhile: the wrapper is part of a pipeline, as in
-    `oarlock lock x -- make | less`, or a script has started it in the background, with stdin redirected.
+    The caller keeps the terminal if the caller is likely to use it while the command runs. That is the case if the
+    wrapper is part of a pipeline, as in `oarlock lock x -- make | less`, or if a script has started the wrapper in the
+    background with stdin redirected.
     """
     if {signal.SIGTTIN, signal.SIGTTOU} & {*signals.ignored, *signals.blocked}:
-        return True  # as in bash's $(...): reading in the background would fail, and the wrapper would not be notified
+        # With SIGTTIN or SIGTTOU disabled, as in bash's $(...), a read from the background would fail without stopping
+        # the command, so the wrapper would never learn that the command needs the terminal.
+        return True
     if any(_is_pipe(descriptor) for descriptor in (0, 1, 2)):
         return False
     return os.getpgrp() == os.getpid() or _foreground_of(0) is not None
