@@ -57,7 +57,7 @@ class Configurations:
         return reversed(self._placed)
 
     def at(self, index: int) -> PlacedConfiguration:
-        """Returns the configuration that was active at `index`. At the commit index, that is the committed one."""
+        """Returns the configuration that was active at `index`. The commit index gives the committed configuration."""
         if self._placed[-1].index <= index:  # This is the common case.
             return self._placed[-1]
         for placed in reversed(self._placed):

@@ -81,7 +81,7 @@ class Core(Views):
 
     The recovered state must already be durable. It consists of `hard_state`, the newest `snapshot`, and the `entries`
     after that snapshot. `applied` is the last index that the state machine has applied, and defaults to the snapshot
-    index. A member without recovered state does not participate until a leader replicates its log to it. The first
+    index. A member without recovered state does not participate until it receives entries from a leader. The first
     member of a cluster starts with HardState(term=1, commit=1) and one CONFIGURATION entry at index 1 of term 1.
 
     Raises LocalError if the recovered state is inconsistent.
@@ -119,8 +119,8 @@ class Core(Views):
             durability=Durability(hard_state.term, hard_state.vote, log.last_index),
             term=hard_state.term,
             vote=hard_state.vote,
-            # Applied entries are always committed. The stored commit index can be ahead of the log if a torn tail was
-            # truncated, so it is capped at the last index.
+            # Applied entries are always committed. The stored commit index is capped at the last index, because it can
+            # be ahead of the log if a torn tail was truncated.
             commit=max(min(hard_state.commit, log.last_index), applied),
             handed_out=applied,
             applied=applied,
@@ -167,7 +167,9 @@ class Core(Views):
         self._settle()
 
     def propose(self, data: bytes, now: float, kind: int = EntryKind.COMMANDS) -> tuple[int, int]:
-        """Appends an entry and returns its (index, term), which determine its outcome (safety rule 8, write outcomes).
+        """Appends an entry and returns its (index, term).
+
+        The write takes effect only if an entry with that index and term is committed (safety rule 8, write outcomes).
 
         Raises NotLeader if this member is not the leader, and Busy during a leadership transfer. Also raises Busy if
         the entries that are uncommitted, or not yet on this member's disk, would exceed their size limit (safety
@@ -195,8 +197,9 @@ class Core(Views):
     def read(self, context: int, now: float) -> None:
         """Requests a read index for a linearizable read. Any member can do this.
 
-        `context` is a number that the caller chooses, and exactly one ReadReady returns it. All reads of one event loop
-        iteration should share a context. Raises NotLeader if no leader is known, or Busy if too many reads are waiting.
+        `context` is a number that the caller chooses, and exactly one ReadReady carries that number back. All reads of
+        one event loop iteration should share a context. Raises NotLeader if no leader is known, or Busy if too many
+        reads are waiting.
         """
         state = self._state
         state.now = now
@@ -206,7 +209,7 @@ class Core(Views):
     def change_configuration(
         self, voters: Sequence[Member], learners: Sequence[Member], if_config: str, now: float
     ) -> tuple[int, int]:
-        """Starts a change from the configuration with ID `if_config`. Returns the (index, term) of its first entry.
+        """Starts a change from the configuration with ID `if_config`. Returns the (index, term) of the first new entry.
 
         The change is complete when a non-joint configuration is committed at or after that index.
         Raises NotLeader, Busy or ConfigurationRefused without appending anything.
@@ -218,7 +221,7 @@ class Core(Views):
         return place
 
     def transfer(self, target: NodeId, now: float) -> None:
-        """Starts a leadership transfer to `target`, which is aborted after one election timeout.
+        """Starts a leadership transfer to `target`. The transfer is aborted if it takes more than one election timeout.
 
         Raises NotLeader or TransferRefused.
         """
@@ -255,8 +258,8 @@ class Core(Views):
     def snapshot_taken(self, meta: SnapshotMeta) -> None:
         """Records that a local snapshot is durable.
 
-        The leader offers the snapshot with the highest index. If two have the same index, it offers the snapshot that
-        was taken last. Raises LocalError if the snapshot covers entries that have not been applied.
+        The leader offers the snapshot with the highest index. Of two snapshots with the same index, the leader offers
+        the more recent. Raises LocalError if the snapshot covers entries that have not been applied.
         """
         state = self._state
         if meta.index > state.applied:
@@ -325,7 +328,8 @@ class Core(Views):
         """Takes every action that the current state allows.
 
         Each step examines the current state rather than the latest change, so a step that was blocked earlier runs as
-        soon as it becomes possible. This method runs after every input, and its conditions only avoid needless calls.
+        soon as it becomes possible. This method runs after every input, so the `if` statements around the steps skip
+        calls that would do nothing.
         """
         state = self._state
         if state.role is not Role.LEADER:
@@ -380,7 +384,7 @@ class Core(Views):
                 ready.messages.append(message)
             elif ready.token is not None:
                 ready.messages_after_persist.append(message)
-            else:  # The message depends on an earlier frame that is still being written.
+            else:  # The message depends on the data of an earlier Ready, which is still being written.
                 state.held.append((durability.last_sequence, message))
         if state.commit > state.handed_out:
             ready.committed = state.log.entries(state.handed_out + 1, state.commit)

@@ -126,7 +126,7 @@ class Views:
 
     @property
     def outline(self) -> Outline:
-        """The values that rarely change. The caller compares them after each event loop iteration."""
+        """The values that rarely change. The caller checks them for changes after each event loop iteration."""
         state = self._state
         placed = committed = state.configurations.latest
         if placed.index > state.commit:
@@ -176,7 +176,7 @@ class Views:
         return self._state.peers
 
     def contacts(self) -> dict[NodeId, bool]:
-        """Returns whether each other member of the configuration is responding. It is empty except on the leader."""
+        """Returns whether each other configured member is responding. The result is empty except on the leader."""
         state = self._state
         return {node: replication.in_contact(state, node) for node, peer in state.peers.items() if not peer.leaving}
 
@@ -205,8 +205,8 @@ class Views:
         """Returns the members to stay connected to, including this member.
 
         These are the members of the committed configuration and of every later configuration, plus removed members
-        that the leader has not notified yet. The result changes only when `placed` or `committed_placed` changes, or
-        when a peer is deleted from `peers`.
+        that the leader has not yet notified of their removal. The result changes only when `placed` or
+        `committed_placed` changes, or when a peer is deleted from `peers`.
         """
         return self._state.participants()
 

@@ -78,7 +78,7 @@ class Durability:
     def persisted(self, token: PersistToken, term: int, now: float) -> bool:
         """Acknowledges `token` and all earlier tokens. Returns whether anything became durable.
 
-        A token from an older term can be ignored, because a new term always issues a token that covers the log too.
+        A token from an older term can be ignored, because each new term issues a token that covers all earlier entries.
         """
         self._answered_at = now
         if token.term < term:

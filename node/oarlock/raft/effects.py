@@ -2,9 +2,9 @@
 
 The driver must follow these ordering rules:
 * `messages` may be sent immediately. `messages_after_persist` may be sent only when `token` is durable.
-* Frames are written in the order of their tokens, and `Core.persisted(token)` acknowledges everything up to and
-  including that token (safety rule 7, ordered persistence). If a Ready has nothing to persist, its `token` is None and
-  `messages_after_persist` is empty.
+* The data of each Ready is written to the write-ahead log as one frame, in the order of the tokens.
+  `Core.persisted(token)` acknowledges everything up to and including that token (safety rule 7, ordered persistence).
+  If a Ready has nothing to persist, its `token` is None and `messages_after_persist` is empty.
 * Across all Readys, each `committed` entry is applied once and in order. `install` is carried out before the entries.
 """
 
@@ -36,7 +36,8 @@ class Ready(Struct):
     token: PersistToken | None = None
     hard_state: HardState = HardState()  # The complete hard state. It is valid only if `token` is set.
     entries: tuple[Entry, ...] = ()  # Entries to append. They replace the log from entries[0].index onward.
-    # A snapshot after which the log restarts. Persist the marker, swap the state machine, and then call applied().
+    # A snapshot after which the log restarts. Persist it as a snapshot marker in the write-ahead log, load the snapshot
+    # into the state machine, and then call applied().
     install: SnapshotMeta | None = None
     messages: list[RaftMessage] = []
     messages_after_persist: list[RaftMessage] = []

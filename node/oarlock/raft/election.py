@@ -20,11 +20,12 @@ from oarlock.raft.types import NOBODY, NodeId
 
 
 def may_campaign(state: RaftState) -> bool:
-    """Returns whether this member is a voter in either half, is not installing a snapshot, and has a working disk.
+    """Returns whether this member is a voter, is not installing a snapshot, and has a working disk.
 
-    A voter that only an *uncommitted* configuration excludes must also be able to campaign (thesis 4.2.2). For example,
-    the only voter A is being replaced by B. A has appended the final entry, B has not, and both restart. B needs the
-    vote of A, but A denies it because B's log is shorter. Only A can win and commit the configuration that removes A.
+    In a joint configuration, both old and new voters may campaign. A voter must also be able to campaign if the
+    configuration that removes it is still *uncommitted* (thesis 4.2.2). For example, the only voter A is being replaced
+    by B. A has appended the configuration that lists only B, B has not, and both restart. B needs the vote of A, but A
+    denies it because B's log is shorter. Only A can win and commit the configuration that removes A.
     """
     committed = quorum.halves(state.configurations.at(state.commit).configuration)
     has_seat = state.is_voter(state.id) or any(state.id in half for half in committed)
@@ -70,7 +71,7 @@ def on_timeout_now(state: RaftState, message: TimeoutNow) -> None:
 def _campaign(state: RaftState, *, transfer: bool) -> None:
     become_candidate(state)
     for voter in _others(state):
-        # The request waits until this member's own vote is durable. Otherwise it could vote twice after a restart.
+        # The request waits until this member's own vote is durable. Otherwise a restart could allow a second vote.
         state.promise(Vote(state.id, voter, state.term, state.log.last_index, state.log.last_term, transfer))
 
 
@@ -111,7 +112,8 @@ def _is_up_to_date(state: RaftState, message: PreVote | Vote) -> bool:
 def on_pre_vote(state: RaftState, message: PreVote) -> None:
     """Responds to a pre-vote without changing this member's term, vote or election timer.
 
-    A grant carries the requested term. A denial carries this member's term, so that an outdated candidate learns it.
+    A grant carries the requested term. A denial carries this member's term, so that an outdated candidate can catch up
+    to that term.
     """
     granted = (
         not state.has_leader_lease

@@ -49,7 +49,7 @@ class ConfigurationRefused(LocalError):
     * `precondition_failed`: the latest configuration is not the expected one, is uncommitted or is joint, or the leader
       has not yet committed an entry in its term.
     * `not_caught_up`: a requested voter is neither a current voter nor a caught-up learner.
-    * `tombstoned`: a node ID was removed earlier.
+    * `tombstoned`: a node ID belongs to a member that was removed earlier.
     * `address_taken`: another voter has the same peer URL.
     * `would_lose_quorum`: the leader is not in contact with a majority of the requested voters.
     """

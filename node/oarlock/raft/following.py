@@ -3,7 +3,8 @@
 Invariants:
 * The log is truncated only where an entry conflicts, because a delayed or duplicated append must not remove entries
   that were acknowledged.
-* An entry at or below the commit index is never replaced. A member that would have to replace one becomes `Corrupt`.
+* An entry at or below the commit index is never replaced. If a leader sends a conflicting entry for such an index, the
+  member becomes `Corrupt`.
 * A message advances the commit index only as far as that message proves that the two logs match.
 """
 
@@ -69,7 +70,7 @@ def _must_match(state: RaftState, entries: Sequence[Entry]) -> None:
 
 
 def _take(state: RaftState, entries: Sequence[Entry]) -> None:
-    """Appends the entries that are new. If an entry conflicts with the log, the log is first truncated at its index."""
+    """Appends the entries that are new. If an entry conflicts with the log, first truncates the log at that entry."""
     for position, entry in enumerate(entries):
         known = state.log.term_at(entry.index)
         if known == entry.term:

@@ -17,7 +17,8 @@ from oarlock.raft.errors import LocalError
 from oarlock.raft.types import Entry
 
 ENTRY_OVERHEAD_BYTES = 24
-"""The size of an entry on the network and on disk, excluding its data. It makes empty entries count toward limits."""
+"""The size of an entry on the network and on disk, excluding its data. Adding this overhead makes empty entries count
+toward size limits."""
 
 
 def size_of(entry: Entry) -> int:
@@ -62,7 +63,9 @@ class Log:
         return self.term_at(index) == term
 
     def last_not_above(self, index: int, term: int) -> tuple[int, int]:
-        """Returns the highest index up to `index` whose term is at most `term`, and that term (0 if compacted).
+        """Returns the (index, term) of the last entry up to `index` whose term is at most `term`.
+
+        The returned term is 0 if that entry has been compacted.
 
         This lets a leader repair a follower's log with one probe per term instead of one per entry, like etcd's
         findConflictByTerm. For example, if the log has the terms 1 1 2 2 2, then the result for (5, 1) is (2, 1).
@@ -83,7 +86,7 @@ class Log:
         return self._entries[low - self.start_index - 1 : high - self.start_index]
 
     def batch(self, low: int, max_bytes: int) -> tuple[Entry, ...]:
-        """Returns up to `max_bytes` of consecutive entries from `low`. The first entry is included at any size."""
+        """Returns up to `max_bytes` of consecutive entries from `low`. The first is included even if it is larger."""
         offset = low - self.start_index - 1
         if low == self.last_index:  # The common case is a single new entry.
             return (self._entries[offset],)

@@ -38,8 +38,8 @@ _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*-[0-9a-f]{16}")
 def first_step(old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> Configuration:
     """Returns the first configuration of a change from `old`. It is joint if the voters change, and final otherwise.
 
-    Removed learners become tombstones immediately, because the old half does not need their votes. Removed voters are
-    listed in `outgoing`, and become tombstones in the final configuration.
+    Removed learners become tombstones immediately, because no majority needs their votes. Removed voters are listed in
+    `outgoing`, and become tombstones in the final configuration.
     """
     new_voters = tuple(msgspec.structs.replace(voter, promote=False) for voter in voters)
     same_voters = sorted(_ids(new_voters)) == sorted(_ids(old.voters))
@@ -125,7 +125,7 @@ def _check_precondition(state: RaftState, if_config: str) -> None:
 
 
 def _shared_addresses(voters: Iterable[Member], learners: Iterable[Member]) -> set[frozenset[NodeId]]:
-    """Returns the pairs of voters, or learners marked for promotion, that share a peer URL.
+    """Returns the pairs of members that share a peer URL, counting only voters and learners marked for promotion.
 
     One process cannot serve as two voters. A learner that is not marked for promotion may share the URL of the voter
     that it will replace.
@@ -180,14 +180,17 @@ def _check_members(state: RaftState, old: Configuration, voters: Sequence[Member
 def is_caught_up(state: RaftState, node: NodeId) -> bool:
     """Returns whether `node` is responding and has all entries that were committed one heartbeat ago.
 
-    A member cannot get closer than that under load. See safety rule 13 (unique peer URLs and promotion).
+    Under load, no member can be expected to be more up to date. See safety rule 13 (unique peer URLs and promotion).
     """
     peer = state.peers.get(node)
     return peer is not None and state.within_election_timeout(peer.contact_at) and peer.match >= state.caught_up_from
 
 
 def _would_keep_quorum(state: RaftState, voters: Sequence[NodeId]) -> bool:
-    """Returns whether a majority of `voters` responded recently. Unlike `in_contact`, it has no grace period."""
+    """Returns whether a majority of `voters` responded recently.
+
+    Unlike `in_contact`, this function gives a new peer no grace period.
+    """
     return quorum.agreed(
         (tuple(voters),),
         lambda node: (
@@ -221,7 +224,7 @@ def advance(state: RaftState) -> bool:
 
 
 def _promote(state: RaftState, old: Configuration) -> bool:
-    """Promotes all marked learners in one change, to avoid passing through an even number of voters.
+    """Promotes all learners that have `promote` set in one change, to avoid passing through an even number of voters.
 
     See safety rule 13 (unique peer URLs and promotion).
     """
@@ -242,7 +245,10 @@ def _best_voter(state: RaftState) -> NodeId:
 
 
 def _say_farewell(state: RaftState) -> None:
-    """Stops tracking a removed member once it knows of its removal, or one election timeout after the commit."""
+    """Stops tracking a removed member once it knows of its removal.
+
+    The leader stops trying to notify the member one election timeout after the removal is committed.
+    """
     for node, peer in list(state.peers.items()):
         if not peer.leaving or peer.leaving > state.commit:
             continue

@@ -1,7 +1,8 @@
 """Defines the Raft messages that members exchange, each as a frozen Struct.
 
 `sender` and `to` are node IDs, and `term` is the sender's term. All messages except Append are small control messages.
-They use a separate stream, so that they never wait behind log data (safety rule 11, heartbeats before data).
+Control messages use a separate stream, so that they never wait behind log data (safety rule 11, heartbeats before
+data).
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class PreVote(Message, frozen=True, tag=1):
 
 
 class PreVoteReply(Message, frozen=True, tag=2):
-    """The reply to a PreVote. `term` is the requested term if `granted` is true, and the sender's term otherwise."""
+    """The reply to a PreVote. `term` is the requested term if `granted` is true, and the replier's term otherwise."""
 
     granted: bool
 
@@ -38,7 +39,8 @@ class PreVoteReply(Message, frozen=True, tag=2):
 class Vote(Message, frozen=True, tag=3):
     """The RequestVote RPC (paper, figure 2).
 
-    `transfer` means that the leader requested this election, so the receiver ignores its leader lease (thesis 3.10).
+    `transfer` means that the leader requested this election, so the receiver considers the request even if it has
+    recently been in contact with the leader (thesis 3.10).
     """
 
     last_index: int
@@ -63,8 +65,8 @@ class AppendReply(Message, frozen=True, tag=6):
     """The reply to an Append.
 
     If `accepted` is true, the follower's log matches the leader's and is durable up to `index`. Otherwise, `index` is
-    the rejected `prev_index`, and `hint_index` and `hint_term` identify the last entry at which the logs could match,
-    which lets the leader backtrack quickly.
+    the rejected `prev_index`, and `hint_index` and `hint_term` identify the last entry at which the logs could match.
+    This hint lets the leader backtrack quickly.
     """
 
     accepted: bool
@@ -74,7 +76,10 @@ class AppendReply(Message, frozen=True, tag=6):
 
 
 class Heartbeat(Message, frozen=True, tag=7):
-    """Maintains leadership and confirms the read round `round`. `commit` is capped at the receiver's match index."""
+    """Maintains leadership. `commit` is capped at the receiver's match index.
+
+    `round` numbers the heartbeat, so that the replies can confirm linearizable reads (see reads.py).
+    """
 
     commit: int
     round: int
@@ -85,13 +90,13 @@ class HeartbeatReply(Message, frozen=True, tag=8):
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):
-    """Asks a follower to fetch and install a snapshot, because the leader has compacted the entries that it needs."""
+    """Asks a follower to fetch and install a snapshot, because the entries that the follower needs are compacted."""
 
     meta: SnapshotMeta
 
 
 class SnapshotRefusal(Message, frozen=True, tag=10):
-    """Reports that the snapshot at `index` could not be fetched or verified. An AppendReply reports success."""
+    """Reports that the snapshot at `index` could not be fetched or verified. On success, an AppendReply is sent."""
 
     index: int
 

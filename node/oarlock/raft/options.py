@@ -11,15 +11,16 @@ MIB = 1024 * KIB
 @dataclass(frozen=True, slots=True)
 class Options:
     election_timeout_seconds: float = 1.0
-    """The minimum election timeout T. Each actual timeout is chosen randomly from [T, 2T). T is also the duration of
-    the leader lease, the check-quorum window, and the time limit of a leadership transfer."""
+    """The minimum election timeout T. Each actual timeout is chosen randomly from [T, 2T). T is also the check-quorum
+    window, the time limit of a leadership transfer, and the duration of the leader lease, during which a member that
+    has had contact with a leader rejects vote requests."""
 
     heartbeat_seconds: float = 0.1
 
     commit_notice_seconds: float = 0.01
     """The delay after which the leader sends an extra heartbeat to announce a commit that no append has carried. Under
-    load, appends carry the commit index, so no extra message is sent. In an idle cluster, followers learn of the commit
-    without waiting for the next regular heartbeat."""
+    load, appends carry the commit index, so no extra message is sent. In an idle cluster, the extra heartbeat lets
+    followers learn of the commit without waiting for the next regular heartbeat."""
 
     max_append_bytes: int = 256 * KIB
     """The size limit of one Append. An entry that exceeds the limit is sent alone."""
@@ -29,8 +30,8 @@ class Options:
     """The flow control window, which limits the unacknowledged appends and bytes for each peer (thesis 10.2.1)."""
 
     max_uncommitted_bytes: int = 64 * MIB
-    """The size limit of the leader's uncommitted entries, and separately of the entries that are not yet on its own
-    disk. Proposals that would exceed either limit are rejected."""
+    """The size limit of the leader's uncommitted entries. The same limit applies separately to the entries that are not
+    yet on the leader's disk. A proposal is rejected if it would exceed the limit in either case."""
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_seconds < self.election_timeout_seconds:

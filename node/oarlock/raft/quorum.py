@@ -37,7 +37,10 @@ def agreed(groups: Halves, agrees: Callable[[NodeId], bool]) -> bool:
 
 
 def tolerance(groups: Halves, agrees: Callable[[NodeId], bool]) -> int:
-    """Returns how many more voters can stop agreeing without a half losing its majority, or < 0 if a half has none."""
+    """Returns how many more voters can stop agreeing without a half losing its majority.
+
+    The result is negative if a half already lacks a majority.
+    """
     return min((sum(map(agrees, half)) - majority(len(half)) for half in groups), default=0)
 
 

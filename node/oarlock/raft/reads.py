@@ -10,7 +10,7 @@ from the leader.
     sent after A arrived                   sent after B and C arrived
 
 Invariants:
-* A read joins the *next* round, so that the heartbeats that confirm it are sent after it arrived.
+* A read joins the *next* round, so that it is confirmed only by heartbeats that were sent after the read arrived.
 * No read is confirmed until the leader has committed an entry in its own term, even if it is the only voter.
 """
 
@@ -27,7 +27,7 @@ from oarlock.raft.types import NOBODY
 FAILED = -1
 MAX_WAITING_READS = 4096
 """The limit for each queue of waiting reads on a member. Callers use one context for all reads of an event loop
-iteration, so a healthy member never reaches it."""
+iteration, so a healthy member never reaches the limit."""
 
 
 def read(state: RaftState, context: int) -> None:
@@ -96,7 +96,7 @@ def fail_all(state: RaftState) -> None:
 def expire(state: RaftState) -> None:
     """Fails ReadIndex requests that timed out, because a message may be lost. The caller retries with a new context."""
     if state.asked:
-        # The timeout is added exactly as `deadline` adds it, so that rounding cannot make the two disagree.
+        # This uses the same sum as `Core.deadline`, so that rounding cannot leave a request unexpired at its deadline.
         patience = state.options.election_timeout_seconds
         _fail_asked(state, [context for context, at in state.asked.items() if state.now >= at + patience])
 

@@ -99,7 +99,7 @@ def regular_heartbeat(state: RaftState) -> None:
 
 
 def notice_commit(state: RaftState) -> None:
-    """Sends an extra round of heartbeats if a follower has committed entries but was not sent that commit index."""
+    """Sends an extra round of heartbeats if a follower holds entries that it has not been told are committed."""
     state.notice_at = None
     if state.owes_notice():
         send_heartbeats(state)
@@ -117,7 +117,7 @@ def advance_commit(state: RaftState) -> None:
         held[peer.id] = peer.match
         further += peer.match > commit
     if further < state.fewest:
-        return  # Too few members are past the commit index. This shortcut matters because it runs after every input.
+        return  # Too few members are past the commit index. The shortcut saves time on every input.
     index = quorum.agreed_value(state.halves, held)
     if index > commit and state.log.term_at(index) == state.term:
         state.commit_to(index)
@@ -155,13 +155,14 @@ def on_append_reply(state: RaftState, message: AppendReply) -> None:
         return
     news = peer.accepted(message.index)
     found = peer.state is ProgressState.PROBE and (news or message.index == peer.match)
-    # A snapshot that is older than the offered snapshot is enough, as long as the leader's log continues from it.
+    # The peer does not have to reach the offered snapshot. Any match index from which the leader's log continues is
+    # enough to resume appends.
     arrived = peer.state is ProgressState.SNAPSHOT and peer.match >= state.log.start_index
     if found or arrived:
         peer.become_replicate()
     elif peer.state is ProgressState.SNAPSHOT and peer.match >= peer.snapshot:
-        # The peer installed the offered snapshot, but the log has since been compacted past it, so the peer needs a
-        # newer snapshot. Without this branch, the leader would repeat the same offer forever.
+        # The peer installed the offered snapshot, but the leader has since compacted its log further, so the peer needs
+        # a newer snapshot. Without this branch, the leader would repeat the same offer forever.
         peer.become_probe()
 
 

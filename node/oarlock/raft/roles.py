@@ -41,7 +41,7 @@ def follow(state: RaftState, leader: NodeId) -> None:
 
 
 def become_pre_candidate(state: RaftState) -> None:
-    """Starts a pre-vote. The term and the vote do not change until a majority has granted it (thesis 9.6)."""
+    """Starts a pre-vote. The term and the vote do not change until a majority has granted the pre-vote (thesis 9.6)."""
     reads.fail_all(state)
     _leave_role(state)
     state.role = Role.PRE_CANDIDATE
@@ -78,7 +78,7 @@ def become_leader(state: RaftState) -> None:
 
 
 def _inherit_farewells(state: RaftState) -> None:
-    """Tracks the members that an earlier leader's uncommitted configuration removes, so that they are notified."""
+    """Tracks the members that an earlier leader's uncommitted configuration removes, to notify them of the removal."""
     latest, previous = state.configurations.latest, state.configurations.previous
     if latest.index <= state.commit:
         return

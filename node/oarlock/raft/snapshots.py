@@ -1,12 +1,12 @@
 """Implements how a leader offers a snapshot and a follower installs it (paper 7; safety rule 19, snapshot retention).
 
-The snapshot file is transferred outside the core, and an offer only identifies it. The follower replies with an
-accepted AppendReply for the snapshot index, whether it installed the snapshot or found that it does not need it.
+The snapshot file is transferred outside the core, and an offer only identifies the file. The follower replies with an
+accepted AppendReply for the snapshot index, whether it installed the snapshot or found the snapshot unnecessary.
 
     leader                              follower
       | -- SnapshotOffer(meta) ---------> |  Ready.fetch; the driver downloads and verifies
       |                                   |  install(meta): log restarts, Ready.install
-      | <-------- AppendReply(accepted) - |  when the marker is durable
+      | <-------- AppendReply(accepted) - |  when the restart of the log is durable
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ def offer(state: RaftState, peer: PeerProgress) -> None:
 
 
 def repeat_offer(state: RaftState, peer: PeerProgress) -> None:
-    """Repeats an offer in case it was lost. Offering a newer snapshot would make the peer restart its download."""
+    """Repeats an offer in case it was lost.
+
+    The snapshot stays the same, because offering a newer snapshot would make the peer restart its download.
+    """
     if peer.offer is not None and not state.within_election_timeout(peer.offered_at):
         peer.offered_at = state.now
         state.send(SnapshotOffer(state.id, peer.id, state.term, peer.offer))
@@ -68,7 +71,10 @@ def on_offer(state: RaftState, message: SnapshotOffer) -> None:
 
 
 def _needless(state: RaftState, meta: SnapshotMeta) -> bool:
-    """Returns whether the log already covers the snapshot. A match at the snapshot index also commits that entry."""
+    """Returns whether the log already covers the snapshot.
+
+    If the log has an entry with the snapshot's index and term, this function also commits that entry.
+    """
     if meta.index <= state.commit:
         return True
     if state.log.matches(meta.index, meta.term):
@@ -78,7 +84,7 @@ def _needless(state: RaftState, meta: SnapshotMeta) -> bool:
 
 
 def install(state: RaftState, meta: SnapshotMeta) -> bool:
-    """Installs a snapshot that is downloaded, verified and durable. Returns False if the log makes it unnecessary."""
+    """Installs a downloaded, verified and durable snapshot. Returns False if the snapshot is not needed."""
     state.fetching = None
     if state.role is Role.LEADER:
         return False
@@ -107,6 +113,6 @@ def reject(state: RaftState, meta: SnapshotMeta) -> None:
 
 
 def acknowledge(state: RaftState, index: int) -> None:
-    """Notifies the current leader, which may not have made the offer, that the log matches up to `index`."""
+    """Notifies the current leader that the log matches up to `index`, even if an earlier leader made the offer."""
     if state.leader not in (NOBODY, state.id):
         state.promise(AppendReply(state.id, state.leader, state.term, True, index, 0, 0))

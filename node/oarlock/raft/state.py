@@ -36,7 +36,7 @@ class Role(StrEnum):
 
 
 class Read(Struct, frozen=True):
-    """A read that is waiting for a round on the leader. `origin` is the requesting member, which may be the leader."""
+    """A read on the leader that awaits a heartbeat round. `origin` is the requesting member, possibly the leader."""
 
     origin: NodeId
     context: int
@@ -73,13 +73,13 @@ class RaftState:
     known_commit: int | None = None  # The highest commit index that a leader reported. It can be beyond the local log.
     removed: bool = False
     halves: quorum.Halves = ()
-    fewest: int = 0  # The size of the smallest majority of any half.
+    fewest: int = 0  # The number of voters that form a majority in the smaller half of the configuration.
     at_rest: bool = False  # The leader has found that the active configuration requires no further step.
 
     # Election state
     votes: dict[NodeId, bool] = field(default_factory=dict)
     election_deadline: float = 0.0
-    has_voted: bool = False  # This member has voted for another member since it last knew a leader.
+    has_voted: bool = False  # This member has voted for another member, and has not learned of a leader since.
 
     # Leader state
     peers: dict[NodeId, PeerProgress] = field(default_factory=dict)
@@ -108,7 +108,8 @@ class RaftState:
     # Output for the next Ready
     messages: list[RaftMessage] = field(default_factory=list)
     promises: list[RaftMessage] = field(default_factory=list)  # Messages that depend on durable state.
-    held: list[tuple[int, RaftMessage]] = field(default_factory=list)  # Promises that wait for an outstanding token.
+    # Messages from `promises` that wait for an outstanding persist token, each with that token's sequence number.
+    held: list[tuple[int, RaftMessage]] = field(default_factory=list)
     reads: list[ReadReady] = field(default_factory=list)
     fetch: tuple[NodeId, SnapshotMeta] | None = None
     install: SnapshotMeta | None = None
@@ -126,7 +127,7 @@ class RaftState:
         self.messages.append(message)
 
     def promise(self, message: RaftMessage) -> None:
-        """Queues a message that is sent only after the term, the vote and any entries that it accepts are durable."""
+        """Queues a message to be sent once the term, the vote and the entries that it acknowledges are durable."""
         self.promises.append(message)
 
     # -- time -----------------------------------------------------------------------------------------------------
@@ -139,7 +140,7 @@ class RaftState:
         """Brings the election deadline forward, because there is probably no leader.
 
         The member still waits for one heartbeat interval in case there is a leader, plus a random delay that makes a
-        split vote unlikely. A member that has voted keeps its deadline, to give that candidate time to win.
+        split vote unlikely. A member that has voted keeps its deadline, to give its chosen candidate time to win.
         """
         if self.has_voted:
             return
@@ -191,8 +192,9 @@ class RaftState:
     def participants(self) -> dict[NodeId, Member]:
         """Returns the members that this member may still need to contact.
 
-        These are the members of the committed configuration and of every later configuration, because those may be
-        rolled back. On a leader, the result also includes removed members that have not been notified yet.
+        These are the members of the committed configuration and of every later configuration, because the later
+        configurations may be rolled back. On a leader, the result also includes removed members that have not yet been
+        notified of their removal.
         """
         found = self.members()
         committed = self.configurations.at(self.commit).index
@@ -212,7 +214,7 @@ class RaftState:
             self.match_peers()
 
     def match_peers(self) -> None:
-        """Tracks the progress of every other member. Removed members stay tracked until they have been notified."""
+        """Tracks the progress of every other member. A removed member stays tracked until it knows of its removal."""
         members = self.members()
         for node in members:
             if node == self.id:
@@ -246,7 +248,8 @@ class RaftState:
                 self.uncommitted_bytes = 0
             else:
                 self.uncommitted_bytes -= sum(map(size_of, self.log.entries(self.commit + 1, index)))
-            if self.notice_at is None or not self.owes_notice():  # Under load, each commit postpones the notice.
+            # Under load, appends carry the commit index, so each commit postpones the heartbeat that would announce it.
+            if self.notice_at is None or not self.owes_notice():
                 self.notice_at = self.now + self.options.commit_notice_seconds
                 self.notice_commit = index
         before, self.commit = self.commit, index

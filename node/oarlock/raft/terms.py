@@ -36,7 +36,7 @@ def admit(state: RaftState, message: RaftMessage) -> bool:
         if isinstance(message, PreVoteReply) and message.granted:
             return True  # A granted pre-vote echoes the requested term, which has not started yet.
         if isinstance(message, Vote) and not message.transfer and state.has_leader_lease:
-            return False  # The term is ignored too, because a partitioned member must not depose a healthy leader.
+            return False  # Its term is not adopted either, so that a partitioned member cannot depose a healthy leader.
         become_follower(state, message.term, message.sender if isinstance(message, FROM_LEADERS) else NOBODY)
     elif message.term < state.term:
         _answer_old(state, message)
@@ -50,8 +50,9 @@ def _answer_old(state: RaftState, message: RaftMessage) -> None:
     """Rejects a request from an older term with a reply that carries the current term.
 
     A follower can have a higher term than its leader if it campaigned during a partition or a leadership transfer.
-    Without a reply, the follower would ignore the leader forever, while all other members deny its pre-votes. The reply
-    makes the leader step down, and the next leader has a higher term. See TestFreeStuckCandidate in etcd.
+    Without a reply, the follower would ignore the leader forever, and all other members would deny the follower's
+    pre-votes. The reply makes the leader step down, and the next leader has a higher term. See TestFreeStuckCandidate
+    in etcd.
     """
     me, to, term = state.id, message.sender, state.term
     match message:

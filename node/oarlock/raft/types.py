@@ -12,8 +12,8 @@ from typing import TypeAlias
 from msgspec import Struct
 
 NodeId: TypeAlias = str
-"""A node ID has the form `<name>-<incarnation>`. The incarnation is 16 random hex digits that are generated with the
-data directory (safety rule 15, IDs are never reused)."""
+"""A node ID has the form `<name>-<incarnation>`. The incarnation is 16 random hex digits that are generated when the
+data directory is created or reset (safety rule 15, IDs are never reused)."""
 
 NOBODY: NodeId = ""
 """The value that means that no leader is known, or that no vote was cast."""
@@ -26,7 +26,7 @@ class EntryKind(IntEnum):
     NOOP = 1  # A leader's first entry in its term. `data` is the leader's node ID in UTF-8.
     CONFIGURATION = 2  # A Configuration, encoded with msgpack.
     VERSION = 3  # The cluster version, as a msgpack integer.
-    MACHINE = 4  # A version of a custom state machine, which the core does not interpret. Other clusters never use it.
+    MACHINE = 4  # A version of a custom state machine, opaque to the core. Key-value clusters never use this kind.
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):
@@ -46,7 +46,7 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
 class HardState(Struct, frozen=True, array_like=True, gc=False):
     """The state that must be durable before a message that depends on it is sent (paper, figure 2).
 
-    Raft does not require `commit` to be durable. It is stored so that a restarted member knows how far it can replay.
+    Raft does not require `commit` to be durable. It is stored so that a restarted member knows which entries to apply.
     """
 
     term: int = 0
@@ -69,10 +69,11 @@ class Configuration(Struct, frozen=True, array_like=True):
 
     The configuration is joint if `outgoing` is not empty. Decisions then need a majority of both `voters` (the new
     voters) and `outgoing` (the old voters). A voter that is being demoted is listed in both `learners` and `outgoing`.
-    It votes in the old half until the final entry, and is a learner after that.
+    That member votes as an old voter until the joint configuration ends, and is a learner after that.
 
     `tombstones` lists the IDs of removed members (safety rule 15, IDs are never reused). `min_voters` is set at
-    bootstrap, and writes are rejected while it is not 0. The first configuration with that many voters resets it to 0.
+    bootstrap, and writes are rejected until the cluster has that many voters. The first configuration with enough
+    voters resets `min_voters` to 0.
     """
 
     voters: tuple[Member, ...] = ()
