@@ -1,6 +1,6 @@
 """The operator's client for the admin API on a member's peer port (2380).
 
-Requests carry the admin token as a bearer token. Their models are in `oarlock.wire.admin_models`.
+Requests carry the admin token as a bearer token. The request and response models are in `oarlock.wire.admin_models`.
 
 The client connects to the Pod's IP address instead of its DNS name, because a resolver may cache a negative response
 for 30 seconds. It never retries a request. An error from a member keeps the member's message, code and HTTP status.
@@ -33,9 +33,10 @@ _Answer = TypeVar("_Answer", bound=BaseModel)
 
 READ_TIMEOUT = httpx.Timeout(3.0, connect=1.0)
 CHANGE_TIMEOUT = httpx.Timeout(20.0, connect=1.0)
-"""A membership change returns when its final configuration is committed. The member limits that wait itself."""
+"""The timeout for a membership change, which returns when its final configuration is committed. The member also has its
+own limit on how long it waits for the commit."""
 COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
-"""Applies to the first byte of a snapshot, which the member must take first, and to each later chunk."""
+"""The timeout for each chunk of a snapshot download. The member must take the snapshot before it sends the first."""
 
 MAX_SECURE = 1000
 OWN_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
@@ -123,8 +124,8 @@ class MemberClient:
     async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:
         """Yields a response that streams a fresh snapshot. Raises MemberError if the request fails.
 
-        An older member does not serve snapshots on its peer port. The request then falls back to the client port, which
-        only works while authentication is disabled.
+        A member of an older version does not serve snapshots on its peer port. The request then falls back to the
+        client port. This fallback works only while authentication is disabled.
         """
         client, headers = await self._client(endpoint), {"Authorization": f"Bearer {endpoint.token}"}
         ways: tuple[tuple[int, str, dict[str, str]], ...] = (
@@ -190,7 +191,7 @@ class MemberClient:
         if cluster not in self._secure:
             context = _trusting(endpoint.authorities)
             if endpoint.signer is not None:
-                # With this certificate, members can log that it was the operator that changed something.
+                # This certificate identifies the operator, so that members can log who made a change.
                 load_pair(context, *issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, OWN_DAYS))
             self._secure[cluster] = httpx.AsyncClient(verify=context, trust_env=False)
         self._secure.move_to_end(cluster)

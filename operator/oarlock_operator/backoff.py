@@ -14,7 +14,7 @@ class Backoff:
         self._seconds = 0.0
 
     def after(self, outcome: object, first: float, most: float = LONGEST_SECONDS) -> float:
-        """Returns the delay in seconds, which is `first` for a new outcome and grows to `most` as it repeats."""
+        """Returns the delay in seconds. It is `first` for a new outcome, and grows to `most` if the outcome repeats."""
         again = outcome == self._last
         self._seconds = min(most, max(first, SHORTEST_SECONDS, 2 * self._seconds)) if again else first
         self._last = outcome

@@ -23,9 +23,11 @@ SCHEDULE_KIND = "RaftBackupSchedule"
 
 CLUSTER_LABEL = f"{GROUP}/cluster"
 CLUSTER_UID_LABEL = f"{GROUP}/cluster-uid"
-"""On a PVC: the UID of the RaftCluster that it was created for. This distinguishes leftover volumes from new ones."""
+"""On a PVC: the UID of the RaftCluster that the PVC was created for. The UID identifies volumes that an earlier
+RaftCluster of the same name left behind."""
 DESIRED_ANNOTATION = f"{GROUP}/desired"
-"""On a child object: the hash of the applied manifest, which reveals a field that the operator has stopped setting."""
+"""On a child object: the hash of the applied manifest. Comparing hashes detects that the operator has stopped setting a
+field."""
 TEMPLATE_ANNOTATION = f"{GROUP}/template"
 """On the StatefulSet: the hash of the Pod template that the operator rendered."""
 PAUSED_ANNOTATION = f"{GROUP}/paused"
@@ -52,7 +54,8 @@ REPLACE_ANNOTATION = f"{GROUP}/replace"
 RECOVER_ANNOTATION = f"{GROUP}/recover"
 """On a RaftCluster: the user sets it to the RaftCluster's UID to request a quorum recovery."""
 ORIGIN_ANNOTATION = f"{GROUP}/origin"
-"""On the Secrets with the admin token, the CA and the certificate: the scope that they were created for."""
+"""On the Secrets with the admin token, the CA and the certificate: the scope (`NAMESPACE/NAME`) of the cluster that the
+Secret was created for."""
 REFRESHED_ANNOTATION = f"{GROUP}/refreshed"
 """On a PodDisruptionBudget: the operator changes it to make Kubernetes count the healthy Pods again."""
 MEMBER_ANNOTATION = f"{GROUP}/member"
@@ -65,8 +68,8 @@ UNPRUNED = {
 }
 """Annotations for every object that has the standard `labels`.
 
-Argo CD can mistake `app.kubernetes.io/instance` for its own tracking label. Without these annotations it would then
-delete every such object that has no owner, for example a retained PVC or a restored or orphaned child object.
+Argo CD can mistake `app.kubernetes.io/instance` for its own tracking label. Without these annotations, Argo CD would
+then delete every object that has this label and no owner, such as a retained PVC or a restored or orphaned child.
 """
 
 BACKUP_LABEL = f"{GROUP}/backup"
@@ -80,14 +83,15 @@ SCHEDULED_ANNOTATION = f"{GROUP}/scheduled-at"
 EXPIRED_ANNOTATION = f"{GROUP}/expired"
 """On a RaftBackup: if "true", the stored backup is deleted with the RaftBackup, regardless of the deletion policy."""
 RECORD_ANNOTATION = f"{GROUP}/stored"
-"""On a RaftBackup: where its backup is stored, and who owns it (`backups.observed_state.BackupRecord`, as JSON)."""
+"""On a RaftBackup: the location and the owner of the stored backup (`backups.observed_state.BackupRecord`, as JSON)."""
 JOB_ANNOTATION = f"{GROUP}/job-settings"
-"""On a RaftBackup: the Job settings that it inherits, which a deletion needs after the cluster is gone. On a Job: the
-hash of the settings that it was created with."""
+"""On a RaftBackup: the Job settings that the RaftBackup inherits. They are recorded so that a Job can delete the stored
+backup after the cluster is gone. On a Job: the hash of the settings that the Job was created with."""
 CREATED_FOR_ANNOTATION = f"{GROUP}/created-for"
 """On a RaftBackup: the UID of the RaftBackupSchedule that created it."""
 TAKE_OVER_ANNOTATION = f"{GROUP}/take-over"
-"""On a RaftBackup, "true": the user confirms that no RaftBackup in another Kubernetes cluster owns its backup."""
+"""On a RaftBackup: if "true", the user confirms that no RaftBackup in another Kubernetes cluster owns the stored
+backup."""
 STORED_FINALIZER = f"{GROUP}/stored-backup"
 """Blocks the deletion of a RaftBackup until the stored backup has been deleted."""
 FINAL_FINALIZER = f"{GROUP}/final-backup"
@@ -246,7 +250,7 @@ def owner(cluster: str, uid: str, *, controller: bool = True) -> dict[str, Any]:
 
 
 def labels(cluster: str) -> dict[str, str]:
-    """Returns the labels of child objects. They are in the Pod template, so a recreated Pod has them immediately."""
+    """Returns the labels of child objects. The Pod template has them too, so a recreated Pod gets them immediately."""
     return {
         "app.kubernetes.io/name": "oarlock",
         "app.kubernetes.io/instance": cluster,

@@ -32,7 +32,7 @@ class Settings(BaseSettings):
     log_format: str = Field(default="json", pattern="^(json|console)$")
     log_level: str = Field(default="INFO", pattern="^(DEBUG|INFO|WARNING|ERROR)$")
     identity: str = Field(
-        # A restarted container keeps its host name. The suffix stops it from using the previous process's Leases.
+        # A restarted container keeps its host name. The suffix stops a new process from using the old process's Leases.
         default_factory=lambda: f"{socket.gethostname()}-{secrets.token_hex(4)}",
         description="Holder identity of this process in the clusters' Leases. It must be unique.",
     )

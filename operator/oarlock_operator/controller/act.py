@@ -4,7 +4,7 @@
 |---|---|
 | Write `status.bootstrap` | The resourceVersion of the RaftCluster. |
 | Bootstrap | The member must be Idle. A repeated request returns the same response. |
-| Change the membership | `if_config`. The Raft log serializes the changes, not the operator. |
+| Change the membership | `if_config`, a compare-and-set on the configuration. The Raft log serializes the changes. |
 | Reset a member | The member's own node ID, which is not in the configuration. |
 | Adopt a PVC | The UID and resourceVersion. |
 | Delete a PVC | The UID and resourceVersion. |
@@ -68,11 +68,12 @@ from .eviction import remove
 async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
     """Performs one step on a child object and returns a description for the log. Raises KubeError."""
     if isinstance(step, Apply):
-        # A new object is applied without force, so the write fails if it conflicts with one created in the meantime.
+        # A new object is applied without force, so the write fails if a conflicting object was created in the meantime.
         await kube.apply(step.manifest, force="uid" in step.manifest["metadata"])
         return f"applied {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, DeleteChild):
-        await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)  # Its status may change at any time.
+        # The resourceVersion is not a precondition, because the object's status may change at any time.
+        await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)
         return f"deleted {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, TakeFields):
         await kube.merge(step.manifest)
@@ -94,7 +95,10 @@ async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
 
 
 async def _replace_token(world: ObservedState, kube: Kube) -> str:
-    """Replaces the admin token. The copy is written first, so a crash cannot restore the old token from it."""
+    """Replaces the admin token in the admin Secret and in the copy of that Secret.
+
+    The copy is written first, so that a reconcile after a crash cannot restore the old token from the copy.
+    """
     cluster = world.cluster
     admin = secret(cluster, {TOKEN: _token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
     if (spare := our_secret(world, names.admin_copy(cluster.name))) is not None:
@@ -180,7 +184,7 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
             await kube.replace(with_tokens(live, tokens, action.request))
             return action.why
         case TakeVolume(volume=volume):
-            # The label has its own field manager, so that other applies to this PVC do not remove it.
+            # The label has its own field manager, so that other server-side applies to the PVC keep the label.
             meta = {key: volume.manifest["metadata"][key] for key in ("name", "uid", "resourceVersion")}
             meta |= {"namespace": world.cluster.namespace, "labels": {names.CLUSTER_UID_LABEL: world.cluster.uid}}
             manifest = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta}
@@ -192,7 +196,7 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
 
 
 async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: MemberClient) -> SnapshotAttempt:
-    """Requests a snapshot. A failure is returned in the result, and reported in the status, instead of raised."""
+    """Requests a snapshot. A failure is not raised. It is returned in the result, so that the status can report it."""
     try:
         taken = await members.snapshot(world.endpoint(action.pod))
     except MemberError as error:
@@ -201,9 +205,10 @@ async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: Memb
 
 
 async def _latch(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **latch: Model) -> None:
-    """Writes a recorded intent to the status, or clears it if `latch` is empty.
+    """Writes a status field in which the operator records what it is about to do, such as `status.operation`.
 
-    Each intent has its own field manager, so that other status writes cannot remove it.
+    Each of these fields has its own field manager, so that other status writes cannot remove the field. If `latch` is
+    empty, the field that `manager` owns is cleared.
     """
     manifest = {
         "apiVersion": names.API_VERSION,

@@ -1,10 +1,10 @@
 """Performs the I/O for authentication: reads tokens and RaftUsers, performs one step, and writes RaftUser statuses.
 
 * No request is sent for a cluster without `spec.auth`.
-* If a RaftUser cannot get its token, for example because of a quota or a terminating namespace, its status reports the
-  error and other RaftUsers are not delayed.
-* Each reconcile checks a limited number of RaftUsers that need a change, and a limited number of the others. Both
-  groups are checked in rotation.
+* If a RaftUser cannot get its token, for example because of a quota or a terminating namespace, the status of that
+  RaftUser reports the error. Other RaftUsers are not delayed.
+* RaftUsers fall into two groups: those that need a change, and those that appear to be up to date. Each reconcile
+  checks a limited number from each group, and the next reconcile continues where the previous reconcile stopped.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ class AuthReconciler:
         self._failures: dict[Key, tuple[float, str]] = {}
         self._turn = 0
         self._unread_since: float | None = None
-        self.error = ""  # why tokens and RaftUsers have not been readable for some time, for the cluster's status
+        self.error = ""  # the error for the cluster's status, if reading tokens or RaftUsers keeps failing
 
     async def look(self, world: ObservedState, diagnosis: Diagnosis) -> ObservedAuth | None:
-        """Reads the authentication state. Returns None if it does not apply or cannot be read.
+        """Reads the authentication state. Returns None if authentication is not managed or the state cannot be read.
 
         Request failures are not raised, because the rest of the cluster must still be reconciled.
         """
@@ -79,7 +79,8 @@ class AuthReconciler:
     async def do(self, action: KeepRights, world: ObservedState, diagnosis: Diagnosis) -> str:
         """Performs the step and returns a description for the log.
 
-        Raises KubeError or MemberError, unless the step is for a single RaftUser, whose status then reports the error.
+        Raises KubeError or MemberError. If the step is for a single RaftUser, these errors are not raised, and the
+        status of that RaftUser reports them instead.
         """
         assert diagnosis.leader is not None
         whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None

@@ -1,6 +1,7 @@
-"""Removes a Pod. A Ready Pod is evicted, subject to its PodDisruptionBudgets. Any other Pod is deleted if unchanged.
+"""Removes a Pod. A Ready Pod is evicted, subject to its PodDisruptionBudgets.
 
-A rejected eviction never falls back to a deletion. The operator waits, and reports the budgets in the status.
+A Pod that is not Ready is deleted, provided that it has not changed since it was read. A rejected eviction never falls
+back to a deletion. The operator waits, and reports the budgets in the status.
 """
 
 from __future__ import annotations
@@ -49,10 +50,10 @@ async def _budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:
 
 
 async def _refresh(budget: Manifest, world: ObservedState, kube: Kube) -> None:
-    """Annotates the cluster's budget if its Pod count is stale, which makes Kubernetes count again.
+    """Annotates the cluster's budget if its count of healthy Pods is stale. The write makes Kubernetes count again.
 
-    Kubernetes updates a budget's count when one of its Pods changes. If two budgets select the Pods, it updates only
-    one of them, and the other keeps its stale count even after it has become the only budget.
+    Kubernetes updates a budget's count when one of the selected Pods changes. If two budgets select the same Pods,
+    Kubernetes updates only one budget. The other budget keeps its stale count even after it has become the only budget.
     """
     ready = sum(pod.ready and not pod.terminating for pod in world.pods)
     counted = budget.get("status", {}).get("currentHealthy", ready)

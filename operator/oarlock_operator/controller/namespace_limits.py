@@ -1,10 +1,10 @@
-"""Chooses the defaults of a new cluster so that the admission rules of its namespace accept its Pods.
+"""Chooses the defaults of a new cluster so that the namespace's admission rules accept the cluster's Pods.
 
 The operator uses dry runs, which need no permission to read LimitRanges, quotas or OpenShift's security constraints.
 
-* If a LimitRange supplies a resource request, the operator sets none, because its own default could be above the
-  LimitRange's default limit or below its minimum.
-* Pods specify their user and group IDs, unless the namespace rejects them for exactly that reason, as OpenShift does.
+* If a LimitRange supplies a resource request, the operator does not set that request. The operator's default could be
+  above the LimitRange's default limit or below the LimitRange's minimum.
+* Pods specify their user and group IDs, unless the namespace rejects Pods because of these IDs, as OpenShift does.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ REJECTED = (400, 403, 422, 500)  # An admission webhook that is down causes 500.
 NOT_READY = re.compile(
     r'status unknown for quota|serviceaccount "default" not found|unable to find annotation openshift'
 )
-"""A namespace rejects every Pod with these errors for a moment after it was created, so the reconcile is retried."""
+"""Errors with which a newly created namespace briefly rejects every Pod. After such an error, the reconcile retries."""
 
 
 async def new_defaults(kube: Kube, world: ObservedState) -> str:
@@ -47,7 +47,8 @@ async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
 async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> Defaults:
     """Returns the defaults with the resource requests that the namespace accepts.
 
-    If it accepts no candidate, the rejection has a different cause, which the cluster's status later reports.
+    If the namespace rejects the Pod with every combination of requests, the requests are not the cause. The cluster's
+    status reports the real cause later.
     """
     bare = await _dry_run(kube, _pod(world, base))
     supplied = {} if isinstance(bare, str) else _requests(bare)
@@ -61,7 +62,7 @@ async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> De
 
 
 def _requests(pod: Manifest) -> Manifest:
-    """Returns the requests of the member's container. A service mesh may have inserted its own container before it."""
+    """Returns the requests of the member's container, which may not be first if a service mesh injected a sidecar."""
     member = next(one for one in pod["spec"]["containers"] if one["name"] == CONTAINER)
     return dict(member.get("resources", {}).get("requests", {}))
 

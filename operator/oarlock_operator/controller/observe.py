@@ -100,12 +100,13 @@ async def objects(kube: Kube, namespace: str, name: str, uid: str) -> ObservedSt
 
 
 async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]:
-    """Returns all per-Pod Services of this cluster, and any other Services that have one of the desired names."""
+    """Returns this cluster's per-Pod Services, and any unrelated Service that has the name of a desired Service."""
     of, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
     try:
         listed = await kube.list("v1", "Service", of.namespace, selector)
     except KubeError as error:
-        if error.status != 403:  # Older roles lack this permission. Without it, unused Services are not deleted.
+        # The operator's older RBAC roles do not allow listing Services. Unused Services are then not deleted.
+        if error.status != 403:
             raise
         listed = []
     ours = [one for one in listed if owned(one, of) or orphaned(one, of)]
@@ -118,7 +119,7 @@ async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]
 
 
 async def certificates(kube: Kube, world: ObservedState) -> ObservedState:
-    """Returns the state with the operator's certificate objects and the Secret in `spec.tls.secretName` added."""
+    """Adds the operator's certificate objects and the Secret named by `spec.tls.secretName` to the returned state."""
     of, present = world.cluster, dict(world.children)
     given = of.spec.tls.secret_name if of.spec.tls is not None else None
 
@@ -136,7 +137,7 @@ async def certificates(kube: Kube, world: ObservedState) -> ObservedState:
 
 
 async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
-    """Reads an object. A forbidden ConfigMap is treated as absent, because older roles lack that permission."""
+    """Reads an object. A 403 for a ConfigMap counts as absent, because older RBAC roles cannot read ConfigMaps."""
     try:
         return await kube.get(api, kind, namespace, name)
     except KubeError as error:
@@ -146,10 +147,12 @@ async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str)
 
 
 async def members(members: MemberClient, world: ObservedState) -> ObservedState:
-    """Returns the state with each member's current status and the leader's barrier added. Never raises for a member.
+    """Queries each member's status, sends a barrier to the leader, and returns the state with the results.
 
-    If no member accepts the token in the admin Secret, the Secret may have been edited, so the token in its copy is
-    tried as well.
+    A barrier is a linearizable read that proves that the leader has a quorum. A member's error is never raised.
+
+    If no member accepts the token in the admin Secret, that Secret may have been edited, so the token in the copy of
+    the Secret is tried as well.
     """
     refused = False
 
@@ -175,7 +178,8 @@ async def members(members: MemberClient, world: ObservedState) -> ObservedState:
         seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
     leading = [one for one in seen if one.status is not None and one.status.role is Role.LEADER]
     founded = world.cluster.status.bootstrap
-    if founded is not None and founded.recovered_from:  # Members of the lost cluster may return with a higher term.
+    # After a quorum recovery, members of the old cluster may return with a higher term.
+    if founded is not None and founded.recovered_from:
         leading = [one for one in leading if one.status and one.status.cluster_id == founded.cluster_id]
     barrier = None
     if leading:
@@ -225,7 +229,7 @@ async def around(kube: Kube, world: ObservedState) -> Surroundings | None:
 
 
 async def _warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
-    """Returns the warnings that explain missing Pods and unbound PVCs, such as a quota or a missing StorageClass."""
+    """Returns the warning events that explain missing Pods and unbound PVCs, for example an exceeded quota."""
     cluster = world.cluster
     asked = [("PersistentVolumeClaim", one.name) for one in world.volumes if one.pending]
     if len(world.pods) < (world.live_replicas or 0):
@@ -246,7 +250,7 @@ async def _warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
 async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[KubeNode, ...] | None:
     """Returns the Node that this volume is tied to, as a tuple that is empty if the Node does not exist.
 
-    Returns None if other Nodes may be able to use the volume. This never lists all Nodes.
+    Returns None if other Nodes may be able to use the volume. Nodes are queried by name or label, never all at once.
     """
     disk = await kube.get("v1", "PersistentVolume", "", volume.disk)
     pods = [pod.node for pod in world.pods if pod.ordinal == volume.ordinal]

@@ -3,10 +3,10 @@
 * The API server validates a StatefulSet's template, but many checks apply only to Pods: Pod Security, quotas, admission
   webhooks, and the existence of a PriorityClass or ServiceAccount. So both the StatefulSet and a Pod are submitted as
   dry runs, which run every check but create nothing.
-* A request that gets no response counts as a rejection until the next check, because an admission webhook that is down
-  also rejects Pods.
-* If a webhook does not support dry runs, or the operator lacks a permission, the check itself has failed rather than
-  the template. The update then starts, and any problem shows up with its first Pod.
+* A dry run that gets no response counts as a rejection until the next check, because an admission webhook that is down
+  would also block the real Pods.
+* If a webhook does not support dry runs, or the operator lacks a permission, the error says nothing about the template.
+  The rolling update then starts, and any problem shows up in the first updated Pod.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ..state.observed import Manifest, ObservedState
 
 
 async def template_rejection(kube: Kube, world: ObservedState) -> str:
-    """Returns the API server's error, or an empty string if it accepts the Pods or no update is about to start."""
+    """Returns the API server's error, or an empty string if the Pods are accepted or no update is about to start."""
     live, want = world.statefulset, pod_templates.wanted(world)
     if live is None or world.cluster.deleting or pod_templates.is_recorded(world) or not pod_templates.outdated(world):
         return ""

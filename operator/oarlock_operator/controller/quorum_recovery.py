@@ -72,8 +72,9 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
     lost, request_id = action.latch.cluster_id, f"{action.latch.request_id}.{secrets.token_hex(8)}"
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     everybody = await drive(freeze(request_id, lost, urls), world, members)
-    # Logs also list members that left long ago, and a copy's logs list the original's members. Neither has a Pod here.
-    # If such a member is still needed, `judge` reports it as missing.
+    # The members' logs also list members that left long ago, and the logs of a copied cluster list the members of the
+    # original cluster. Such members have no Pod here, so a failure to freeze them is ignored. If the recovery still
+    # needs one of them, `judge` reports that member as missing.
     asked = {url: one for url, one in everybody.refused.items() if _pod_at(url, world) is not None}
     everybody = everybody._replace(refused=asked)
     told = [configuration for one in everybody.frozen.values() for configuration in one.configurations]
@@ -98,7 +99,7 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
 
 
 async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str:
-    """Unfreezes the members. Raises ActionDeferred if the cluster may have been recovered already, or still may be."""
+    """Unfreezes the members. Raises ActionDeferred if a recovery may already have succeeded, or may still succeed."""
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     known = {
         m.id
@@ -116,7 +117,7 @@ async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str
 
 
 async def quarantine_member(action: Reset, world: ObservedState, members: MemberClient) -> str:
-    """Resets a member of the cluster that this cluster was recovered or copied from. Raises MemberError.
+    """Resets a member that still belongs to the old cluster after a recovery or a copy. Raises MemberError.
 
     The member is frozen first, because a member that missed the recovery still participates in the old cluster.
     """

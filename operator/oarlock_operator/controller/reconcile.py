@@ -40,7 +40,7 @@ log = structlog.get_logger(__name__)
 TIMEOUT_SECONDS = 60.0
 REREAD_SECONDS = 30.0
 QUIET_SECONDS = 5.0  # the interval for polling the members of an idle cluster
-BUSY_SECONDS = 1.0  # the initial interval while a change is in progress; it backs off if nothing changes
+BUSY_SECONDS = 1.0  # the initial interval during a change; the interval grows while the outcome stays the same
 QUIET_REASONS = ("Idle", "Deleting", "EvictionRefused", "WaitingForOtherClusters", "RotatingToken")
 AT_ONCE_SECONDS = 0.0  # the delay after an action, because another action may follow
 
@@ -87,7 +87,7 @@ class Reconciler:
         self._backoff = Backoff()
         self._progress = stall_detection.ProgressTracker()
         self._failing_since: float | None = None
-        self._reported: Exception | None = None  # the last exception that a complete status has reported
+        self._reported: Exception | None = None  # the last exception that `_write` has already reported in the status
         self._told: tuple[Status, Status] | None = None  # the last status as written, and as the API server stored it
         metrics.introduce(namespace, name)
 
@@ -140,7 +140,8 @@ class Reconciler:
             assert self._read is not None
             world = await observe.members(self._members, self._read.world)
             if fresh:
-                if needed(world) and not needed(self._read.world):  # Only the members' URLs show that TLS is in use.
+                # The objects did not show that a certificate is needed, but the members report https URLs.
+                if needed(world) and not needed(self._read.world):
                     self._read.world = read = await observe.certificates(self._kube, self._read.world)
                     world = replace(world, children=read.children)
                 around = await observe.around(self._kube, world)
@@ -169,12 +170,15 @@ class Reconciler:
         return await self._write(world, diagnosis, steps, decision)
 
     async def close(self) -> None:
-        """Releases the rollout slot and the Lease, so that another operator can take over immediately."""
+        """Releases the `RolloutLimiter` slot and the Lease, so that another operator can take over immediately."""
         self._turns.give(self._uid)
         await self._lease.release()
 
     def _placed(self, world: ObservedState) -> ObservedState:
-        """Updates the cluster's rollout slot. Returns the state with the time, operator settings and `may_roll` set."""
+        """Takes or releases the cluster's slot in the `RolloutLimiter`.
+
+        Returns the state with the current time, the operator's settings and `may_roll` filled in.
+        """
         if _rolls(world.cluster.status.operation) and not world.cluster.spec.hibernated:
             self._turns.hold(self._uid)
         else:
@@ -192,7 +196,7 @@ class Reconciler:
     ) -> float:
         """Writes the children, performs at most one action, and writes the status. Returns the next delay in seconds.
 
-        The Lease is checked before each child and before the action.
+        Before each write of a child and before the action, this checks that the operator still holds the Lease.
         """
         error, doing, done, acted, refused = "", "Creating the child objects", [], False, False
         required = [step for step in steps if not children.is_optional(step)]
@@ -252,7 +256,7 @@ class Reconciler:
     def _delay(
         self, decision: Decision, done: list[str], error: str, *, required: bool, acted: bool, refused: bool
     ) -> float:
-        """Returns the seconds until the next reconcile. It ignores an error's text, which may differ each time."""
+        """Returns the seconds until the next reconcile. The backoff ignores an error's text, which may vary."""
         outcome = (done, bool(error), decision.reason if isinstance(decision, Wait) else type(decision))
         if acted or (required and not error):
             return self._backoff.after(outcome, AT_ONCE_SECONDS)
@@ -260,7 +264,8 @@ class Reconciler:
             slowly = not required and isinstance(decision, Wait)
             return self._backoff.after("error", QUIET_SECONDS if slowly else BUSY_SECONDS)
         quiet = isinstance(decision, Wait) and (decision.blocked or decision.reason in QUIET_REASONS)
-        # A reconcile that only waits queries just the members, so it backs off only to the interval of an idle cluster.
+        # A reconcile that only waits is cheap, because it queries just the members. Its delay therefore grows no
+        # further than the polling interval of an idle cluster.
         most = LONGEST_SECONDS if refused else QUIET_SECONDS
         waiting = outcome if refused else (outcome, decision)
         return self._backoff.after(waiting, QUIET_SECONDS if quiet else BUSY_SECONDS, most)
@@ -277,7 +282,11 @@ class Reconciler:
         return cluster_status.status(world, diagnosis, decision, error or self._logins.error, self._wall(), stall)
 
     def _known(self, live: Status) -> Status:
-        """Returns the object's status, or the status as last written if an older CRD has pruned some of its fields."""
+        """Returns the status to compare a new status with.
+
+        This is normally the live status. If the live status differs from the operator's last write only because an
+        older CRD pruned some fields, it is the status that the operator wrote.
+        """
         seen = cluster_status.seen_part(live)
         return self._told[0] if self._told is not None and self._told[1] == seen else seen
 

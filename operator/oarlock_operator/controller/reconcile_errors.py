@@ -1,7 +1,8 @@
 """Reports a reconcile that failed before it could write the status.
 
-The report depends only on the raw RaftCluster, because any other code may be the cause of the failure. It uses its own
-field manager, so the rest of the status is kept, and the next successful reconcile overwrites it.
+The report is built only from the error and the raw RaftCluster, because the code that parses or interprets the object
+may be the cause of the failure. The report uses its own field manager, so the rest of the status is kept. The next
+successful reconcile overwrites the report.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ log = structlog.get_logger(__name__)
 
 MANAGER = "oarlock-operator-failure"
 REASON = "ReconcileError"
-LASTING_SECONDS = 10.0  # Single API server requests fail occasionally, so shorter failures are not reported.
+LASTING_SECONDS = 10.0  # API server errors are reported only after this long, because single requests sometimes fail.
 LONGEST_ERROR = 1000  # characters
 UNKNOWN = "The operator cannot examine the cluster, which may still serve clients. See the condition Progressing."
 

@@ -1,15 +1,15 @@
 """Limits how many of an operator's clusters can be in a rolling update at the same time.
 
-A RaftCluster, identified by its UID, holds a slot for as long as its `status.operation` is a rolling update, so a
-restarted operator rebuilds this state from the statuses. An update that repairs a cluster may start without a free
-slot, but still occupies one.
+The limit is a fixed number of slots. A RaftCluster, identified by its UID, holds a slot for as long as its
+`status.operation` is a rolling update, so a restarted operator can tell from the statuses which slots are taken. An
+update that repairs a cluster may start even if no slot is free, but still counts toward the limit.
 """
 
 from __future__ import annotations
 
 
 class RolloutLimiter:
-    """The rollout slots that all reconcile loops share. It needs no lock, because callers do not await during use."""
+    """The slots that all reconcile loops share. No lock is needed, as no caller awaits between checking and taking."""
 
     def __init__(self, most: int):
         self._most = most

@@ -1,10 +1,12 @@
 """Reconciles RaftUsers whose RaftCluster is missing, has no `spec.auth`, or is not available yet.
 
-A cluster's own loop writes the status of its RaftUsers only while it can reach a leader. This loop covers the rest. It
-writes with the resourceVersion that it has read, so it never overwrites a newer status from a cluster's loop.
+A cluster's own reconcile loop writes the status of its RaftUsers only while the operator can reach a leader. The loop
+in this module handles all other RaftUsers. Its writes are conditional on the resourceVersion that it has read, so it
+never overwrites a newer status from a cluster's loop.
 
-It also detaches client Secrets that were copied from another namespace. They hold the original cluster's endpoint and a
-token that is valid there, so applications in the copy would write to the original until the copy has a leader.
+This loop also gives a new endpoint and token to client Secrets that were copied from another namespace. Such a Secret
+holds the original cluster's endpoint and a token that is valid there. Applications next to the copied cluster would
+otherwise write to the original cluster until the copied cluster has a leader.
 """
 
 from __future__ import annotations
@@ -105,7 +107,7 @@ class UnservedUsersReconciler:
             try:
                 found.append((user(raw), raw["metadata"]["resourceVersion"]))
             except ValidationError:
-                continue  # It was written for a newer operator version. The clusters' loops log this.
+                continue  # The RaftUser was written for a newer operator version. The clusters' loops log this.
         return [(one, version) for one, version in found if not one.deleting]
 
     async def _tell(self, one: User, version: str, cluster: Manifest | None) -> bool:

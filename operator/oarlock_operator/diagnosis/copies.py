@@ -2,8 +2,9 @@
 
 A cluster's *scope* is `NAMESPACE/NAME`. Data, Pod templates and credentials record the scope they were created for.
 
-* A copy has the node IDs and the peer URLs of its original. It is never managed as if it were that cluster.
-* A copy never uses the admin token or the CA of its original. This isolates members of any version.
+* A copy has the node IDs and the peer URLs of the original cluster, but the operator never manages it as the original.
+* A copy never uses the admin token or the CA of the original. This keeps the two clusters apart even if their members
+  run a version that cannot detect a copy.
 """
 
 from __future__ import annotations
@@ -43,9 +44,10 @@ def foreign_pods(world: ObservedState) -> list[Pod]:
 
 
 def copied_from(world: ObservedState, cluster_id: str) -> str:
-    """Returns the scope of the original if this cluster's data or Pods are a copy, or an empty string.
+    """Returns the scope of the original cluster if this cluster's data or Pods were copied, or else an empty string.
 
-    Members with a different cluster ID are ignored. After a copy has been detached, they are only waiting to be reset.
+    Members with a different cluster ID are ignored. A copy gets a new cluster ID when a user detaches it from the
+    original, and members that still have the old ID are only waiting to be reset.
     """
     answers = [seen.status for seen in world.seen if seen.status is not None]
     scopes = [scope for one in answers if cluster_id in ("", one.cluster_id) for scope in _scopes_of_data(one)]
@@ -53,7 +55,10 @@ def copied_from(world: ObservedState, cluster_id: str) -> str:
 
 
 def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
-    """Yields the scopes in a member's data. An older member cannot detect a copy, but reports its original peer URL."""
+    """Yields the scopes that a member's data was created for.
+
+    A member of an older version cannot detect that it was copied, but its configuration has its original peer URL.
+    """
     yield status.copied_from or ""
     for member in members_of(status.configuration) if status.configuration is not None else ():
         if member.id == status.node_id:
@@ -61,7 +66,10 @@ def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
 
 
 def restored(world: ObservedState, configuration: ConfigurationModel | None, lost: frozenset[str]) -> frozenset[str]:
-    """Returns the voters that run on a restored volume, if too few others are left to replace them one at a time."""
+    """Returns the voters that run on restored volumes, or an empty set if they can be replaced one at a time.
+
+    To replace them one at a time, the voters that are not lost must form a quorum once one voter has been removed.
+    """
     voters = voters_of(configuration) if configuration is not None else frozenset()
     if len(voters - lost) >= quorum(len(voters) - 1):
         return frozenset()
@@ -76,7 +84,7 @@ def restored(world: ObservedState, configuration: ConfigurationModel | None, los
 
 
 def origin_of(secret: Manifest) -> str:
-    """Returns the scope that a Secret was created for. It is empty if an older operator created the Secret."""
+    """Returns the scope that a Secret was created for, or an empty string if an older operator created the Secret."""
     return str(secret["metadata"].get("annotations", {}).get(names.ORIGIN_ANNOTATION, ""))
 
 
@@ -89,7 +97,8 @@ def our_secret(world: ObservedState, name: str) -> Manifest | None:
 def inherits_token(world: ObservedState, *, is_copy: bool) -> bool:
     """Returns True if another cluster might accept the admin token, so that the token must be replaced.
 
-    A token of unknown origin is also replaced if it was restored without Pods, because nothing depends on it yet.
+    A token whose Secret records no scope is also replaced if the Secret was restored without Pods, because no member
+    uses the token yet.
     """
     name = world.cluster.name
     admin = our_secret(world, names.admin_secret(name))
@@ -118,7 +127,10 @@ def inherits_certificate(world: ObservedState, *, is_copy: bool) -> bool:
 
 
 def _certifies_others(world: ObservedState) -> bool:
-    """Returns True if the certificate is not valid for these members. The operator never stores such a certificate."""
+    """Returns True if the stored certificate is not valid for this cluster's members.
+
+    The operator never writes such a certificate, so the Secret must have come from another cluster.
+    """
     pair, cluster = pair_of(world.certificate), world.cluster
     host = f"{names.pod(cluster.name, 0)}.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
     return pair is not None and not is_for(certificate_infos(pair.certificate)[0].names, host)

@@ -1,11 +1,13 @@
 """Derives a `Diagnosis` from the observed state, and defines the terms that the planner relies on. Pure.
 
 * A configuration is **confirmed** if it is committed, is not joint, and was reported by a leader that completed a
-  barrier in this reconcile. Only a confirmed configuration allows a membership change or fewer replicas.
-* A voter of this cluster is **participating** if it reports that state, follows the current leader, and has a healthy
-  disk. Safety checks count only participating voters.
-* A member is **lost** if there is proof of one of the kinds listed in `disk_loss.py`. Being unreachable is never proof.
-  A member that is *given up* (marked for replacement) is also lost, but counts as participating for as long as it is.
+  barrier (a linearizable read) in this reconcile. The operator changes the membership or lowers the number of replicas
+  only if the configuration is confirmed.
+* A voter of this cluster is **participating** if it reports the state Participating, follows the current leader, and
+  has a healthy disk. Safety checks count only participating voters.
+* A member is **lost** if there is proof that its disk is lost. `disk_loss.py` lists what counts as proof. Being
+  unreachable is never proof. A member that is *given up* (marked for replacement) is also lost, but it still counts as
+  participating while it meets the conditions above.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from .tls_migration import place
 class ClusterHealth(StrEnum):
     HIBERNATED = "Hibernated"  # No Pods should run, so members are not evaluated and none counts as lost.
     UNINITIALISED = "Uninitialised"  # No member holds data, and none ever did.
-    FOREIGN_VOLUMES = "ForeignVolumes"  # The volumes are from an earlier cluster of this name, which has no quorum.
+    FOREIGN_VOLUMES = "ForeignVolumes"  # The volumes hold an earlier cluster of this name, and it has no quorum.
     SPLIT_IDENTITY = "SplitIdentity"  # There are conflicting cluster IDs.
     DATA_LOST = "DataLost"  # The cluster was bootstrapped, but every disk is empty.
     HEALTHY = "Healthy"
@@ -63,7 +65,8 @@ def diagnose(world: ObservedState) -> Diagnosis:
     claims = _cluster_ids(world, founded)
     cluster_id = founded or (claims[0] if len(claims) == 1 else "")
     original = copied_from(world, cluster_id)
-    leader = None if original else _leader(world, cluster_id)  # A copy's leader would lead the original's members.
+    # If a copy elected a leader, it would be for a configuration that lists the members of the original cluster.
+    leader = None if original else _leader(world, cluster_id)
     configuration = _configuration(world, leader, cluster_id)
     if hibernates(world, configuration):
         return _hibernated(world, cluster_id, configuration)
@@ -75,7 +78,8 @@ def diagnose(world: ObservedState) -> Diagnosis:
     participating = (
         frozenset(_participating(world, configuration, leader, cluster_id, gone)) if configuration else frozenset()
     )
-    # The cluster accepts no writes until it has had `min_voters` voters, so a smaller spec must wait until then.
+    # A new cluster accepts no writes until it first reaches `min_voters` voters. A lower `spec.replicas` therefore
+    # takes effect only after that.
     target = max(world.cluster.spec.replicas, configuration.min_voters if configuration and cluster_id else 0)
     target += changing(world)  # During a storage class change, an extra voter joins before an old voter leaves.
     return Diagnosis(
@@ -95,14 +99,18 @@ def diagnose(world: ObservedState) -> Diagnosis:
 
 
 def _cluster_ids(world: ObservedState, founded: str) -> list[str]:
-    """Returns the reported cluster IDs. A retained volume from before a recovery does not prevent an adoption."""
+    """Returns the cluster IDs that the members report.
+
+    If no cluster ID is recorded yet, an ID that a quorum recovery has replaced is omitted. Otherwise a retained volume
+    from before the recovery would prevent the operator from adopting the recovered cluster.
+    """
     found = {status.cluster_id for _, status in answers(world) if status.cluster_id and status.state != State.STALE}
     replaced = set() if founded else {status.recovered_from for _, status in answers(world)}
     return sorted(found - replaced)
 
 
 def _hibernated(world: ObservedState, cluster_id: str, configuration: ConfigurationModel | None) -> Diagnosis:
-    """Returns the diagnosis during hibernation. It also applies while the last Pods terminate, and ignores them."""
+    """Returns the diagnosis of a hibernated cluster. Pods that are still terminating are ignored."""
     return Diagnosis(
         verdict=ClusterHealth.HIBERNATED,
         cluster_id=cluster_id,
@@ -124,7 +132,7 @@ def answers(world: ObservedState) -> Iterator[tuple[MemberObservation, StatusRes
 
 
 def differing(diagnosis: Diagnosis) -> list[str]:
-    """Returns the members that the leader reports as diverged from it, except those that are already lost."""
+    """Returns the members whose state differs from the leader's, according to the leader. Lost members are omitted."""
     leader, configuration = diagnosis.leader, diagnosis.configuration
     if leader is None or leader.status is None or configuration is None:
         return []
@@ -134,10 +142,11 @@ def differing(diagnosis: Diagnosis) -> list[str]:
 
 
 def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
-    """Returns the best leader among the participating voters that stay, or an empty string if there is none.
+    """Returns the participating voter outside `leaving` that should become the leader, or an empty string.
 
-    Members that are not lost come first. Next come members whose state differs from the current leader's, because a
-    user may have marked the leader for replacement for that reason. Ties are broken by match index, then by node ID.
+    Members that are not lost are preferred. Among those, members whose state differs from the current leader's are
+    preferred, because a user may be replacing the leader for having the wrong state. Ties are broken by match index,
+    then by node ID.
     """
     assert diagnosis.leader is not None
     assert diagnosis.leader.status is not None
@@ -254,7 +263,7 @@ def foreign(world: ObservedState) -> list[str]:
 def _replicas(
     world: ObservedState, configuration: ConfigurationModel | None, confirmed: bool, target: int, *, adopted: bool
 ) -> int:
-    """Returns the desired number of Pods. Any configuration can raise it, but only a confirmed one can lower it.
+    """Returns the desired number of Pods. Only a confirmed configuration can lower the number, but any can raise it.
 
     A removed member still reports its old configuration, which includes itself. Node IDs that have a tombstone in any
     committed configuration are therefore ignored. Otherwise the StatefulSet would scale up and down for as long as that
@@ -270,7 +279,7 @@ def _replicas(
     if world.live_replicas is None:  # The StatefulSet is being recreated, which must not delete any of its Pods.
         before = max((pod.ordinal + 1 for pod in world.pods), default=0)
     # Before a cluster is bootstrapped or adopted, every existing volume gets a Pod, because only a member can report
-    # what its disk holds. The same applies if nothing else shows how many members there are.
+    # what its disk holds. Every volume also gets a Pod if the previous number of replicas is unknown.
     known = adopted and before > 0
     disks = 0 if known else max((volume.ordinal + 1 for volume in world.volumes if not volume.pending), default=0)
     if not adopted and not told:  # A Pod without a bound volume holds no data, so it may be deleted.

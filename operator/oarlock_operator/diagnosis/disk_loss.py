@@ -1,20 +1,20 @@
 """Determines which members have lost their disks, and on what evidence. Pure.
 
-An unreachable member is never considered lost for that reason alone, because its Node may come back. Only the following
-counts as proof:
+An unreachable member is never considered lost for that reason alone, because its Node may come back. A member's disk is
+proven lost only in these cases:
 
-* Its Pod responds with a different node ID whose data is empty or unusable, or the member itself reports that its data
-  is damaged (Corrupt) or belongs to another cluster (Stale).
-* It runs on a different PVC than the one that it joined with. An old copy of a volume may hold an outdated vote.
-* Its PVC is being deleted or does not exist.
-* Only one Node can use its volume, and that Node is deleted or out of service. This does not cover a network disk in a
-  zone without Nodes, because that disk becomes usable again with the next Node.
-* A user has put its node ID in the annotation `oarlock.dev/replace`.
+* The member's Pod responds with a different node ID, and has empty or unusable data.
+* The member reports that its data is damaged (Corrupt) or belongs to another cluster (Stale).
+* The member runs on a different PVC than it joined with. An old copy of a volume may hold an outdated vote.
+* The member's PVC is being deleted or does not exist.
+* Only one Node can use the member's volume, and that Node is deleted or out of service. This does not cover a network
+  disk in a zone without Nodes, because that disk becomes usable again as soon as the zone has a Node.
+* A user has put the member's node ID in the annotation `oarlock.dev/replace`.
 
 A quorum recovery needs stronger proof (see `permanently_gone`), because a member whose PVC was deleted may still be
 running on an unreachable Node.
 
-The state Outdated is not a loss. That member's disk is intact and only needs a newer version.
+A member in the state Outdated is not lost. Its disk is intact, and it only needs a newer version of Oarlock.
 """
 
 from __future__ import annotations
@@ -94,10 +94,11 @@ def _own_word(status: StatusResponse, volume: Volume | None) -> DiskLoss | None:
 
 
 def condemned(world: ObservedState, ordinal: int) -> str:
-    """Returns a clause that explains why the PVC of an ordinal without a member must be replaced, or an empty string.
+    """Returns a clause that explains why the PVC at this ordinal must be replaced, or an empty string.
 
-    A member that responds is reset instead, which keeps its data in quarantine, unless the PVC is terminating or needs
-    a different storage class. Call this only for ordinals that are not in the confirmed configuration.
+    Call this only for ordinals that have no member in the confirmed configuration. If the Pod at the ordinal responds,
+    its PVC is replaced only if the PVC is terminating or needs a different storage class. Otherwise the member in that
+    Pod is reset, which keeps its data in quarantine.
     """
     volume, seen = world.volume(ordinal), world.at(ordinal)
     if volume is None:
@@ -108,7 +109,7 @@ def condemned(world: ObservedState, ordinal: int) -> str:
         return f"PVC {volume.name} does not have storage class {world.cluster.spec.storage.storage_class_name}"
     if seen is not None and seen.status is not None:
         return ""
-    # Check the member that the PVC is annotated with, so that its new, empty replacement is not deleted as well.
+    # Compare the node ID in the PVC's annotation, so that the new, empty PVC at the same ordinal is not deleted too.
     if volume.member in world.cluster.given_up and world.ordinal(volume.member) == ordinal:
         return f"PVC {volume.name} belongs to {volume.member}, which the annotation {names.REPLACE_ANNOTATION} lists"
     return stranded(world, seen.pod if seen is not None else None, volume)

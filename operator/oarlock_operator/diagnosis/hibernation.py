@@ -3,7 +3,7 @@
     spec.hibernated: true --> no Pods --> spec.hibernated: false --> as many Pods as before --> all voters participate
 
 The write that scales the StatefulSet to zero also records the previous number of replicas in an annotation, so an
-operator crash cannot separate the two. The annotation stays until every voter participates again. If `spec.replicas`
+operator crash cannot lose that number. The annotation stays until every voter participates again. If `spec.replicas`
 was lowered in the meantime, all members resume first and the cluster then scales in normally.
 """
 
@@ -44,7 +44,7 @@ def ending(world: ObservedState, configuration: ConfigurationModel | None) -> li
 
 
 def replicas_before(world: ObservedState) -> int:
-    """Returns the StatefulSet's replicas, or the number that it had before hibernation, or 0 if neither is known."""
+    """Returns the StatefulSet's current replica count, or its count before hibernation, or 0 if neither is known."""
     return max(world.live_replicas or 0, _noted(world))
 
 

@@ -7,7 +7,10 @@ from ..state.observed import ObservedState
 
 
 def why_unreachable(world: ObservedState, ordinal: int) -> str:
-    """Returns the cause as a clause, including the last warning for the PVC or, without a Pod, for the StatefulSet."""
+    """Returns the cause as a clause, which includes the last warning event of the PVC.
+
+    If the Pod does not exist and the PVC has no warning, the clause includes the StatefulSet's last warning instead.
+    """
     seen, cluster = world.at(ordinal), world.cluster.name
     warnings = world.around.warnings if world.around is not None else {}
     claim = names.claim(cluster, ordinal)

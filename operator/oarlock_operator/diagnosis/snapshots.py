@@ -1,8 +1,8 @@
 """Tracks each member's last snapshot, and the snapshots that a user has requested. Pure.
 
-A record changes only when a snapshot succeeds or fails, whether the operator or the member started it. Each reconcile
-compares the member's report with the record in the status. The recorded time is the time of the reconcile that first
-saw the difference.
+The status has a record of each member's last snapshot. A record changes only when a snapshot succeeds or fails, whether
+the operator or the member started the snapshot. Each reconcile compares the member's report with the record. The time
+in the record is the time of the reconcile that first saw a difference.
 """
 
 from __future__ import annotations
@@ -55,7 +55,10 @@ def failures(world: ObservedState) -> Iterator[str]:
 
 
 def age(record: LastSnapshot, now: float) -> float:
-    """Returns the seconds since the last attempt, or infinity if the clock was set back, so that snapshots continue."""
+    """Returns the seconds since the last snapshot attempt.
+
+    Returns infinity if the clock was set back to before that attempt, so that the next snapshot is not delayed.
+    """
     seconds = now - datetime.fromisoformat(record.time).timestamp()
     return seconds if seconds >= 0 else float("inf")
 

@@ -3,7 +3,7 @@
 1. The StatefulSet is recreated with the new class. Nothing starts before this, because a replacement volume would
    still get the old class.
 2. An extra member joins and becomes a voter.
-3. One at a time, and the leader last, each member is removed, gets a new volume, and rejoins as a new voter.
+3. Each member in turn is removed, gets a new volume, and rejoins as a new voter. The leader goes last.
 4. The extra member is removed.
 
 Progress is derived entirely from the classes of the existing PVCs. A restarted operator therefore continues where the
@@ -19,7 +19,7 @@ def differs(world: ObservedState, volume: Volume) -> bool:
     """Returns True if the PVC's storage class differs from the spec. A spec without a class accepts any class.
 
     The result is False if the PVC was created while the StatefulSet already requested the class in the spec. In that
-    case an admission policy changed the class, and would change it again.
+    case an admission policy changed the PVC's class, and would also change the class of a replacement PVC.
     """
     wanted, spec = world.cluster.spec.storage.storage_class_name, volume.manifest.get("spec")
     if wanted is None or spec is None or spec.get("storageClassName") == wanted:
@@ -43,14 +43,15 @@ def _makes_new_ones(world: ObservedState) -> bool:
 def outlived(world: ObservedState, volume: Volume) -> bool:
     """Returns True if the PVC must be replaced for its storage class, and a new PVC would get the requested class.
 
-    Ordinals beyond `spec.replicas` qualify only if the PVC was never bound, because a user may have retained the data.
+    A PVC whose ordinal is `spec.replicas` or higher qualifies only if it was never bound. A bound PVC at such an
+    ordinal may hold data that a user chose to retain.
     """
     kept = volume.ordinal >= world.cluster.spec.replicas and not volume.pending
     return not kept and differs(world, volume) and _makes_new_ones(world)
 
 
 def changing(world: ObservedState) -> bool:
-    """Returns True if a bootstrapped cluster has volumes left to replace. It has one extra member in the meantime."""
+    """Returns True if a bootstrapped cluster has volumes left to replace. Such a cluster runs one extra member."""
     latch = world.cluster.status.bootstrap
     founded = latch is not None and bool(latch.cluster_id)
     places = [volume for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas]

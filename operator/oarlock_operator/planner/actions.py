@@ -24,7 +24,7 @@ class WriteLatch:
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """Ask the seed member to bootstrap the cluster. `status.bootstrap` must have been written and read back first."""
+    """Ask the seed (the first member) to bootstrap the cluster, after `status.bootstrap` is written and read back."""
 
     pod: Pod
     latch: BootstrapStatus
@@ -45,7 +45,7 @@ class Reset:
     pod: Pod
     node_id: str
     why: str
-    lost: str | None = None  # the member's cluster ID, if it is from before a quorum recovery or from a copied volume
+    lost: str | None = None  # the member's cluster ID, if its data predates a quorum recovery or is on a copied volume
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +139,10 @@ class WriteRollout:
 
 @dataclass(frozen=True, slots=True)
 class WriteTokens:
-    """Replace the admin Secret, provided that it has not changed since it was read. An empty token is generated."""
+    """Replace the admin Secret, provided that it has not changed since it was read.
+
+    An empty value in `tokens` stands for a new random token.
+    """
 
     live: Manifest
     tokens: Mapping[str, str]  # by key in the Secret

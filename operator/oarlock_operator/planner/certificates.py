@@ -1,10 +1,10 @@
 """Plans the certificate that all members of a cluster share, and its CA. Pure; `controller/act.py` generates the keys.
 
-* The certificate is always stored in a Secret that the operator manages, even if another issuer signed it. This lets
-  the operator change the trusted CAs before it changes the certificate.
-* A new CA is first published alongside the old CA. It starts signing once every member trusts it and applications have
-  had a day to do the same, because applications cannot report which CAs they trust. The old CA's key is already gone
-  during this period, but the certificates that it signed remain valid.
+* The certificate is always stored in a Secret that the operator manages, even if another issuer signed the certificate.
+  This lets the operator change the trusted CAs before it changes the certificate.
+* A new CA is first published alongside the old CA. The new CA starts signing once every member trusts it and it has
+  been published for a day. The day is for applications, which cannot report which CAs they trust. The old CA's key is
+  already gone during this period, but the certificates that the old CA signed remain valid.
 * An old CA stays trusted until the last certificate that it signed has expired.
 """
 
@@ -31,9 +31,12 @@ CA_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)
 DAYS, ENDS = 90, timedelta(days=30)  # a certificate's lifetime, and how long before expiry it is renewed
 MISSING = "CertificateMissing"
 SOON = timedelta(days=14)  # A certificate this close to expiry is reported, because it should have been renewed.
-LAST_MOMENT = timedelta(days=2)  # For a short-lived certificate it is a sixth of its lifetime.
+# This close to expiry, a certificate is replaced without waiting until the new CA is trusted. For a short-lived
+# certificate, the threshold is a sixth of its lifetime instead.
+LAST_MOMENT = timedelta(days=2)
 NAMED_PODS = 9  # the largest `spec.replicas`
-CLOCK_SKEW = timedelta(minutes=5)  # An issuer's clock may be ahead by this much; members wait until the start.
+# An issuer's clock may be ahead by this much. The members wait until such a certificate becomes valid.
+CLOCK_SKEW = timedelta(minutes=5)
 PUBLISHED = timedelta(hours=24)
 
 AUTHORITY_KEY = "ca.crt"
@@ -112,7 +115,8 @@ def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
         pair = shown
     if taken_up:
         signed_by, old_until = issuer.id, before.until
-    # While the new CA waits, the certificate in use is from an old CA. An expired `old_until` refers to an earlier CA.
+    # The old CA stays trusted while the new CA is not signing yet, because the old CA signed the certificate in use.
+    # If `old_until` has passed in that situation, it was recorded for an even earlier CA.
     keeps = waits or old_until is None or now < old_until
     authorities = _together(issuer.authorities, _authorities(live) if keeps else b"", now)
     if not new and not taken_up and authorities == _authorities(live):
@@ -201,7 +205,8 @@ def _authority_due(world: ObservedState, live: Manifest | None, now: datetime) -
     if live is None:
         return None
     if _annotation(live, SIGNED_BY) != shown.id:
-        # An old CA that has left the trust bundle is replaced, because applications would again need a day to trust it.
+        # If the operator's CA was published earlier but has since left the trust bundle, it is replaced. Reusing it
+        # would skip the day that applications get to trust it again.
         since, forgotten = _time(_annotation(secret, SINCE)), shown.id not in _ids(_authorities(live))
         return MakeCa(secret, asked) if forgotten and since and now - since >= PUBLISHED else None
     return MakeCa(secret, asked) if asked not in ("", done) or shown.until - now < AUTHORITY_ENDS else None
@@ -248,14 +253,15 @@ def _unfit(world: ObservedState) -> str:
     needed = f"*.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
     pods = {*(pod.name for pod in world.pods), *(names.pod(cluster.name, n) for n in range(cluster.spec.replicas))}
     if not all(is_for(shown.names, needed.replace("*", pod)) for pod in pods):
-        return f"holds a certificate {shown}, but the members need {needed} among its names"
+        return f"holds a certificate {shown}. That certificate is unusable, as members need {needed} among its names"
     if shown.until.timestamp() <= world.now:
         return f"holds a certificate that has expired ({shown})"
     start = loaded(pair.certificate)[0].not_valid_before_utc
     if (start - CLOCK_SKEW).timestamp() > world.now:
         return f"holds a certificate that is not yet valid: it starts at {start:%Y-%m-%d %H:%M} UTC"
     missing = missing_usages(pair.certificate)
-    # A single member needs no clientAuth, but it does not reload a certificate that has lost that usage.
+    # A cluster with one member needs no clientAuth. However, if the certificate in use has that usage, the member does
+    # not load a replacement without it.
     in_use = pair_of(world.certificate)
     as_client = len(pods) > 1 or (in_use is not None and not missing_usages(in_use.certificate))
     if "serverAuth" in missing or (missing and as_client):
@@ -294,7 +300,7 @@ def _unreadable(secret: Manifest, *keys: str) -> str:
 
 
 def _given_authorities(world: ObservedState) -> bytes:
-    """Returns the CAs in the user's Secret without the expired CAs, which members never report as trusted."""
+    """Returns the unexpired CAs in the user's Secret. Members never report an expired CA as trusted."""
     now = datetime.fromtimestamp(world.now, UTC)
     try:
         return _together(pem_files.certificates(_authorities(world.given_certificate), AUTHORITY_KEY), b"", now)
@@ -315,8 +321,8 @@ def _urgent(shown: KeyPair, authorities: bytes, now: datetime) -> bool:
 def _trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
     """Returns True if the members may start presenting a certificate from a new CA.
 
-    Every member must report that it trusts the CA. For the operator's own CA, applications must also have had time to
-    trust it, unless an annotation confirms that they do.
+    Every member must report that it trusts the CA. If the operator created the CA, applications must also have had time
+    to trust it, unless a user has confirmed with an annotation that they already do.
     """
     ids = set(issuer.id.split(","))
     for seen in world.seen:

@@ -1,12 +1,12 @@
 """Plans the writes that bring the child objects to their desired state. Pure; `controller/act.py` performs them.
 
-An object is applied only if it differs, so an idle cluster causes no writes. The live object must contain every desired
-field, and may also have defaults from the API server. It must also have the hash of the desired manifest, which
-detects fields that were removed from the manifest.
+An object is applied only if it differs from its desired manifest, so an idle cluster causes no writes. A live object
+matches if it contains every desired field and carries the hash of the desired manifest. It may also have defaults from
+the API server. The hash detects fields that were removed from the manifest.
 
 An object that has a child's name but does not belong to this RaftCluster is never changed. The exception is an object
-that has no owner and that an operator created for a RaftCluster of the same name. It was left by `--cascade=orphan`,
-and is adopted.
+that has no owner and that an operator created for a RaftCluster of the same name. Such an object was left behind by
+`--cascade=orphan`, and the operator adopts it.
 """
 
 from __future__ import annotations
@@ -98,8 +98,8 @@ def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
 def ensure(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]:
     """Returns the steps for the child objects in order. There are none while the cluster is paused or being deleted.
 
-    There are also none for a new cluster if one of its names is taken. An existing cluster still has its other children
-    reconciled, most importantly its PodDisruptionBudget.
+    There are also none for a new cluster if an unrelated object has the name of one of its children. An existing
+    cluster in that situation still has its other children reconciled, most importantly its PodDisruptionBudget.
     """
     latch = world.cluster.status.bootstrap
     new = not diagnosis.initialised and not (latch is not None and latch.cluster_id)
@@ -154,7 +154,10 @@ def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
 
 
 def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]:
-    """Yields steps that delete Pods of a copy. An init container may be restoring a volume, and is not interrupted."""
+    """Yields steps that delete the Pods of a copied cluster.
+
+    A Pod whose init container is still running is skipped, because that container may be restoring the volume.
+    """
     for pod in pods:
         if not (pod.terminating or pod.initializing):
             meta = {"name": pod.name, "namespace": world.cluster.namespace, "uid": pod.uid}
@@ -172,7 +175,7 @@ def _unwanted_services(world: ObservedState) -> Iterator[ChildStep]:
 
 
 def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:
-    """Yields steps that annotate a PVC with its member and expand it.
+    """Yields steps that annotate a PVC with the node ID of its member, and that expand the PVC.
 
     The annotation is written before the member can store data, so a PVC without the annotation has never held data.
     """
@@ -182,7 +185,7 @@ def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterat
     if (manifest := pvc.marked(world.cluster, volume, member, new=new)) is not None:
         yield Apply(manifest, optional=not coming)
     if differs(world, volume) and _has_room(world, diagnosis, volume):
-        return  # Its replacement will have the requested size, and its current class may not support expansion.
+        return  # The PVC will be replaced by one of the requested size, and its class may not support expansion.
     if _needed(world, diagnosis, volume) and (manifest := pvc.grown(world.cluster, volume, member, new=new)):
         yield Apply(manifest, optional=True)
 
@@ -277,12 +280,14 @@ def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     been expanded, no operation is in progress, and all voters are participating.
     """
     live, cluster = world.statefulset, world.cluster
-    if cluster.ending or taken(world):  # A cluster that awaits its final backup is managed only with a StatefulSet.
+    # A cluster that awaits its final backup is managed only while its StatefulSet exists, so the StatefulSet must stay.
+    if cluster.ending or taken(world):
         return
     if live is None or "deletionTimestamp" in live["metadata"] or diagnosis.verdict is not ClusterHealth.HEALTHY:
         return
     operation = cluster.status.operation
-    under_way = operation is not None and operation.type != "ChangeStorageClass"  # The class may change again midway.
+    # A storage class change does not block this step, because a user may request yet another class during the change.
+    under_way = operation is not None and operation.type != "ChangeStorageClass"
     busy = under_way or not diagnosis.confirmed or diagnosis.losses
     pods = [pod for pod in world.pods if not pod.terminating]
     if busy or len(world.pods) != len(pods) or len(pods) != diagnosis.replicas or len(pods) != world.live_replicas:
@@ -307,7 +312,8 @@ def _budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
         return  # Without a leader, there is no better information than the existing budget.
     available = pdb.min_available(diagnosis.configuration, len(joining(world, diagnosis)[1]))
     if available and blocked_claims(world, diagnosis):
-        available = max(available, len(world.pods))  # Allow no evictions, because the Pod might not be recreated.
+        # Allow no evictions, because a terminating PVC might keep an evicted Pod from being recreated.
+        available = max(available, len(world.pods))
     if available == 0:
         if live is not None:
             yield DeleteChild(live)

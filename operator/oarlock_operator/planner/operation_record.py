@@ -1,9 +1,9 @@
 """Maintains `status.operation`, which records the one operation that is in progress. Pure.
 
 An operation that takes several steps or is destructive is recorded, and read back, before its first action. The record
-does not drive the plan: each reconcile plans again from the observed state, and an operation that no plan continues is
-cleared once the cluster matches its spec. A more urgent operation overwrites the record, and the displaced operation is
-planned again later.
+does not drive the plan, because each reconcile plans again from the observed state. The record is cleared once the
+cluster matches its spec, even if the operation was abandoned. A more urgent operation overwrites the record, and the
+displaced operation is planned again later.
 """
 
 from __future__ import annotations
@@ -52,7 +52,10 @@ def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: 
 
 
 def _goal(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
-    """Returns the operation that the decision belongs to, or None if it needs no record or its rule writes one."""
+    """Returns the operation that the decision belongs to.
+
+    Returns None if the decision needs no record, or if the rule that made the decision records the operation itself.
+    """
     goal = _goal_alone(world, diagnosis, decision)
     if goal is not None and goal[0] in OF_CLASS and changing(world):
         return "ChangeStorageClass", str(world.cluster.spec.storage.storage_class_name)
@@ -109,7 +112,7 @@ def _part_of(current: OperationStatus, goal: Goal) -> bool:
         return True
     match current.type:
         case "ChangeStorageClass":
-            return type_ in OF_CLASS  # These are its last steps, after every volume has the new class.
+            return type_ in OF_CLASS  # The last steps of the change run after every volume has the new class.
         case "Bootstrap":
             return type_ in ("Bootstrap", "ScaleOut")
         case "ScaleOut":

@@ -9,20 +9,21 @@ The rules run in this order:
    template are recreated if their members are not participating. This needs no quorum, and may restore the quorum.
 3. A copy of a cluster, or a cluster on restored volumes, waits until a user requests a recovery. A cluster that does
    not exist yet is bootstrapped or adopted.
-4. The remaining rules require a leader that has completed the barrier.
-5. They also wait while a membership change is uncommitted. The log serializes changes, and `if_config` would reject a
-   second change anyway.
-6. Lost members are removed and leftover disks are reset before the cluster grows, because the quorum may depend on it.
+4. The remaining rules require a leader that has proven its quorum by completing a barrier (a linearizable read).
+5. They also wait while a membership change is uncommitted. The log serializes changes, and the precondition
+   `if_config` would make a second change fail anyway.
+6. Before the cluster grows, lost members are removed and disks with leftover data are reset, because the quorum may
+   depend on these repairs.
 7. While members have diverged and the correct state is unknown, no action may copy or remove a member's state.
-8. Members are added before others are removed, so that a replaced member is back before any other member leaves.
+8. Members are added before others are removed, so that a member's replacement has joined before another member leaves.
 9. The volumes of removed members are deleted.
 10. During a storage class change, the next member gets a new volume.
 11. During a migration to or from TLS, the members' URLs are changed.
 12. The rolling update of participating members runs when none of the rules above has work to do.
 13. The admin token is rotated.
 
-Whenever these rules only wait, authentication is reconciled, because a Pod that cannot start must not delay the
-revocation of a token.
+Whenever the result of these rules is a `Wait`, authentication is reconciled, because a Pod that cannot start must not
+delay the revocation of a token.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ from .rules.tls import readdress, uncertified
 from .rules.volume_replacement import drop_volumes, renew_disks
 from .rules.wait_for_detach import await_request
 
-# Wait reasons that mean that no member is being changed, so snapshots may be taken.
+# The reasons of `Wait` decisions during which no member is being changed, so that snapshots may be taken.
 CALM = (
     "Idle",
     "RolledBack",

@@ -4,8 +4,9 @@ Invariants:
 
 * A new template is written to the StatefulSet only after its rolling update has been recorded in `status.operation`.
   Until then, a Pod that is recreated for any reason gets the old template.
-* Changes made during hibernation also wait. The cluster resumes with its old template, and is then updated Pod by Pod.
-* If the first member fails to start with a template, that template is not retried until the spec requests another.
+* A template change during hibernation also waits. The cluster resumes with its old template, and is then updated Pod
+  by Pod.
+* If the first updated member fails to start, its template is not retried until the spec has requested a different one.
 * `updateRevision` is trusted only after the StatefulSet controller has observed the current generation.
 """
 
@@ -48,7 +49,7 @@ def to_write(world: ObservedState) -> Template:
     is the template that the StatefulSet already has.
     """
     want, live = wanted(world), world.statefulset
-    if has_foreign_template(world):  # It was copied from another namespace, and no Pod can run with it.
+    if has_foreign_template(world):  # The template was copied from another namespace, and no Pod can run with it.
         return rendered(world)
     if live is None or live_hash(world) == want.hash or (is_recorded(world) and not _rests(world)):
         return want
@@ -109,7 +110,7 @@ def refusal(world: ObservedState) -> str:
 
 
 def given_up(world: ObservedState, pod: Pod) -> bool:
-    """Returns True if this outdated Pod uses the failed template, which means any but the last good revision."""
+    """Returns True if this outdated Pod uses the failed template. Every revision except the last good one counts."""
     latch = world.cluster.status.rollout
     return latch is not None and failed(world) and pod.revision != latch.revision
 

@@ -1,8 +1,8 @@
 """Takes over the fields of a child object that a backup tool created. Pure.
 
-Server-side apply removes a field only if no other manager owns it. The tool that restores a StatefulSet owns all of its
-fields, so the operator could never remove a variable or a mount from it. Labels and annotations are not taken over,
-because the operator would then remove those that users added.
+Server-side apply removes a field only if no other manager owns that field. A tool that restores a StatefulSet owns all
+of the StatefulSet's fields, so the operator could never remove an environment variable or a volume mount. Labels and
+annotations are not taken over, because the operator would then remove the labels and annotations that users added.
 """
 
 from __future__ import annotations

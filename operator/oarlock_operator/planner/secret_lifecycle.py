@@ -15,7 +15,7 @@ from .certificates import MakeCa, WriteCertificate, next_step
 
 @dataclass(frozen=True, slots=True)
 class ReplaceToken:
-    """Write a new random admin token to both of its Secrets, with no period in which the old token is also valid."""
+    """Write a new random token to the admin Secret and its copy. Unlike a rotation, this keeps no old token valid."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,8 @@ class ReplaceSecret:
 def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken | MakeCa | WriteCertificate]:
     """Returns the next steps to replace credentials that were copied from another cluster.
 
-    A cluster that has a leader is not a copy. If it has another cluster's Secrets, a user put them there on purpose.
+    A cluster that has a leader is not a copy. If such a cluster has another cluster's Secrets, a user put them there on
+    purpose, so they are kept.
     """
     if diagnosis.leader is not None:
         return []
@@ -42,15 +43,17 @@ def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken
     elif copies.inherits_certificate(world, is_copy=is_copy):
         key = f"Secret/{names.certificate_secret(world.cluster.name)}"
         step = next_step(replace(world, children={k: one for k, one in world.children.items() if k != key}))
-        if step is not None:  # It is planned as a first certificate, so it does not trust the original's CA.
+        # The step is planned as if there were no certificate yet, so the original cluster's CA does not stay trusted.
+        if step is not None:
             steps.append(replace(step, live=world.certificate) if isinstance(step, WriteCertificate) else step)
     return steps
 
 
 def amended(world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volumes: bool) -> Iterator[ReplaceSecret]:
-    """Yields a step that records the scope on a Secret of a working cluster, if the Secret needs a change.
+    """Yields a step that annotates a Secret with the cluster's scope, once the configuration is confirmed.
 
-    With `like_volumes`, the step also sets the owner so that the Secret is deleted only when the volumes are.
+    With `like_volumes`, the step also sets the Secret's owner, so that the Secret is deleted only when the volumes are.
+    No step is yielded if the Secret needs no change.
     """
     live, cluster = copies.our_secret(world, name), world.cluster
     if live is None:

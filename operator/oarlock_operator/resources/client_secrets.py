@@ -2,13 +2,13 @@
 
 In this module, a `user` of None stands for the administrator.
 
-* Only `login` determines the content of these Secrets.
-* A token is generated once. If someone writes a different token with the same token name into the Secret, the operator
-  registers that token with the members.
-* The operator manages a Secret if the matching RaftCluster or RaftUser owns it, or if it has no owner and contains a
-  token with the expected name.
-* The operator also manages a Secret that was copied from another namespace. It replaces the token in that Secret,
-  because the original cluster still accepts it.
+* Only the function `login` determines the content of these Secrets.
+* The operator generates a token only once. If someone writes a different token with the same token name into the
+  Secret, the operator registers that token with the members.
+* The operator manages a Secret that the matching RaftCluster or RaftUser owns. It also manages a Secret that has no
+  owner and contains a token with the expected name.
+* A Secret that was copied from another namespace is managed too. The operator replaces the token in that Secret,
+  because the original cluster still accepts the copied token.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ SHORTEST_SECRET = 32  # characters
 
 
 def login(world: ObservedState, token: str) -> dict[str, str]:
-    """Returns the Secret's data, which is everything that a client needs. The endpoint's scheme works on every Pod."""
+    """Returns the Secret's data, which is everything that a client needs.
+
+    The endpoint uses https only if every Pod serves TLS, so that it also works during a migration to or from TLS.
+    """
     cluster, stages = world.cluster, {pod.tls_stage for pod in world.pods}
     comes, goes = of_spec(cluster.spec.tls) is not TlsStage.PLAIN, TlsStage.REQUIRED in stages
     scheme = "https" if (comes or goes) and stages and TlsStage.PLAIN not in stages else "http"
@@ -59,7 +62,7 @@ def token_name(user: User | None) -> str:
 
 
 def token_in(live: Manifest | None, user: User | None) -> str:
-    """Returns the token in a Secret, or an empty string if it is missing, too short or has the wrong name."""
+    """Returns the token in a Secret, or an empty string if the token is missing, too short or has the wrong name."""
     try:
         token = decode_token(base64.b64decode(((live or {}).get("data") or {}).get(TOKEN, "")))
     except ValueError:
@@ -69,7 +72,7 @@ def token_in(live: Manifest | None, user: User | None) -> str:
 
 
 def is_copy(live: Manifest | None, user: User | None) -> bool:
-    """Returns True if the operator made this Secret in another namespace, and it was copied without its owner."""
+    """Returns True if this Secret has no owner and was copied from one that the operator made in another namespace."""
     meta = (live or {}).get("metadata", {})
     if live is None or meta.get("ownerReferences") or names.DESIRED_ANNOTATION not in (meta.get("annotations") or {}):
         return False

@@ -55,7 +55,10 @@ def owned(manifest: Manifest, cluster: Cluster) -> bool:
 
 
 def deletes_volumes(cluster: Cluster) -> bool:
-    """Returns True if the volumes are deleted with the RaftCluster. With `finalBackup`, that is decided later."""
+    """Returns True if the volumes are deleted with the RaftCluster.
+
+    Returns False if the spec requests a final backup, because the volumes must be kept until that backup exists.
+    """
     return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
 
 

@@ -3,8 +3,8 @@
 The budget uses `minAvailable`. `maxUnavailable` is relative to the StatefulSet's size, so it would allow further
 evictions while that size changes. During a membership change, the larger quorum of the two configurations applies.
 
-A single-member cluster has no budget, because its Node could never be drained. A two-member cluster has a budget of 1,
-because it tolerates no failure anyway and its quorum of 2 would block every drain.
+A single-member cluster has no budget, because a budget would prevent its Node from ever being drained. A two-member
+cluster has a `minAvailable` of 1. It tolerates no failure anyway, and requiring its quorum of 2 would block all drains.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ def budget(cluster: Cluster, available: int) -> Manifest:
     spec = {
         "minAvailable": available,
         "selector": {"matchLabels": names.selector(cluster.name)},
-        # Unready Pods can be evicted only while a quorum is Ready. Otherwise an eviction could remove a survivor.
+        # Unready Pods can be evicted only while a quorum is Ready. Without a quorum, the surviving members are unready
+        # too, and they must not be evicted.
         "unhealthyPodEvictionPolicy": "IfHealthyBudget",
     }
     return child(cluster, "policy/v1", "PodDisruptionBudget", cluster.name, spec=spec)

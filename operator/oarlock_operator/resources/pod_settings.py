@@ -1,7 +1,7 @@
 """Applies `spec.pod` to the operator's Pod template.
 
 An unset field leaves the template unchanged. The operator's own values are kept, unless the description of a field says
-that it replaces them.
+that the field replaces them.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ def settle(body: Manifest, settings: PodSettings) -> None:
     meta["annotations"] = {**meta["annotations"], **asked.get("annotations", {})}
     spec |= {field: asked[field] for field in AS_IN_A_POD if asked.get(field)}
     if "serviceAccountName" in spec:
-        # The API server mirrors this field to the deprecated `serviceAccount`, and restores it from there when it is
-        # removed. The operator must own both fields, or the ServiceAccount could never be unset.
+        # The API server copies `serviceAccountName` to the deprecated `serviceAccount`, and copies it back if only
+        # `serviceAccountName` is removed. The operator must own both, or the ServiceAccount could never be unset.
         spec["serviceAccount"] = spec["serviceAccountName"]
     if "topologySpreadConstraints" in asked:
         (own,) = spec["topologySpreadConstraints"]

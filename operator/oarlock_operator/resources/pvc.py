@@ -5,8 +5,8 @@ The StatefulSet creates the PVCs. This module only changes PVCs that were create
 Expansion does not wait for a quorum or any other condition, because it must be able to fix a cluster with full disks.
 
 With `whenDeleted: Delete`, the RaftCluster is an owner (but not the controller) of the PVCs, so garbage collection
-deletes them even if the operator is not running. They have no owner with `Retain`, or while a required final backup has
-not been taken.
+deletes them even if the operator is not running. The PVCs have no owner with `Retain`, or while a required final backup
+has not been taken.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from ..state.observed import Cluster, Manifest, Volume
 from .common import deletes_volumes, owned
 
 LEAST = "128Mi"
-"""The minimum volume size. It fits a new member's log, state and reserve, plus the 64 MiB that puts need free."""
+"""The minimum volume size. It fits a new member's log, state file and ballast file (reserved space), and leaves the
+64 MiB of free space below which a member rejects puts."""
 
 
 def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
-    """Returns a manifest that sets the PVC's owner and annotations, or None if they are correct or it is not managed.
+    """Returns a manifest that sets the PVC's owner and annotations.
+
+    Returns None if the owner and annotations are already correct, or if the operator does not manage the PVC.
 
     `member` is the node ID of the member that has, or is about to have, data on the volume. If it is empty, the
     recorded node ID is kept. `new` means that the volume has never held data.
@@ -64,7 +67,7 @@ def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary
     # The claim template of an older StatefulSet lacks the annotations for Argo CD. Values that a user set are kept.
     annotations = {key: _annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
     annotations |= {names.MEMBER_ANNOTATION: noted} if noted else {}
-    if temporary or volume.temporary:  # if the key were omitted, another field manager could keep it "true"
+    if temporary or volume.temporary:  # "false" is explicit, because another field manager could keep an omitted key
         annotations[names.TEMPORARY_ANNOTATION] = "true" if temporary else "false"
     owners = [names.owner(cluster.name, cluster.uid, controller=False)] if deletes_volumes(cluster) else []
     return {

@@ -30,7 +30,10 @@ def _port(name: str, number: int, protocol: str = "tcp") -> dict[str, Any]:
 
 
 def client_protocol(cluster: Cluster, stages: Iterable[TlsStage]) -> str:
-    """Returns `tcp` if clients may use both HTTP and HTTPS, now or during a change. `stages` are those of the pods."""
+    """Returns the client port's `appProtocol`, which is `tcp` if clients may use both HTTP and HTTPS.
+
+    `stages` are the TLS stages of the existing Pods, which differ from the spec during a migration.
+    """
     found = {of_spec(cluster.spec.tls), *stages}
     return "http" if found == {TlsStage.PLAIN} else "https" if found == {TlsStage.REQUIRED} else "tcp"
 

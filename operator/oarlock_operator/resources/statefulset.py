@@ -38,13 +38,13 @@ SCRAPED = {
 }
 CERTIFICATE_DIRECTORY = "/etc/oarlock/certificate"
 NAMESPACE_DIRECTORY = "/etc/oarlock/namespace"
-"""The token is mounted below the name of the namespace that the template was rendered for, and is read below the name
-of the namespace that the pod runs in. A pod that was copied into another namespace finds no token, so its member exits
-before it opens its volume or contacts the original cluster."""
+"""The admin token is mounted in a subdirectory named after the namespace that the template was rendered for. The member
+reads the token from the subdirectory named after the namespace that its Pod runs in. A Pod that was copied into another
+namespace therefore finds no token, and its member exits before it opens its volume or contacts the original cluster."""
 NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"  # `spec.pod.env` cannot set names with this prefix.
 EVERY_ADDRESS = "*"
-"""Listens on all IPv4 and IPv6 addresses. Older images pass it to the resolver and listen on IPv4. An empty host is not
-an option because the first release rejects it, and `[::]` fails on a kernel without IPv6."""
+"""The listen host for all IPv4 and IPv6 addresses. Older images pass this value to the resolver and listen on IPv4. An
+empty host is not an option because the first release rejects it, and `[::]` fails on a kernel without IPv6."""
 DRAIN_SECONDS = 3  # lets the Pod's removal from the Service endpoints propagate before the process receives SIGTERM
 
 
@@ -110,8 +110,8 @@ def statefulset(
     `replicas` comes from the diagnosis, which takes the Raft membership into account. `live` is the existing object, if
     there is one. A nonzero `hibernated` records the number of replicas before hibernation.
 
-    The manifest's hash covers the template's hash instead of its body. Keeping the live template, which includes the
-    API server's defaults, therefore does not count as a change.
+    The manifest's hash is computed from the template's hash, not from the template's body. Keeping the live template,
+    which includes the API server's defaults, therefore does not count as a change.
     """
     fixed = live["spec"] if live is not None else {}
     spec = {
@@ -120,7 +120,7 @@ def statefulset(
         "podManagementPolicy": fixed.get("podManagementPolicy", "Parallel"),
         "selector": fixed.get("selector", {"matchLabels": names.selector(cluster.name)}),
         "updateStrategy": {"type": "OnDelete"},
-        # The StatefulSet never deletes a volume: the operator does, once the membership is committed.
+        # The StatefulSet never deletes a volume. The operator deletes it once the member's removal is committed.
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
         "volumeClaimTemplates": _claims(fixed.get("volumeClaimTemplates"), cluster, defaults),
         "template": template.hash,

@@ -112,7 +112,7 @@ class Pod:
     ready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is Ready
     crash: Crash | None = None
     tls_stage: TlsStage = TlsStage.PLAIN
-    scope: str = ""  # the scope of the cluster that the Pod's template was rendered for
+    scope: str = ""  # the NAMESPACE/NAME of the cluster that the Pod's template was rendered for
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
 
     @property
@@ -152,7 +152,7 @@ class Volume:
 
     @property
     def member(self) -> str:
-        """The node ID of the member whose data is on this volume, or an empty string until that is annotated."""
+        """The node ID of the member whose data is on this volume, or an empty string until the PVC is annotated."""
         return self._annotation(names.MEMBER_ANNOTATION)
 
     @property
@@ -205,7 +205,7 @@ class MemberObservation:
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """A linearizable no-op that this member completed after the member statuses were read."""
+    """A linearizable read that this member completed after the statuses were read. It proves that a quorum exists."""
 
     node_id: str
     term: int
@@ -216,7 +216,7 @@ class SnapshotAttempt:
     """The result of a snapshot request in this reconcile. `failure` is empty if the member took the snapshot."""
 
     node_id: str
-    request: str  # the value of the annotation that requested it, or empty if `spec.snapshots` made it due
+    request: str  # the value of the annotation that requested the snapshot, or empty if `spec.snapshots` made it due
     index: int = 0
     failure: str = ""
 
@@ -269,7 +269,7 @@ class ObservedState:
     def signer(self) -> KeyPair | None:
         """The operator's CA, but only while it is the issuer of the members' certificate.
 
-        At any other time, the members reject client certificates that it has signed.
+        At any other time, the members reject client certificates that this CA has signed.
         """
         own, secret = self.authority, self.certificate or {"metadata": {}}
         signed_by = secret["metadata"].get("annotations", {}).get(names.SIGNED_BY_ANNOTATION)
@@ -277,7 +277,7 @@ class ObservedState:
 
     @property
     def certificate(self) -> Manifest | None:
-        """The Secret that holds the certificate shared by all members, and the CAs that they trust."""
+        """The Secret that holds the certificate shared by all members, and the CAs that the members trust."""
         return self.children.get(f"Secret/{names.certificate_secret(self.cluster.name)}")
 
     @property

@@ -63,7 +63,10 @@ class ObservedAuth:
 
 @dataclass(frozen=True, slots=True)
 class WriteSecret:
-    """Write the client Secret of a user, or of the administrator if `user` is None. An empty token is generated."""
+    """Write the client Secret of a user, or of the administrator if `user` is None.
+
+    An empty `token` stands for a new random token.
+    """
 
     user: User | None
     live: Manifest | None

@@ -1,7 +1,8 @@
 """Computes `RaftCluster.status` from the observed state, and derives events from changes of the status. Pure.
 
-The status is written only when it changes, always in full, by server-side apply with its own field manager. It never
-includes the recorded intents (`LATCHES`), because each of them has a separate field manager.
+The status is written only when it changes, always in full, by server-side apply with its own field manager. This write
+never includes the fields in `LATCHES`, such as `status.operation`. These fields are called recorded intents, because
+most of them record what the operator is about to do. They are written separately, by other field managers.
 """
 
 from __future__ import annotations
@@ -79,8 +80,8 @@ def status(
 def served(wanted: Status, cluster: Cluster) -> bool | None:
     """Returns whether the cluster serves clients, according to the condition Available.
 
-    Returns None if that is unknown or not expected: before the cluster has reached its initial number of voters, and
-    while it is hibernated, paused or being deleted.
+    Returns None if availability is unknown or not expected: before the cluster reaches its initial number of voters,
+    and while it is hibernated, paused or being deleted.
     """
     available = next(one for one in wanted.conditions if one.type == "Available")
     silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
@@ -153,7 +154,7 @@ def _silent(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
 
 
 def _updated(world: ObservedState, seen: MemberObservation | None, before: bool) -> bool:
-    """Returns whether the Pod is updated, or the previous value until the StatefulSet controller has caught up."""
+    """Returns whether the Pod has the desired template, or `before` until the StatefulSet controller has caught up."""
     known = pod_templates.updated(world, seen.pod) if seen is not None else False
     return before if known is None else known
 
@@ -194,7 +195,7 @@ def _catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
 
 
 def condition(judgement: ConditionValue, before: Condition | None, generation: int, now: datetime) -> Condition:
-    """Returns the condition. Its transition time changes only when its status changes."""
+    """Returns the condition. `lastTransitionTime` changes only when the condition's `status` changes."""
     value = {True: "True", False: "False", None: "Unknown"}[judgement.status]
     kept = before.last_transition_time if before is not None and before.status == value else None
     return Condition.model_validate(

@@ -42,7 +42,10 @@ class ConditionValue:
 
 
 def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> ConditionValue:
-    """Returns Available, which is True if a leader has completed the barrier, accepts writes, and a Pod is Ready."""
+    """Returns the condition Available.
+
+    It is True if the leader has proven its quorum with a barrier, the cluster accepts writes, and a Pod is Ready.
+    """
     say = partial(ConditionValue, "Available")
     if others := taken(world):
         return say(
@@ -100,7 +103,7 @@ def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) ->
 
 
 def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> ConditionValue:
-    """Returns Progressing, which is True while the operator makes a change or waits for a change to take effect."""
+    """Returns the condition Progressing, which is True while the operator makes a change or waits for its effect."""
     say = partial(ConditionValue, "Progressing")
     if error:
         return say(False, "ReconcileError", error)
@@ -133,7 +136,7 @@ def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, 
 
 
 def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
-    """Returns Degraded, which is True if fault tolerance is reduced or a part of the spec is not met."""
+    """Returns the condition Degraded, which is True if fault tolerance is reduced or a part of the spec is not met."""
     say = partial(ConditionValue, "Degraded")
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
@@ -261,7 +264,7 @@ def _ending(world: ObservedState, diagnosis: Diagnosis, name: str) -> str:
 
 
 def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
-    """Returns a message if one Node runs several voters and its failure would cost the quorum, or an empty string."""
+    """Returns a message if several voters share a Node whose failure would cost the quorum, or else an empty string."""
     at: dict[str, list[str]] = {}
     places = {world.ordinal(id_) for id_ in voters}
     for pod in world.pods:
@@ -271,8 +274,8 @@ def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
         if len(pods) > 1 and len(voters) - len(pods) < quorum(len(voters)):
             return (
                 f"{', '.join(pods)} run on Node {node}, so the cluster loses its quorum if that Node fails. If another "
-                "Node is available, evict one of these Pods to move it. If its volume is tied to the Node, delete its "
-                "PVC instead."
+                "Node is available, evict one of these Pods to move it there. If the Pod's volume is tied to the "
+                "current Node, delete the Pod's PVC instead."
             )
     return ""
 

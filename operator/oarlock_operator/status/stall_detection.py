@@ -1,8 +1,8 @@
 """Detects that a cluster is making no progress, and reports it in the condition Progressing. It performs no I/O.
 
-Progress is a state or a write that has not occurred since the cluster last had nothing to do. So a member that keeps
-crashing, or two steps that undo each other, are not progress. Being stuck changes only the status and the delay before
-the next reconcile: the operator keeps trying.
+A cluster makes progress when it reaches a state, or the operator makes a write, that has not occurred since the cluster
+was last idle. A member that keeps crashing is therefore not progress, and neither are two steps that undo each other.
+The operator keeps trying when a cluster is stuck. Only the status and the delay before the next reconcile change.
 """
 
 from __future__ import annotations
@@ -23,10 +23,12 @@ from .conditions import ConditionValue, progressing
 
 STUCK, PODS_REFUSED = "Stuck", "PodsRefused"
 PATIENCE_SECONDS = 300.0
-COPYING_SECONDS = 3600.0  # for copying or replaying data, whose progress the operator cannot see
-REFUSED_SECONDS = 10.0  # A Pod is briefly missing during every restart, and the warning event may be old.
+COPYING_SECONDS = 3600.0  # the limit while a member copies or replays data, because the operator cannot see progress
+# How long to wait before reporting that a Pod was rejected. A Pod is briefly missing during every restart, and the
+# StatefulSet's warning event may be old.
+REFUSED_SECONDS = 10.0
 REPEATS = 6  # the number of consecutive repeated writes that counts as stuck
-REMEMBERED = 1000  # states and writes
+REMEMBERED = 1000  # the maximum number of states and writes that are remembered
 SELF_EXPLANATORY = ("RestoreFailed", "FinalBackup", "Deleting")
 _REJECTION = re.compile(r"is forbidden|denied|is invalid|failed calling webhook")
 
@@ -79,7 +81,7 @@ class ProgressTracker:
         return Stall(seconds, self._last_write if repeating else "")
 
     def delay_seconds(self) -> float:
-        """Returns the minimum delay after a write. It doubles while writes repeat, in any order."""
+        """Returns the minimum delay after a write. It doubles with each write that repeats any earlier write."""
         return min(LONGEST_SECONDS, 2.0 ** min(self._repeats - 2, 10)) if self._repeats >= 2 else 0.0
 
     def _is_new(self, what: Hashable) -> bool:
@@ -91,7 +93,7 @@ class ProgressTracker:
 
 
 def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, stall: Stall) -> ConditionValue:
-    """Returns the condition Progressing, replaced by False if the cluster is stuck."""
+    """Returns the condition Progressing: `found`, or a condition with the status False if the cluster is stuck."""
     if found.reason == "ReconcileError":
         return found
     if stall.repeated:
@@ -145,7 +147,10 @@ def _patience_seconds(world: ObservedState, diagnosis: Diagnosis, found: Conditi
 
 
 def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, found: ConditionValue) -> float:
-    """Returns the initial stall time. A cluster stays stuck across an operator restart if it has the same cause."""
+    """Returns for how long the cluster counts as stalled when the operator starts.
+
+    A cluster that was reported as stuck stays stuck across an operator restart, provided that the cause is the same.
+    """
     for told in world.cluster.status.conditions:
         if told.type != "Progressing" or told.observed_generation != world.cluster.generation:
             continue

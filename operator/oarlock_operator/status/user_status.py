@@ -36,7 +36,7 @@ def manifest(user: User, wanted: UserStatus) -> Manifest:
 
 
 def ready(world: ObservedState, access: ObservedAuth, user: User) -> ConditionValue | None:
-    """Returns Ready, which is True if the user's Secret is correct and its token is registered with the members.
+    """Returns the condition Ready, which is True if the user's Secret is correct and its token is registered.
 
     Returns None if this reconcile did not read the user's Secret.
     """

@@ -1,7 +1,8 @@
 """Reconciles `spec.auth` and the token of each RaftUser. This rule acts only while all other rules are waiting.
 
-The operator writes a token to a Secret, and then registers its digest with the members. It registers the token again if
-the Secret or the permissions change, and revokes it if the RaftUser is deleted or is not accepted.
+The operator writes a token to a Secret, and then registers the token's digest with the members. It registers the token
+again if the Secret or the permissions change. It revokes the token if the RaftUser is deleted, or if the cluster does
+not accept RaftUsers from that namespace.
 
 The Secret is always written first, because a token that is registered but not stored would be lost if the operator
 stopped. Every reconcile compares the Secrets with the registered tokens, so an operator can be interrupted at any step.
@@ -25,7 +26,7 @@ from ..actions import IDLE, KeepRights, Wait
 def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> KeepRights | Wait | None:
     """Returns the next authentication step. `calm` is the decision of the other rules.
 
-    If authentication is blocked, this returns the cause instead, but only if the cluster is otherwise idle.
+    If authentication is blocked and the cluster is otherwise idle, this returns a `Wait` that explains the cause.
     """
     auth = world.cluster.spec.auth
     if auth is None or not may_ask(world, diagnosis):

@@ -5,14 +5,16 @@ All of the following must hold in a single reconcile:
 
 * Every PVC with this cluster's name belongs to this exact RaftCluster object.
 * The member in every Pod reports Idle, along with the Pod's current UID.
-* `status.bootstrap`, which names the seed member, has been written and read back.
+* `status.bootstrap` has been written and read back. It names the seed, which is the first member of the new cluster.
 
-If a RaftCluster is deleted before it has data and is then applied again, it finds the PVCs of its predecessor. These
-are adopted only with proof that they never held data, because a wiped or reset disk also reports Idle. See `_held`.
+If a RaftCluster is deleted before it has data and is then applied again, it finds the PVCs of its predecessor. An Idle
+member does not prove that such a PVC never held data, because a member on a wiped or reset disk also reports Idle. The
+PVCs are therefore adopted only with the additional proof that `_held` requires.
 
     all Idle --> record the seed --> bootstrap --> the seed reports a cluster ID --> record the cluster ID
 
-If the seed loses its disk before it responds, the seed is recorded again, because its node ID is part of the request.
+If the seed loses its disk before it responds, it gets a new node ID. The operator then records the seed again, because
+the node ID is part of the bootstrap request.
 """
 
 from __future__ import annotations
@@ -56,8 +58,8 @@ def bootstrap_cluster(world: ObservedState, diagnosis: Diagnosis) -> Decision | 
 def _held(world: ObservedState, volume: Volume) -> str:
     """Returns why this PVC cannot be adopted, or an empty string if it has provably never held data.
 
-    The caller has checked that its member is Idle. That member must also have checked for quarantined data and found
-    none. The result completes a sentence that starts with the PVC's name.
+    The caller has checked that the member on this PVC is Idle. That member must also have checked for quarantined data
+    and found none. The result completes a sentence that starts with the PVC's name.
     """
     seen = world.at(volume.ordinal)
     if volume.member:
@@ -88,7 +90,7 @@ def leaving(world: ObservedState) -> list[str]:
 
 
 def untouched(world: ObservedState, seen: MemberObservation) -> TakeVolume | None:
-    """Returns an action that adopts an Idle member's PVC from an earlier RaftCluster, if it has never held data."""
+    """Returns an action that adopts an Idle member's PVC from an earlier RaftCluster, if the PVC never held data."""
     volume = world.volume(seen.pod.ordinal)
     if volume is None or ours(world.cluster, volume) or _held(world, volume):
         return None
@@ -153,7 +155,7 @@ def _found(world: ObservedState, latch: BootstrapStatus | None) -> Decision:
         return Wait("WaitingForPods", "Waiting for the first member to respond.")
     node_id = seed.status.node_id
     if latch is None or latch.node_id != node_id:
-        # The incarnation in a node ID is random, so the request ID changes exactly when the seed gets a new disk.
+        # A node ID has a random suffix for each disk, so the request ID changes exactly when the seed gets a new disk.
         wanted = BootstrapStatus(
             seed=seed.pod.name,
             node_id=node_id,
@@ -163,7 +165,7 @@ def _found(world: ObservedState, latch: BootstrapStatus | None) -> Decision:
         )
         return WriteLatch(wanted, world.cluster.resource_version, f"{seed.pod.name} will bootstrap the cluster")
     if world.cluster.spec.bootstrap is not None and world.cluster.spec.bootstrap.restore is not None:
-        said = world.cluster.status.restore  # The backup loop writes this, and its Job bootstraps the seed.
+        said = world.cluster.status.restore  # The backup loop writes this field. The restore Job bootstraps the seed.
         if said is not None and said.reason == "RestoreFailed":
             return Wait("RestoreFailed", said.message)
         if said is not None and said.reason == "JobStalled":

@@ -1,15 +1,15 @@
 """Recovers a lost quorum, but only on request. See safety rule 37 (quorum recovery) in
 docs/development/safety-rules.md.
 
-1. A user requests the recovery. Once the loss is proven, the operator records it in `status.recovery`.
+1. A user requests the recovery. Once the quorum is proven lost, the operator records the recovery in `status.recovery`.
 2. `Recover` makes one member the leader of a new cluster. If the request is withdrawn first, `Wake` unfreezes the
    members instead.
 3. The operator records the new cluster ID in `status.bootstrap`.
 4. The recovery finishes when the cluster has grown back to its full size.
 
-The request is the annotation `oarlock.dev/recover` with the UID of this RaftCluster. It is carried out only once, and
-its outcome stays in `status.recovery` until the annotation is removed. No member is frozen until every ordinal is
-accounted for, which means that its member responds or its disk is permanently lost.
+The request is the annotation `oarlock.dev/recover` with the UID of this RaftCluster. A request is carried out only
+once, and its outcome stays in `status.recovery` until the annotation is removed. No member is frozen until, at every
+ordinal, either the member responds or its disk is permanently lost.
 
 The same request detaches a copy from its original, and lets the operator manage a cluster on restored volumes (see
 `wait_for_detach.py`).
@@ -138,7 +138,7 @@ def _begin(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def _take_over(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Records the cluster that is on the volumes. A recreated RaftCluster has no status, but a recovery needs it."""
+    """Records the ID of the cluster on the volumes. A recovery needs this ID, which a recreated RaftCluster lacks."""
     holders = [(seen, status) for seen, status in answers(world) if status.cluster_id == diagnosis.cluster_id]
     if not holders or leaving(world):
         return None
@@ -165,7 +165,7 @@ def _adopt(world: ObservedState, latch: RecoveryStatus, found: dict[str, MemberO
     ((cluster_id, seen),) = found.items()
     assert seen.status is not None
     if (note := note_needed(world, seen)) is not None:
-        return note  # The member's volume was restored. This records the restored PVC as its own.
+        return note  # The member's volume was restored, so the member must record the UID of the restored PVC.
     volume = world.volume(seen.pod.ordinal)
     changed = {
         "adopted": founded.adopted or (volume is not None and volume.name in foreign(world)),

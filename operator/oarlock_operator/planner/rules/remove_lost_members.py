@@ -28,7 +28,7 @@ def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     refusal: Wait | None = None
     for victim, loss in sorted(diagnosis.losses.items(), key=lambda item: (item[1].given_up, item[0])):
         if loss.given_up and not whole and victim in diagnosis.participating:
-            continue  # Its data is needed until the previously removed member has been replaced.
+            continue  # This member's data is needed until the previously removed member has been replaced.
         wait = _may_not_go(world, diagnosis, victim)
         if wait is not None:
             refusal = refusal or wait
@@ -74,10 +74,10 @@ def _may_not_go(world: ObservedState, diagnosis: Diagnosis, victim: str) -> Wait
 
 
 def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Quarantines the data of a member whose old node ID must not rejoin, so that it can join as an empty member.
+    """Quarantines the data of a member whose old node ID must not rejoin, so that the member can join empty.
 
-    This is allowed only for a node ID that is not in the confirmed configuration. Ordinals at or above the target are
-    skipped, because their Pods are deleted anyway.
+    This is allowed only for a node ID that is not in the confirmed configuration. Ordinals at or above the target
+    number of voters are skipped, because their Pods are deleted anyway.
     """
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:

@@ -9,7 +9,7 @@ operator records the template as failed and rolls out the last good template in 
 * `roll_pods` recreates Pods whose members are participating: first the followers, then the leader.
 * Only one Pod is removed at a time, whatever its state, because a member that the operator cannot reach may still be
   part of a quorum.
-* No Pod is removed while another is missing or terminating, or if it could not be recreated.
+* No Pod is removed while another Pod is missing or terminating. A Pod that could not be recreated is never removed.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if (given_up := _give_up(world, diagnosis)) is not None:
         return given_up
     ends = _cannot_be_made(world, diagnosis)
-    dying = {one.ordinal for one in world.volumes if one.terminating}  # Only the Pod keeps such a PVC from deletion.
+    # A Pod with a terminating PVC is left alone, because only that Pod keeps the PVC from being deleted.
+    dying = {one.ordinal for one in world.volumes if one.terminating}
     outdated = [pod for pod in pod_templates.outdated(world) if pod.ordinal not in dying]
     outdated = [pod for pod in outdated if ends is None or pod.ordinal < ends]
     broken = [pod for pod in outdated if _idle_pod(world, diagnosis, pod)]
@@ -59,7 +60,7 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         return None if isinstance(first, Wait) else first
     if not broken or _moving(world, diagnosis, ends) is not None:
         return None
-    # Pods that are not Ready go first. The disruption budget may protect the other Pods until one of these is back.
+    # Pods that are not Ready go first. The disruption budget may forbid evicting a Ready Pod until more Pods are Ready.
     pod = max(broken, key=lambda one: (not one.ready, one.ordinal))
     return RemovePod(
         pod,
@@ -138,8 +139,8 @@ def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) 
 def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
     """Returns the rollout status with the last good template.
 
-    The StatefulSet's template is good if its own update finished and a participating member runs it. Otherwise the
-    previously recorded template is kept.
+    The StatefulSet's template is good if the rolling update to that template has finished and a participating member
+    runs it. Otherwise the previously recorded template is kept.
     """
     latch = world.cluster.status.rollout or RolloutStatus()
     live, revision, operation = (
@@ -168,7 +169,10 @@ def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
 
 
 def _give_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Records the template as failed if its first Pod crashed, or if a Pod is overdue and no new Pod participates."""
+    """Records the template as failed if its first Pod crashed.
+
+    The template has also failed if a new Pod has missed its deadline for starting and no new Pod participates.
+    """
     latch, want = world.cluster.status.rollout, pod_templates.wanted(world).hash
     new = [pod for pod in world.pods if pod_templates.updated(world, pod)]
     if latch is None or latch.good_hash in ("", want) or not pod_templates.is_recorded(world):
@@ -213,7 +217,7 @@ def _finish(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def _forget(world: ObservedState) -> Decision | None:
-    """Clears the record of a failed template once a different template is in place, so that it can be retried."""
+    """Clears the record of a failed template once the spec requests another, so that a user can retry the template."""
     latch = world.cluster.status.rollout
     if latch is None or not latch.failed_hash or pod_templates.failed(world):
         return None
@@ -237,7 +241,7 @@ def _step(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) -> Decisi
     if not ours:
         silent = ", ".join(f"{pod.name} ({_state(world, pod)})" for pod in pods)
         return _wait(
-            world, f"waiting for {silent} to participate again, or for Kubernetes to report an error, before restarting"
+            world, f"the update is waiting for {silent} to participate again, or for Kubernetes to report an error"
         )
     pod = max(followers, key=lambda one: one.ordinal, default=leader.pod)
     voters, left = len(voters_of(configuration)), len(diagnosis.participating) - 1

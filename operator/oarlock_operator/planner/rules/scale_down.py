@@ -1,6 +1,6 @@
 """Removes surplus members.
 
-If the leader is one of them, leadership is transferred first. One membership change then removes them all. Their Pods
+If the leader is surplus, leadership is transferred first. One membership change removes all surplus members. Their Pods
 are deleted only afterward, because the number of replicas follows the confirmed configuration (see `diagnose`). A
 member whose name is not of the form `<cluster>-<ordinal>` is never removed.
 """

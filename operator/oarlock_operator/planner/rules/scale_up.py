@@ -1,8 +1,8 @@
 """Adds members. A new member starts as an empty Pod, joins as a learner, and is then promoted to voter.
 
 All missing members are added in one change, and the leader promotes them together once they have caught up. This avoids
-passing through an even number of voters, which tolerates no more failures than one voter fewer. If some Pods are not
-available yet, the operator adds only as many members as keep the number of voters odd.
+passing through an even number of voters, which tolerates no more failures than the odd number below it. If some Pods
+are not available yet, the operator adds only as many members as it can while keeping the number of voters odd.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def joining(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
-    """Returns the ordinals that have no member, and the Pods among them that the next membership change adds."""
+    """Returns the ordinals that have no member, and the Pods at those ordinals that the next membership change adds."""
     configuration = diagnosis.configuration
     if configuration is None:
         return [], []

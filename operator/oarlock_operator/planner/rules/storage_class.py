@@ -2,7 +2,7 @@
 
 This rule runs after the rules that add members, so the extra member is already a voter and the previously removed
 member has been replaced. The rules for lost disks do the rest: they replace the PVC of an ordinal that has no member,
-and add a new member on it.
+and add a new member on the new PVC.
 """
 
 from __future__ import annotations

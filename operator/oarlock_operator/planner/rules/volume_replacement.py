@@ -20,7 +20,7 @@ PROTECTION = "kubernetes.io/pvc-protection"
 
 
 def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Returns the next step for the first volume that must be replaced and has no obstacle."""
+    """Returns the next step for the first volume that must be replaced and whose replacement is not blocked."""
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
@@ -35,14 +35,14 @@ def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
             return DeleteVolume(volume, why)
         pod = next((pod for pod in world.pods if pod.ordinal == ordinal), None)
         if pod is not None and not pod.terminating:
-            return RemovePod(pod, f"{why}, which cannot finish until its Pod is removed")
+            return RemovePod(pod, f"{why}, and the deletion cannot finish until the PVC's Pod is removed")
     return None
 
 
 def obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member: str = "") -> str:
     """Returns a message that explains why this volume cannot be replaced and what to do, or an empty string.
 
-    `member` is the node ID that leaves with the volume. That member does not have to be participating.
+    `member` is the node ID of the member whose volume this is. That member does not have to be participating.
     """
     if held := [finalizer for finalizer in volume.finalizers if finalizer != PROTECTION]:
         return (
