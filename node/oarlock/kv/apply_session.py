@@ -60,7 +60,8 @@ from oarlock.kv.leases import MAX_LEASES, belongs_to, token_of
 from oarlock.machine import ApplyContext, Result, Status
 
 TxnWrite: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
-"""A step that a transaction has selected. A bool records whether the comparisons of a (nested) transaction were met."""
+"""A step of the branch that a transaction takes. A bool records whether the comparisons of the transaction, or of a
+nested transaction, succeeded."""
 
 PART: Final = 256  # the number of keys that are processed between two yields
 PART_BYTES: Final = 256 << 10  # the size of the values that are compared between two yields
@@ -148,7 +149,8 @@ class KvSession(BaseSession):
                 numbers.append(self._current(escape(step.key))[0])
             else:
                 numbers.append(int(step))
-        while self.leases.settle(PART):  # Every key under a deleted prefix may have had its own lease.
+        # Delete the emptied leases in chunks, because every key under a deleted prefix may have had its own lease.
+        while self.leases.settle(PART):
             yield
         return self._says(Status.OK, pack_numbers(numbers))
 
@@ -183,7 +185,7 @@ class KvSession(BaseSession):
         return exists or all(map(holds_for_absent, compares))
 
     def _columns(self, part: list[tuple[bytes, bytes]], target: int) -> Iterator[Column]:
-        """Reads one field of the keys in `part`. Values can be large, so they may be split into several columns."""
+        """Reads the field `target` of the keys in `part`. Yields one column, or several for large values."""
         if target != Target.VALUE:
             yield column([_NUMBERS[target](found, meta) for found, meta in part])
             return
@@ -321,7 +323,7 @@ class RevisionWriter:
         return version
 
     def delete(self, keys: DeleteKeys) -> Generator[None, None, int]:
-        """Deletes the matching keys and returns their number."""
+        """Deletes the matching keys and returns how many were deleted."""
         count = 0
         for part in self._session.living(keys):
             buried = []

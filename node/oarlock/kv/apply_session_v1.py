@@ -46,7 +46,7 @@ _ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
 _number = int.from_bytes  # big-endian
 
 Work: TypeAlias = Generator[None, None, Result]
-"""A command that may take long. It yields wherever its time slice may end."""
+"""The generator of a command that may take a long time. It yields wherever applying may pause for the event loop."""
 
 
 class BaseSession(SessionWithoutVersions):
@@ -175,7 +175,9 @@ class BaseSession(SessionWithoutVersions):
         return self._revision
 
     def _write(self, escaped: bytes, place: bytes, meta: bytes, record: bytes, new: bytes, old: bytes) -> None:
-        """Writes a version with the digest `new` at the packed revision `place`, superseding the digest `old`.
+        """Writes a version of a key at the packed revision `place`, and updates the store's digest.
+
+        `new` is the digest of this version, and `old` is the digest of the version that it supersedes.
 
         `_current` has left the cursor on the key's page, so LMDB does not search the tree again. The flags (dupdata,
         overwrite and append) are passed by position because the binding parses keyword arguments slowly.

@@ -27,8 +27,8 @@ class Put(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
     With `if_match`, the key must exist and have that mod_revision. With `if_none_match`, the key must not exist.
 
-    Returns CREATED or OK with the new revision, and the key's version as the body. If a condition is not met, it
-    returns PRECONDITION, and the body is the key's current mod_revision, or 0 if the key does not exist.
+    Returns CREATED or OK with the new revision, and the key's version as the body. If a condition is not met, the
+    command returns PRECONDITION, and the body is the key's current mod_revision, or 0 if the key does not exist.
     """
 
     key: bytes
@@ -52,8 +52,8 @@ class Compact(Struct, frozen=True, array_like=True, tag=3, gc=False):
     """Advances the compaction revision (the `floor`) to `revision`.
 
     Versions that were superseded at or before that revision become unreadable, and are deleted in the background
-    (safety rule 24, non-blocking apply). Returns OK, COMPACTED if the revision is already compacted, or FUTURE if it
-    does not exist yet.
+    (safety rule 24, non-blocking apply). Returns OK, COMPACTED if the revision is already compacted, or FUTURE if the
+    revision does not exist yet.
     """
 
     revision: int
@@ -91,7 +91,7 @@ class Compare(Struct, frozen=True, array_like=True, gc=False):
 
 
 class PutKey(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Sets a key within a transaction. If `ttl_ms` is set, it also creates `lease` for this key alone."""
+    """Sets a key within a transaction. If `ttl_ms` is set, the step also creates `lease` for this key alone."""
 
     key: bytes
     value: bytes
@@ -107,7 +107,7 @@ class DeleteKeys(Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class SeeKey(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """Adds the key's mod_revision to the transaction's result, or 0 if the key does not exist. It changes nothing."""
+    """A read-only step that adds the key's mod_revision (0 for a missing key) to the transaction's result."""
 
     key: bytes
 
@@ -141,9 +141,9 @@ class GrantLease(Struct, frozen=True, array_like=True, tag=5, gc=False):
 class RevokeLease(Struct, frozen=True, array_like=True, tag=6, gc=False):
     """Revokes a lease and deletes its keys at one revision. Returns OK, LEASE_NOT_FOUND or FORBIDDEN.
 
-    The leader sets `term` and `order` when it expires a lease (safety rule 29, lease timing). The command then has no
-    effect in an entry of a different term, because a new leader restarts the TTL. It also has no effect if the lease's
-    order has changed, which means that the lease was granted again in the meantime.
+    The leader sets `term` and `order` when it revokes an expired lease (safety rule 29, lease timing). The command then
+    has no effect in a log entry of a different term, because a new leader restarts the TTL. The command also has no
+    effect if the lease was granted again in the meantime, which changes the lease's `order` (see leases.py).
     """
 
     lease: int
@@ -154,7 +154,7 @@ class RevokeLease(Struct, frozen=True, array_like=True, tag=6, gc=False):
 class CheckpointLeases(Struct, frozen=True, array_like=True, tag=7, gc=False):
     """Checkpoints the remaining TTLs of leases for the next leader. A remaining TTL of 0 clears the checkpoint.
 
-    The command has no effect unless its entry has the term `term`.
+    The command has no effect unless the Raft term of its log entry equals `term`.
     """
 
     term: int
@@ -164,11 +164,12 @@ class CheckpointLeases(Struct, frozen=True, array_like=True, tag=7, gc=False):
 class Enter(Struct, frozen=True, array_like=True, tag=8, gc=False):
     """Adds the key `name`/`lease` to the queue of a lock.
 
-    Returns CREATED if the caller holds the lock, or OK if it is waiting. In both cases the body contains its fencing
-    token and lease ID. If the lock is taken and `waits` is False, it returns HELD with the holder's token and lease ID.
+    Returns CREATED if the caller holds the lock, or OK if the caller is waiting. In both cases the body contains the
+    caller's fencing token and lease ID. If the lock is taken and `waits` is False, the command returns HELD with the
+    holder's token and lease ID.
 
-    If `ttl_ms` is set, the command also creates the lease for this key alone. While the entry is waiting, that lease
-    has the TTL `place_ms` instead.
+    If `ttl_ms` is set, the command also creates the lease for this key alone. While the caller waits in the queue, that
+    lease has the TTL `place_ms` instead of `ttl_ms`.
     """
 
     name: bytes
@@ -192,7 +193,7 @@ class Hold(Struct, frozen=True, array_like=True, tag=9, gc=False):
 
 
 class Fenced(Struct, frozen=True, array_like=True, tag=10, gc=False):
-    """Applies the command in `payload` only if the fencing token holds the lock. Otherwise it returns STALE_FENCE."""
+    """Applies the command in `payload` if the holder of the lock `name` has `token`, or else returns STALE_FENCE."""
 
     name: bytes
     token: int
@@ -200,7 +201,7 @@ class Fenced(Struct, frozen=True, array_like=True, tag=10, gc=False):
 
 
 class Leave(Struct, frozen=True, array_like=True, tag=11, gc=False):
-    """Removes an entry from the queue of a lock, along with a lease that was created for the entry.
+    """Removes an entry from the queue of a lock. If a lease was created for the entry, that lease is deleted too.
 
     Returns OK, or STALE_FENCE if the entry does not exist or was written again after `revision` (if that is set). If
     `waits` is True and the entry holds the lock, the command keeps the entry and returns HELD.

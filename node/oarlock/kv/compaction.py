@@ -1,9 +1,10 @@
 """Deletes compacted versions in small steps, on each member's own schedule (safety rule 24, non-blocking apply).
 
-A version becomes garbage when a later change supersedes it. The sweep therefore walks the changes from its last
-position up to the compaction revision (`floor`). For each change it deletes the previous version of the same key, and
-it also deletes the change itself if that is a tombstone. Every version that survives the sweep is the current version
-of its key at the compaction revision. The cost is proportional to the number of changes, not to the number of keys.
+A version becomes garbage when a later change supersedes it. The deletion, called the sweep, therefore walks the changes
+from where it last stopped up to the compaction revision (`floor`). For each change, the sweep deletes the previous
+version of the same key. If the change is a tombstone, the sweep deletes the change too. Of the versions up to the
+compaction revision, only those that are current at that revision survive. The cost is proportional to the number of
+changes, not to the number of keys.
 
     revision   1      2      3      4       5
     write      a=1    b=1    a=2    del b   a=3
@@ -11,8 +12,8 @@ of its key at the compaction revision. The cost is proportional to the number of
 With a compaction revision of 4, the sweep deletes revision 1 when it reaches 3, and revisions 2 and 4 when it reaches
 4. Revision 3 stays because it is current at 4, and revision 5 is not visited.
 
-The sweep position is local to each member, and is not part of the state hash. It is stored in the state file because it
-describes the file's content, so a snapshot includes it.
+The sweep position is local to each member, and is not part of the state hash. The position describes the content of the
+state file, so it is stored in that file, and a snapshot includes it.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def sweep_due(trees: Trees) -> bool:
 
 
 def sweep(trees: Trees, enough: Callable[[], bool]) -> None:
-    """Sweeps until it is finished or `enough` returns True. It processes at least one change if any is due."""
+    """Sweeps until no work remains or `enough` returns True. Processes at least one change if any is due."""
     txn, revisions = trees.txn, trees.named[REVISIONS]
     end = pack_revision(read_metadata(trees).floor, LAST_SUB)
     swept = swept_to(trees)

@@ -1,4 +1,4 @@
-"""Evaluates the comparisons of a transaction on data that the session has read. This module performs no I/O.
+"""Evaluates the comparisons of a transaction on data that the caller has already read. This module performs no I/O.
 
 All comparisons on one prefix share a single scan. Each chunk of the scan is reduced to the distinct values of the
 compared fields, so an additional comparison costs a few operations per chunk rather than per key.

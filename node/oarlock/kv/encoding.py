@@ -1,18 +1,20 @@
 """Encodes keys, revisions and values for the store's LMDB trees (safety rule 22, store layout). It performs no I/O.
 
     keys       escape(key) ~revision   ->  flags  create_revision  version  digest  [lease]   one record per version
-    revisions  revision                ->  flags  length of key  key  value             one per version, by revision
+    revisions  revision                ->  flags  length of key  key  value             one record per version
     trail      cluster time (ms)       ->  revision                                     see retention.py
     kv         "head", "swept"         ->  see metadata.py and compaction.py
     lease...   see leases.py
 
 A packed revision has twelve bytes: eight for the store's revision, and four for a sub-revision, which orders the
-changes within one revision. In `keys` its bits are inverted, so that the newest version of a key sorts first. One seek
-finds that version, and a seek to `escape(key) ~r` finds the version that was current at revision r.
+changes within one revision. In `keys`, the bits of the packed revision are inverted (written `~revision`), so that the
+newest version of a key sorts first. One seek finds that version, and a seek to `escape(key) ~r` finds the version that
+was current at revision r.
 
-`escape` preserves the order of keys, and ensures that no escaped key is a prefix of another. It is based on the
-memcomparable format of MyRocks. The key is split into groups of eight bytes, and the last group is padded with zeros.
-Each group is followed by a marker byte: 8 if another group follows, or else the number of key bytes in the group.
+`escape` preserves the order of keys, and ensures that no escaped key is a prefix of another. The encoding is based on
+the memcomparable format of MyRocks. The key is split into groups of eight bytes, and the last group is padded with
+zeros. Each group is followed by a marker byte: 8 if another group follows, or else the number of key bytes in the
+group.
 
     "ab"        ->  61 62 00 00 00 00 00 00 02
     "abcdefgh"  ->  61 62 63 64 65 66 67 68 08  00 00 00 00 00 00 00 00 00
@@ -36,7 +38,7 @@ DIGEST_MODULUS: Final = 1 << (8 * DIGEST_BYTES)
 TOMBSTONE = 1
 """A flag that marks the deletion of a key."""
 LEASED = 2
-"""A flag that marks a record that ends with a lease ID (cluster version 2). All other flag bits are 0."""
+"""A flag that is set if the record ends with a lease ID (cluster version 2). All other flag bits are 0."""
 
 META = struct.Struct(f">BQQ{DIGEST_BYTES}s")
 """The flags, create_revision, version (which starts at 1), and this version's digest for the state hash."""
@@ -99,7 +101,10 @@ def invert_revision(main: int, sub: int = 0) -> bytes:
 
 
 def end_of(main: int) -> bytes:
-    """Returns the inverted position after all changes of revision `main`. A seek to it finds the version at `main`."""
+    """Returns the inverted revision of the last possible change of revision `main`.
+
+    A seek to an escaped key followed by these bytes finds the version of the key that was current at `main`.
+    """
     return _REVISION.pack(_ALL_ONES - main, 0)
 
 
@@ -164,7 +169,7 @@ def record_value(record: bytes, key: bytes) -> bytes:
 def version_digest(
     revision: int, create_revision: int, version: int, key: bytes, value: bytes, sub: int = 0, lease: int = 0
 ) -> bytes:
-    """Returns the digest of one version of a key. The state hash includes the sum of these for all current versions."""
+    """Returns the digest of one key version. The state hash includes the sum of the digests of all current versions."""
     data = _DIGESTED.pack(revision, sub, create_revision, version, len(key)) + key + value
     if lease:
         return blake2b(data, digest_size=DIGEST_BYTES, salt=lease.to_bytes(8, "big")).digest()

@@ -46,7 +46,7 @@ def oldest_complete_revision(trees: Trees) -> int:
 def changes(trees: Trees, revision: int, sub: int, end: int, most: int) -> tuple[list[KeyChange], bool]:
     """Returns the changes after the position (`revision`, `sub`) up to revision `end`, and whether more remain.
 
-    One call returns at most `most` changes, and stops once their size exceeds PART_BYTES.
+    One call returns at most `most` changes, and stops once their total size exceeds PART_BYTES.
     """
     found: list[KeyChange] = []
     size = 0

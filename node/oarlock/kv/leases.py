@@ -6,13 +6,13 @@
     queues        escape(name)  token  lease   ->  empty        the first entry holds the lock
     kv            "leases"                     ->  count  last order  digest
 
-A lease's `order` is a sequence number that is assigned each time the lease is granted, including when a lock restarts
-it with a new TTL.
+A lease's `order` is a sequence number. The lease gets a new order each time it is granted, and when a lock command
+restarts the lease with a new TTL.
 
 Invariants:
 * This module reads no clock. A lease ends only through a command (safety rule 29, lease timing).
-* A key is in the queue of `name` only if it is called `name`/`lease` and is attached to that same lease. Its fencing
-  token is the revision at which it was attached, so a key can never overtake an earlier one.
+* A key is in the queue of the lock `name` only if the key is called `name`/`lease` and is attached to that same lease.
+  The key's fencing token is the revision at which the key was attached, so a key can never overtake an earlier one.
 * The leases are part of the state hash. `lease_keys` and `queues` are not, because they are derived from the keys.
 """
 
@@ -36,7 +36,7 @@ LEASE_TREES = (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)
 
 MAX_LOOKED_AT: Final = 256  # the number of a lease's keys that `belongs_to` checks against the caller's permissions
 MAX_LEASES: Final = 100_000
-"""A constant of the cluster version rather than a setting, because applying must be identical on every member."""
+"""This limit is fixed by the cluster version and is not configurable, because every member must enforce it equally."""
 
 _HEAD = b"leases"
 _HEAD_STRUCT = struct.Struct(f">QQ{DIGEST_BYTES}s")
@@ -48,7 +48,7 @@ class LeaseRecord(NamedTuple):
     order: int
     ttl_ms: int
     remaining_ms: int = 0  # the checkpointed TTL that the next leader grants, or 0 for the full `ttl_ms`
-    alone: bool = False  # True if the lease was created with a key. It then ends when it loses its last key.
+    alone: bool = False  # True if the lease was created for a key. Such a lease is deleted when it loses its last key.
 
 
 class LeaseMetadata(NamedTuple):
@@ -93,7 +93,7 @@ def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, LeaseRe
 
 
 def begun_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
-    """Returns (order, lease ID) for up to `limit` leases that were granted after `order`."""
+    """Returns (order, lease ID) for up to `limit` leases whose order is greater than `order`."""
     found: list[tuple[int, int]] = []
     with trees.txn.cursor(trees.named[LEASE_ORDER]) as cursor:
         valid = cursor.set_range(pack(order + 1))
@@ -106,7 +106,8 @@ def begun_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
 def belongs_to(trees: Trees, lease: int, rights: Permissions | None) -> bool:
     """Returns True if a caller with these permissions may use the lease.
 
-    The caller needs permission to write or lock one of its keys. Anyone who knows the ID may use a lease without keys.
+    The caller needs permission to write or lock one of the lease's keys. If the lease has no keys, anyone who knows its
+    ID may use it.
     """
     if rights is None or rights.admin:
         return True
@@ -187,7 +188,7 @@ class LeaseTable:
             self._write(lease, found._replace(remaining_ms=min(remaining_ms, found.ttl_ms)))
 
     def end(self, lease: int) -> None:
-        """Deletes the lease. The caller is responsible for its keys."""
+        """Deletes the lease, but not its keys. The caller is responsible for deleting the keys."""
         found = self.get(lease)
         if found is not None:
             self._forget(lease, found)
@@ -215,7 +216,7 @@ class LeaseTable:
         self._left.add(lease)
 
     def settle(self, most: int = MAX_LEASES) -> bool:
-        """Deletes the leases that were created with a key and have no keys left.
+        """Deletes the leases that were created for a key and have no keys left.
 
         Checks at most `most` leases, and returns True if others remain to be checked.
         """

@@ -12,8 +12,8 @@ Invariants (safety rule 29, lease timing):
   while its keepalive is waiting.
 
 For leases longer than a minute, the remaining TTL is checkpointed in the log every minute, and a new leader resumes
-from the checkpoint. Otherwise daily restarts could keep a key alive forever. The leader clears the checkpoint before it
-acknowledges a keepalive.
+from the checkpoint. Otherwise each new leader would restart the full TTL, and daily restarts could keep a key alive
+forever. The leader clears a lease's checkpoint before it acknowledges a keepalive for that lease.
 """
 
 from __future__ import annotations
@@ -30,20 +30,21 @@ from oarlock.kv.pending_lease_changes import LeaseBacklog
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 
-MAX_LEARNED: Final = 5_000  # new leases that one call to `look` loads
+MAX_LEARNED: Final = 5_000  # the maximum number of new leases that one call to `look` loads
 MAX_REVOKED: Final = 2_000
 AGAIN_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
 LONG_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
 ROUND_SECONDS: Final = 60.0  # the interval between checkpoints
-LATE_SECONDS: Final = 0.5  # A longer gap between calls means that the process was paused and could not read keepalives.
+# A longer gap between two calls to the lessor means that the process was paused and could not read keepalives.
+LATE_SECONDS: Final = 0.5
 
 
 class Renew(Struct, frozen=True, array_like=True, tag=1, gc=False):
     """A keepalive request. Returns OK with the lease's full TTL in milliseconds, or LEASE_NOT_FOUND.
 
-    With `name`, it renews the lease of that lock's holder, provided that the holder has `token`. It then returns OK
-    with the TTL and the lease ID, or STALE_FENCE. `lease` is 0 in such a request, so a leader that does not know these
-    fields responds with LEASE_NOT_FOUND.
+    If `name` is set, the request renews the lease of the holder of the lock `name`, provided that the holder has the
+    fencing token `token`. The result is then OK with the TTL and the lease ID, or STALE_FENCE. `lease` is 0 in such a
+    request, so an older leader that does not know `name` and `token` responds with LEASE_NOT_FOUND.
     """
 
     lease: int
@@ -81,9 +82,10 @@ class Lessor:
         self._term = term
         self._looked_at = self._round_at = now
         self._stood_still = 0.0  # total seconds of process pauses, which do not count against any lease
-        self._seen = 0  # the order of the last lease that has been loaded
+        self._seen = 0  # the `order` (see leases.py) of the last lease that has been loaded
         self._ends: dict[int, Expiry] = {}
-        self._due: list[tuple[float, int]] = []  # A heap of deadlines. They may be too early: `_ends` is authoritative.
+        # A heap of (deadline, lease ID). A deadline in the heap may be too early, so `_ends` is authoritative.
+        self._due: list[tuple[float, int]] = []
         self._busy: dict[int, bytes] = {}  # the command in flight for each lease
         self._backlog = LeaseBacklog()
         self._shortened: dict[int, int] = {}  # the order of each renewed lease whose checkpoint must be cleared
@@ -148,7 +150,8 @@ class Lessor:
         except (msgspec.DecodeError, RecursionError):  # An undecodable command changes nothing when it is applied.
             return
         if isinstance(command, CheckpointLeases) and command.term == term:
-            # The backlog tracks the checkpoint from here on, so requests for these leases need not wait for it.
+            # The backlog tracks the checkpoint from here on, so requests for these leases need not wait until the
+            # checkpoint is applied.
             for lease, *_ in command.remaining:
                 if self._busy.get(lease) == payload:
                     del self._busy[lease]
@@ -161,7 +164,8 @@ class Lessor:
         assert isinstance(command, (RevokeLease, CheckpointLeases))
         leases = [command.lease] if isinstance(command, RevokeLease) else [lease for lease, *_ in command.remaining]
         for lease in leases:
-            if self._busy.get(lease) is payload:  # A later command for the lease can have the same bytes.
+            # Compare by identity, because a later command for the lease can have the same bytes.
+            if self._busy.get(lease) is payload:
                 del self._busy[lease]
 
     def _time(self, now: float) -> float:
@@ -182,7 +186,10 @@ class Lessor:
         self._ends[lease] = end
 
     def _learn(self, trees: Trees, time: float) -> None:
-        """Loads the leases that were granted since the last call, and starts counting their TTL or checkpoint now."""
+        """Loads the leases that were granted since the last call, and sets their deadlines.
+
+        A deadline is `time` plus the lease's checkpointed remaining TTL, or plus its full TTL if it has no checkpoint.
+        """
         head = read_lease_metadata(trees)
         if head is None or head.order == self._seen:
             return
@@ -217,7 +224,10 @@ class Lessor:
         return commands
 
     def _visit(self, trees: Trees, time: float, now: float) -> list[tuple[int, int, int]]:
-        """Visits each lease once a minute. Drops revoked leases, and returns the checkpoints for long leases."""
+        """Visits the next few leases, so that each lease is visited once a minute.
+
+        Forgets the deadlines of revoked leases, and returns the checkpoints for leases with a TTL above LONG_MS.
+        """
         if not self._round:
             if now - self._round_at < ROUND_SECONDS:
                 return []

@@ -43,7 +43,7 @@ class KvMachine(WithoutVersions):
         return StateSummary(head.revision, head.digest + pack_number(head.floor) + lease_digest(trees))
 
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
-        """Returns a command that compacts the history that is older than five minutes, or None if there is none."""
+        """Returns a command that compacts the history older than five minutes, or None if no compaction is due."""
         floor = retention.due_floor(trees, read_metadata(trees), time_ms)
         return None if floor is None else encode_compact(floor)
 

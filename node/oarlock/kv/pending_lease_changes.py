@@ -1,12 +1,12 @@
 """Tracks how commands that are committed but not yet applied may affect leases (safety rule 29, lease timing).
 
-Applying can take many seconds, and keepalives cannot wait that long. The leader therefore responds to them from its
-applied state, unless one of the pending commands may end or shorten the lease.
+Applying these pending commands (the backlog) can take many seconds, and keepalives cannot wait that long. The leader
+therefore responds to a keepalive from its applied state, unless a pending command may end or shorten the lease.
 
 * Commands are not evaluated. A command is assumed to affect every key that it names.
 * Conditional writes from the leader's own term are ignored. Only this leader can acknowledge such a write, and only
-  after applying it, so a keepalive can be ordered before it. Otherwise clients that compete for a key would delay the
-  keepalives of its holder.
+  after applying it, so the keepalive can be treated as if it happened before the write. If these writes were not
+  ignored, clients that compete for a key would delay the keepalives of the client that holds the key.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from oarlock.kv.commands import (
 from oarlock.kv.leases import LeaseRecord, keys_of, token_of
 from oarlock.machine import Trees
 
-MAX_KEYS: Final = 16  # the number of a lease's keys that are searched for a key that no pending command removes
+MAX_KEYS: Final = 16  # how many keys of a lease `may_end` examines to find one that no pending command removes
 
 
 class SubjectKind(Enum):
@@ -52,12 +52,13 @@ Subject: TypeAlias = tuple[SubjectKind, int] | tuple[SubjectKind, bytes] | tuple
 
 class LeaseBacklog:
     def __init__(self) -> None:
-        self._values: dict[Subject, dict[int, int]] = {}  # each value with its last log index, the newest last
+        # For each subject, maps each pending value to the last log index that sets it. The newest value is last.
+        self._values: dict[Subject, dict[int, int]] = {}
         self._added: deque[tuple[int, Subject, int]] = deque()  # in log order
         self._prefix_lengths: set[int] = set()
 
     def add(self, operation: Operation, index: int, term: int, *, own_term: bool) -> None:
-        """Records a command of the entry at `index` and `term`. Errors from `decode_operation` propagate."""
+        """Records a command from the log entry at `index` and `term`. Errors from `decode_operation` propagate."""
         for subject, value in _effects(operation, term, conditional=not own_term):
             values = self._values.setdefault(subject, {})
             values.pop(value, None)
@@ -79,11 +80,11 @@ class LeaseBacklog:
             self._prefix_lengths.clear()
 
     def remaining_ms(self, lease: int, found: LeaseRecord) -> int:
-        """Returns the checkpointed time that the lease will have when the backlog is applied, or 0."""
+        """Returns the lease's checkpointed remaining TTL after the backlog is applied, or 0 if it will have none."""
         return next(reversed(self._values.get((SubjectKind.REMAIN, lease, found.order), {})), found.remaining_ms)
 
     def may_end(self, trees: Trees, lease: int, found: LeaseRecord) -> bool:
-        """Returns True if a command may end the lease or change its TTL."""
+        """Returns True if a pending command may end the lease or change its TTL."""
         if (SubjectKind.REVOKE, lease) in self._values:
             return True
         if not found.alone:
@@ -94,7 +95,7 @@ class LeaseBacklog:
         return all(self.may_remove(trees, lease, key) for key in keys)
 
     def may_remove(self, trees: Trees, lease: int, key: bytes) -> bool:
-        """Returns True if a command may delete the key or detach it from the lease."""
+        """Returns True if a pending command may delete the key or detach it from the lease."""
         return (
             self._differs((SubjectKind.WRITE, key), lease)
             or (SubjectKind.LEAVE, token_of(trees, lease, key)) in self._values

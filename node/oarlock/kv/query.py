@@ -1,6 +1,6 @@
 """Reads keys and pages of keys from the store. Every function is read-only, and processes at most one page.
 
-A read at a revision sees the store as it was at that revision. It raises `Compacted` if the revision is below the
+A read at a revision sees the store as it was at that revision. The read raises `Compacted` if the revision is below the
 compaction revision, and `FutureRevision` if the revision does not exist yet. Both errors depend only on replicated
 state, so all members at the same applied index return the same result.
 """
@@ -30,8 +30,8 @@ from oarlock.machine import Trees
 MAX_PAGE_KEYS = 1000
 PAGE_BYTES = 1 << 20
 PAGE_STEPS = 2048
-"""The number of keys that one page may examine. A page ends early if it scans many keys that do not exist at the
-requested revision, so that it cannot block the event loop."""
+"""The maximum number of keys that the read of one page examines. If many of those keys do not exist at the requested
+revision, the page ends early, so that the read cannot block the event loop."""
 
 
 class RevisionUnavailable(ValueError):
@@ -76,7 +76,8 @@ class Page(Struct, frozen=True, array_like=True):
 def get(trees: Trees, key: bytes, revision: int | None = None, changes: int | None = None) -> KeyValue | None:
     """Returns the current version of a key, or its version at `revision`. Returns None if the key does not exist.
 
-    With `changes`, the read sees only that many changes of `revision`. Raises Compacted or FutureRevision.
+    If `changes` is set, the read sees only the first `changes` changes that were made at `revision`. Raises Compacted
+    or FutureRevision.
     """
     return version_from(trees, key, b"" if revision is None else _place(read_metadata(trees), revision, changes))
 
@@ -114,8 +115,9 @@ def list_page(
 ) -> Page:
     """Returns a page of the keys that start with `prefix` and sort after `after`, in byte order.
 
-    A page has at most `limit` keys and about PAGE_BYTES of keys and values, but its first key is never omitted because
-    of its size. Neither limit applies with `count_only`. Every page ends after PAGE_STEPS keys have been examined.
+    A page has at most `limit` keys and about PAGE_BYTES of keys and values, but it includes its first key even if that
+    key and its value exceed PAGE_BYTES. Neither limit applies with `count_only`. In all cases, a page ends after at
+    most PAGE_STEPS keys have been examined.
 
     Raises Compacted or FutureRevision, or ValueError if `limit` is out of range.
     """
@@ -161,7 +163,7 @@ def list_page(
                 items.append(KeyValue(key, value, create_revision, revision_of(found), version, lease))
                 count += 1
         passed = escaped
-        # Most keys have one version, so the next record is usually the next key, and a step is cheaper than a seek.
+        # Most keys have one version, so the next record is usually the next key, and `next` is cheaper than a seek.
         valid = cursor.next()
         if valid and cursor.key().startswith(escaped):
             valid = cursor.set_range(escaped + AFTER_KEY)
@@ -180,7 +182,10 @@ def check_revision(trees: Trees, revision: int) -> None:
 
 
 def _place(head: StoreMetadata, revision: int, changes: int | None) -> bytes:
-    """Returns the suffix to append to an escaped key in order to seek to its version at `revision` and `changes`."""
+    """Returns the suffix to append to an escaped key in order to seek to its version at `revision`.
+
+    `changes` has the same meaning as in `get`.
+    """
     if changes is None:
         _check_readable(head, revision)
         return end_of(revision)

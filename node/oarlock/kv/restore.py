@@ -45,7 +45,7 @@ from oarlock.machine import ContentSummary, StateDamaged, Trees, hashed
 
 
 def survey(trees: Trees, prefix: bytes) -> ContentSummary:
-    """Implements `machine.interface.Inspector.survey`. It also verifies history, which the sweep relies on."""
+    """Implements `machine.interface.Inspector.survey`. Also verifies old versions, which compaction relies on."""
     txn, named = trees
     revisions, lease_keys = named[REVISIONS], named.get(LEASE_KEYS)
     digest = versions = keys = leased = 0

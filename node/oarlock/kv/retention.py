@@ -20,7 +20,8 @@ def add_sample(trees: Trees, time_ms: int, revision: int) -> None:
     tree = trees.named[TRAIL]
     trees.txn.put(_pack(time_ms), _pack(revision), db=tree)
     with trees.txn.cursor(tree) as cursor:
-        # A sample is obsolete once the next sample is old enough to be the compaction revision.
+        # A sample is obsolete once the next sample is at least RETAIN_MS old, because `due_floor` uses the newest
+        # sample of at least that age.
         while cursor.first() and cursor.next() and _unpack(cursor.key()) <= time_ms - RETAIN_MS:
             cursor.first()
             cursor.delete()
