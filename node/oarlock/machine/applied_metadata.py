@@ -1,4 +1,4 @@
-"""Stores the applied log position and the cluster configuration alongside the state machine's trees.
+"""Stores the applied log position and the cluster configuration alongside the state machine's trees (LMDB databases).
 
 The position is written in every transaction that advances the applied index. The state and its index therefore change
 atomically, and any copy of the file identifies the log entries that it covers.
@@ -59,8 +59,8 @@ class StatePosition(Struct, frozen=True, array_like=True, gc=False):
 class ClassOrigin(NamedTuple):
     """The hash of the state at the moment when the current version of a custom state machine was activated.
 
-    If two members have different origins, their states diverged under an earlier version. The origin is not part of the
-    state hash.
+    If two members have different origin hashes, their states diverged under an earlier version. The origin is not part
+    of the state hash.
     """
 
     class_version: int = 0
@@ -127,9 +127,9 @@ def write_kept(txn: lmdb.Transaction[bytes], tree: Tree, kept_bytes: int) -> Non
 
 
 def read_written(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
-    """Returns the leader's wall time for the last command in Unix milliseconds, or 0 if it was not recorded.
+    """Returns the leader's wall time for the last command in Unix milliseconds, or 0 if no time was recorded.
 
-    The time is meant for tools that have only the file, and is not part of the state hash.
+    The time is meant for tools that read the state file offline, and is not part of the state hash.
     """
     return int.from_bytes(txn.get(_WRITTEN, b"", db=tree), "big")
 
@@ -161,7 +161,8 @@ def write_placed(txn: lmdb.Transaction[bytes], tree: Tree, placed: PlacedConfigu
 def placed_digest(placed: PlacedConfiguration) -> bytes:
     """Returns the configuration's contribution to the state hash.
 
-    It is hashed separately because the configuration rarely changes, and can contain thousands of tombstones.
+    The configuration is hashed separately because it rarely changes, and can contain thousands of tombstones of removed
+    members.
     """
     return blake2b(_encoder.encode(placed), digest_size=16).digest()
 

@@ -1,11 +1,11 @@
 """Applies committed log entries to the state machine.
 
-Each job uses one write transaction, and runs in short time slices so that the event loop stays responsive (safety rule
-24, non-blocking apply).
+Entries are applied in groups, called jobs (see `ApplyJob`). Each job uses one write transaction, and runs in short time
+slices so that the event loop stays responsive (safety rule 24, non-blocking apply).
 
 Invariants:
 * An entry is applied completely or not at all, and the applied index advances in the same transaction.
-* Until a job commits, readers see none of its changes, and the environment's in-memory state does not change.
+* Until a job commits, readers see none of its changes, and the in-memory state of the `Environment` does not change.
 * The resulting state does not depend on how entries are grouped into jobs, or on how jobs are divided into slices
   (safety rule 27, follower apply batching).
 """
@@ -27,7 +27,8 @@ from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, 
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOT_YET = (Status.UNKNOWN_COMMAND, Status.NO_VERSION)
-"""Transient results of a custom state machine. They are not recorded, so a retry with the same key can succeed."""
+"""Transient statuses of a custom state machine. No idempotency record stores them, so a retry with the same
+idempotency key can succeed."""
 
 _configuration_decoder = msgspec.msgpack.Decoder(Configuration)
 _version_decoder = msgspec.msgpack.Decoder(int)
@@ -58,10 +59,10 @@ class ApplyJob:
     the state, but nothing else may write to it.
 
     A job stops before an entry that this member cannot apply. The next job starts with that entry and raises
-    UnknownEntry. A job also stops before an entry that activates a new class version, because the state before that
-    entry is recorded as the version's `ClassOrigin`.
+    UnknownEntry. A job also stops before an entry that activates a new version of a custom state machine, because the
+    hash of the state before that entry is recorded as the version's `ClassOrigin`.
 
-    `over` is called once, with the committed state, or with None if the job was aborted.
+    The callback `over` is called once, with the committed state, or with None if the job was aborted.
     """
 
     def __init__(
@@ -110,8 +111,8 @@ class ApplyJob:
     def run(self, budget_seconds: float, clock: Callable[[], float]) -> bool:
         """Applies at least one command. Returns True if the job is done, or False if the time budget is used up.
 
-        Raises UnknownEntry if this member cannot apply the first entry, and StateOutOfSpace if the disk is full. The
-        job is then aborted, and the state is unchanged.
+        Raises UnknownEntry if this member cannot apply the first entry, and StateOutOfSpace if the disk is full. In
+        both cases the job is aborted, and the state is unchanged.
         """
         if self._state != "running":
             raise RuntimeError(f"cannot run an apply job that is {self._state}")
@@ -189,7 +190,8 @@ class ApplyJob:
                                 limited[command.by] = self._limited(command.by, whole)
                             found = limited[command.by]
                             if found is None:
-                                known = self._refused(command.by)  # A retry does not get the stored result either.
+                                # An invalid token is rejected even if an idempotency record exists for the command.
+                                known = self._refused(command.by)
                             else:
                                 context = found
                         if known is None and command.key:
@@ -251,7 +253,10 @@ class ApplyJob:
         return self._access.apply(command, context.index, context.wall_ms)
 
     def _remembered(self, command: Command, context: ApplyContext) -> Result | None:
-        """Returns the stored result or a rejection, or None for a new key (safety rule 30, idempotency records)."""
+        """Returns the stored result or a rejection for the command's idempotency key, or None if the key is new.
+
+        See safety rule 30 (idempotency records).
+        """
         return self._records.answer(command, context.time_ms, context.wall_ms)
 
     def _remember(self, command: Command, result: Result, context: ApplyContext) -> None:

@@ -46,7 +46,7 @@ class Token(Struct, frozen=True, array_like=True):
 
 
 class IssueToken(Struct, frozen=True, array_like=True, tag=1):
-    """Issues a token. With `replace`, it replaces an existing token of the same name.
+    """Issues a token. If `replace` is True, the new token replaces an existing token of the same name.
 
     Returns CREATED, or OK if an identical token exists. In both cases the body is the token's number. Fails with
     TOKEN_EXISTS or TOO_MANY_TOKENS.
@@ -113,7 +113,7 @@ class AuthState:
         return token
 
     def rejects(self, by: int, wall_ms: int) -> bool:
-        """Returns True if authentication is enabled and `by` is neither a member nor the number of a valid token."""
+        """Returns True if authentication is enabled and `by` is neither MEMBER nor the number of a valid token."""
         if not self.on or by == MEMBER:
             return False
         token = self.numbers.get(by)
@@ -137,7 +137,7 @@ class AuthState:
 
     @property
     def hashed(self) -> bytes:
-        """The contribution to the state hash. It is empty until the authentication state first changes."""
+        """The contribution of this state to the state hash, which is empty until this state first changes."""
         if not self.switched_at and not self.last:
             return b""
         return _encoder.encode((self.on, self.switched_at, self.last, self.digest.to_bytes(16, "big")))
@@ -241,7 +241,7 @@ class AuthSession:
 
 
 def void_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
-    """Deletes all tokens. Their numbers are never reused, and authentication stays enabled or disabled."""
+    """Deletes all tokens. Their numbers are never reused. Does not change whether authentication is enabled."""
     with txn.cursor(tree) as cursor:
         cursor.set_range(_TOKENS)
         while cursor.key().startswith(_TOKENS):

@@ -18,7 +18,7 @@ from msgspec import Struct
 from oarlock.raft.types import Entry, EntryKind
 
 ANYBODY, MEMBER = 0, -1
-"""The values of `Command.by` that are not token numbers: an anonymous client, and a member itself."""
+"""The values of `Command.by` that are not token numbers: ANYBODY for an anonymous client, and MEMBER for a member."""
 
 
 class Command(Struct, frozen=True, array_like=True, gc=False):
@@ -27,8 +27,8 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     The state machine defines the format of `payload`. `key` is the Idempotency-Key, or empty if there is none.
     `fingerprint` is a 16-byte digest of the request that used the key (safety rule 30, idempotency records).
 
-    The last two fields require cluster version 2. `by` is the number of the client's token if authentication is
-    enabled. `of_access` is True if the payload is an `AuthChange` instead of a state machine command.
+    The fields `by` and `of_access` require cluster version 2. `by` is the number of the client's token if
+    authentication is enabled. `of_access` is True if the payload is an `AuthChange` instead of a state machine command.
     """
 
     payload: bytes
@@ -67,13 +67,13 @@ class Status(IntEnum):
     FUTURE = 9  # The requested revision does not exist yet.
     REJECTED = 10  # A command of a custom state machine rejected the request. The body is a Refusal.
     FAILED = 11  # A command of a custom state machine raised an exception. The body is a Refusal.
-    UNKNOWN_COMMAND = 12  # The active class version has no such command.
-    NO_VERSION = 13  # No class version is active yet. The client can retry shortly.
+    UNKNOWN_COMMAND = 12  # The active version of the custom state machine has no such command.
+    NO_VERSION = 13  # No version of the custom state machine is active yet. The client can retry shortly.
     LEASE_NOT_FOUND = 14
     LEASE_EXISTS = 15
     TOO_MANY_LEASES = 16
     HELD = 17  # The lock is held.
-    STALE_FENCE = 18  # The fencing token does not hold the lock.
+    STALE_FENCE = 18  # The fencing token does not belong to the current holder of the lock.
     UNAUTHORIZED = 19  # The client's token is unknown or has expired.
     FORBIDDEN = 20  # The client's token lacks the required permission.
     TOKEN_EXISTS = 21
@@ -115,8 +115,8 @@ def decode_batch(data: bytes) -> Batch:
 def changes_access(entries: Sequence[Entry]) -> bool:
     """Returns True if a command in these entries issues or revokes a token, or enables or disables authentication.
 
-    Followers call this function for every commit, so it avoids a function call per command, and skips batches that do
-    not contain the MessagePack byte for true.
+    Followers call this function for every commit, so it must be fast. It avoids a function call per command. It also
+    skips a batch that lacks the MessagePack byte for true, because no command in that batch can have `of_access` set.
     """
     for entry in entries:
         if entry.kind != EntryKind.COMMANDS or _MSGPACK_TRUE not in entry.data:

@@ -1,20 +1,20 @@
 """Manages the LMDB environment, a single file that holds the entire replicated state of a member.
 
 Invariants:
-* Only one write transaction is open at a time, either for an ApplyJob or for a slice of maintenance. It starts and ends
-  on the same thread.
+* Only one write transaction is open at a time, either for an ApplyJob or for a call to `maintain`. The transaction
+  starts and ends on the same thread.
 * No read transaction outlives an event loop iteration, except for the one that copies a snapshot (safety rule 25, short
   read transactions). A `with` block that uses `reader()` must therefore not contain an `await`.
-* The properties report the last committed state, never the changes of a job in progress (safety rule 24, non-blocking
-  apply).
+* The properties of `Environment` report the last committed state, never the changes of a job in progress (safety rule
+  24, non-blocking apply).
 * This module never syncs the file. The file is a cache, and the snapshot and the log are the source of truth (safety
   rule 21, state file reuse).
 
 `writemap` is disabled so that a full disk makes `commit` fail instead of causing a SIGBUS. LMDB's 1.0 engine
 (`lib_version=1`) is used because it allows keys of up to 1,978 bytes (safety rule 23, key size).
 
-The map reserves 1 TiB of address space (not disk space), or as much as the host allows. Puts are rejected before the
-map is full, so that every committed entry fits (safety rule 5, disk failures and full disks).
+LMDB's memory map reserves 1 TiB of address space (not disk space), or as much as the host allows. Puts are rejected
+before the map is full, so that every committed entry fits (safety rule 5, disk failures and full disks).
 """
 
 from __future__ import annotations
@@ -41,7 +41,8 @@ from oarlock.raft.types import Entry, PlacedConfiguration
 
 _LOCK_BYTES = 1 << 14
 _LEAST_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
-_KEPT_SHARE = 8  # 1/8 of the map is reserved for deletes, and for entries that are committed before puts stop.
+# 1/8 of the map is reserved for deletes, and for entries that are committed before the member starts rejecting puts.
+_KEPT_SHARE = 8
 _META_PAGES = 2
 
 _OWN_TREES = (STATE, RECORDS, EXPIRY)
@@ -191,7 +192,10 @@ class Environment:
 
     @property
     def free_bytes(self) -> int:
-        """How much the file can grow within its map before puts must stop (rule 5, disk failures and full disks)."""
+        """The number of bytes by which the file can grow within its memory map before puts must be rejected.
+
+        See safety rule 5 (disk failures and full disks).
+        """
         info, page_bytes = self._env.info(), self._env.stat()["psize"]
         size = info["map_size"]
         return max(0, size - size // _KEPT_SHARE - (info["last_pgno"] + 1) * page_bytes)
@@ -229,7 +233,7 @@ class Environment:
 
     @contextmanager
     def sharing(self) -> Iterator[None]:
-        """Sets `shared` to a view that all readers can use, until the block exits or a job ends.
+        """Sets `shared` to a view that all readers can use, until the `with` block exits or an apply job ends.
 
         The `with` block must not contain an `await`.
         """
@@ -242,7 +246,7 @@ class Environment:
     def maintain(self, budget_seconds: float, clock: Callable[[], float]) -> bool:
         """Runs one slice of the state machine's maintenance in a small write transaction. Returns True if work remains.
 
-        It does nothing while a job is open. If it raises StateOutOfSpace, the caller can retry later.
+        Does nothing while an apply job is open. If this method raises StateOutOfSpace, the caller can retry later.
         """
         if self._job is not None:
             return True
@@ -266,7 +270,7 @@ class Environment:
 
     @contextmanager
     def changing(self) -> Iterator[tuple[OwnTrees, Trees]]:
-        """Opens a write transaction on all trees that bypasses the log, for offline changes (see restore.py).
+        """Opens a write transaction on all trees, for offline changes that bypass the log (see restore.py).
 
         Reopen the environment afterward, because its properties still report the old state. Raises StateOutOfSpace.
         """
@@ -277,9 +281,9 @@ class Environment:
         """Writes a compact copy of the last committed state to `path`, which must not exist. The copy is not synced.
 
         The snapshot thread calls this method. LMDB releases the GIL and copies from its own read transaction, so writes
-        continue in the meantime. The return value is read from the copy, so that it describes the copy exactly.
+        continue in the meantime. The return value is read from the new file, so it describes exactly what was copied.
 
-        Raises EnvironmentClosed, or StateOutOfSpace after it has deleted the partial copy.
+        Raises EnvironmentClosed or StateOutOfSpace. Before raising StateOutOfSpace, it deletes the partial copy.
         """
         with self._lock:
             if self._closing:
@@ -287,7 +291,8 @@ class Environment:
             self._copies += 1
         try:
             with wanting_room:
-                # `copy` would bypass the page cache, and keep its read transaction open until the disk has finished.
+                # Unlike `copyfd`, LMDB's `copy` would bypass the page cache, and would keep its read transaction open
+                # until the data is on disk.
                 handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
                 try:
                     self._env.copyfd(handle, compact=True)
@@ -305,7 +310,7 @@ class Environment:
                 self._env.close()
 
     def close(self) -> None:
-        """Aborts any uncommitted job and closes the file. If a copy is in progress, the file closes when that ends."""
+        """Aborts any uncommitted job and closes the file. If a copy is in progress, the file closes after the copy."""
         if self._job is not None:
             self._job.abort()
         with self._lock:
@@ -338,7 +343,10 @@ def _reserve_lock(path: Path) -> None:
 
 
 def contents(path: Path) -> StateContent:
-    """Returns what the closed state file at `path` covers. Raises WrongState, lmdb.Error or OSError."""
+    """Returns the log position and configuration of the closed state file at `path`.
+
+    Raises WrongState, lmdb.Error or OSError.
+    """
     with lmdb.open(
         str(path), map_size=_LEAST_MAP_BYTES, subdir=False, readonly=True, lock=False, max_dbs=1, lib_version=1
     ) as env:

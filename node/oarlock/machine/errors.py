@@ -39,7 +39,7 @@ class StateDamaged(WrongState):
 class CannotApply(Exception):
     """The data is intact, but it requires a different state machine or version than this member runs.
 
-    The message ends with the remedy.
+    The error message ends with the remedy.
     """
 
 
@@ -85,12 +85,15 @@ def out_of_space(error: BaseException) -> bool:
 
 
 class _WantingRoom:
-    """A context manager that converts resource exhaustion errors into StateOutOfSpace."""
+    """A context manager that converts resource exhaustion errors into StateOutOfSpace.
+
+    It runs for each log entry, so it is written as a class, which costs a third as much as a generator.
+    """
 
     __slots__ = ()
 
     def __enter__(self) -> None:
-        """Does nothing. This is a class because it runs for each entry, and costs a third as much as a generator."""
+        """Does nothing, because errors are converted on exit."""
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

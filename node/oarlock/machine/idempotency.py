@@ -3,8 +3,9 @@
 Invariants (safety rule 30, idempotency records):
 * A record is kept for LIFETIME_MS of cluster time after the entry that created it, and is never evicted early. A full
   table rejects new keys instead.
-* Nothing depends on configuration, on a clock, or on how many entries share a transaction. The limit and the lifetime
-  are constants of the cluster version, and expired records are removed entry by entry.
+* The content of the table does not depend on configuration, on a local clock, or on how many log entries share a
+  transaction. MAX_RECORDS and LIFETIME_MS are fixed by the cluster version, and expired records are removed as each log
+  entry is applied.
 * An expired record is treated as absent, even if it has not been removed yet.
 
 The table uses two trees. The records tree maps each key to its record. The expiry tree is an index of (big-endian
@@ -29,14 +30,16 @@ if TYPE_CHECKING:
 
 LIFETIME_MS = 300_000
 MAX_RECORDS = 1_048_576
-"""Allows about 3,500 keyed writes per second. At roughly 100 bytes per record, a full table takes 100 to 200 MiB."""
+"""This limit allows about 3,500 writes with an idempotency key per second. At roughly 100 bytes per record, a full
+table takes 100 to 200 MiB."""
 MAX_KEY_BYTES = 255
 MAX_BODY_BYTES = 1024
 MAX_KEPT_BYTES = 256 << 20
 """The limit on the total size of stored results, for state machines that keep results larger than MAX_BODY_BYTES."""
 
 SWEEP_AFTER_COMMAND = 2
-"""Expired records removed after each keyed command. Removal outpaces insertion, and each step stays short."""
+"""The maximum number of expired records that are removed after each command with an idempotency key. Removing two
+outpaces insertion, and keeps the work per command small."""
 SWEEP_AFTER_ENTRY = 64
 _DIGEST_BYTES = 16
 _MODULUS = 1 << (8 * _DIGEST_BYTES)
@@ -67,8 +70,8 @@ def uuid7_ms(key: str) -> int | None:
 class IdempotencyTable:
     """The idempotency records within one write transaction.
 
-    The environment carries `count` and `digest_bytes` from one transaction to the next. It also carries `kept_bytes` if
-    the state machine keeps large results.
+    The environment carries `count` and `digest_bytes` from one transaction to the next. If the state machine keeps
+    results larger than MAX_BODY_BYTES, the environment also carries `kept_bytes`.
     """
 
     __slots__ = (
@@ -94,7 +97,8 @@ class IdempotencyTable:
         kept_bytes: int = 0,
     ) -> None:
         self._body_bytes, self.kept_bytes = body_bytes, kept_bytes
-        self._counts_bytes = body_bytes > MAX_BODY_BYTES  # Otherwise MAX_RECORDS alone limits the total size.
+        # With small results, MAX_RECORDS is enough to limit the total size.
+        self._counts_bytes = body_bytes > MAX_BODY_BYTES
         self._txn = txn
         self._records = records
         self._expiry = expiry
@@ -107,9 +111,9 @@ class IdempotencyTable:
         return self._digest.to_bytes(_DIGEST_BYTES, "big")
 
     def answer(self, command: Command, time_ms: int, wall_ms: int) -> Result | None:
-        """Returns the stored result or a rejection for a keyed command that must not be applied.
+        """Looks up the command's idempotency key. Returns the stored result or a rejection if the command must not run.
 
-        Returns None if the caller should apply the command, and then pass its result to `keep`.
+        Returns None if the caller should apply the command. The caller must then pass the command's result to `keep`.
         """
         key = command.key.encode()
         if len(key) > MAX_KEY_BYTES:

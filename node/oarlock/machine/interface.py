@@ -2,8 +2,8 @@
 
 A state machine may:
 * read and write its own trees (named LMDB databases), but only through the transaction that it is given;
-* keep data in memory for the duration of one transaction (in a Session), provided that `finish` writes it before the
-  commit.
+* keep data in memory for the duration of one transaction (in a Session), provided that `Session.finish` writes the data
+  before the commit.
 
 A state machine must not:
 * use a clock, a random number, the iteration order of a set, a file or the network in `apply`, because the same entries
@@ -49,9 +49,9 @@ class ApplyContext(Struct, frozen=True, gc=False):
     """The properties of a log entry that `apply` may depend on. They are identical on every member.
 
     `time_ms` is cluster time, which is used for lifetimes (safety rule 28, cluster time). `wall_ms` is the leader's
-    wall clock. It can jump in either direction, so a state machine should use it only for display. `cluster_version` is
-    the version that is active at this entry (safety rule 34, mixed versions). `rights` holds the client's permissions,
-    or None if the client is unrestricted.
+    wall clock, which can jump in either direction, so a state machine should use it only for display. `cluster_version`
+    is the version that is active at this entry (safety rule 34, mixed versions). `rights` holds the client's
+    permissions, or None if the client is unrestricted.
     """
 
     index: int
@@ -101,8 +101,8 @@ class Session(Protocol):
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
         """Applies an entry of kind MACHINE, which activates a version of a custom state machine.
 
-        Yields wherever the event loop may run. Raises CannotApply, before changing anything, if this member's class is
-        incompatible with that version.
+        Yields wherever the event loop may run. Raises CannotApply, before changing anything, if the state machine class
+        that this member runs is incompatible with that version.
         """
 
     def finish(self) -> None:
@@ -112,16 +112,17 @@ class Session(Protocol):
 class LeaderState(Protocol):
     """State that only the leader keeps, outside the log, such as lease deadlines (safety rule 29, lease timing).
 
-    The commands that it proposes include the leader's term, so that they have no effect in an entry of another term.
+    The commands that `look` returns include the leader's term, so that they have no effect in a log entry of another
+    term.
     """
 
     def lead(self, term: int, now: float) -> None:
-        """Discards all earlier state. It is called when this member, as leader, commits the first entry of its term."""
+        """Discards all earlier state. Called when this member, as leader, commits the first entry of its term."""
 
     def look(self, trees: Trees, now: float) -> list[bytes]:
         """Returns commands to propose.
 
-        It is called about ten times per second, once an entry of the leader's term has been applied.
+        This method is called about ten times per second, but only after an entry of the leader's term has been applied.
         """
 
     def answer(
@@ -131,7 +132,7 @@ class LeaderState(Protocol):
 
         Returns None if the caller should retry shortly. `rights` holds the client's permissions, or None if the client
         is unrestricted. `behind` is True if `trees` lacks commands that were committed before the request arrived. All
-        of those commands have been passed to `committed`.
+        of those commands have already been reported through the method `committed`.
         """
 
     def committed(self, payload: bytes, index: int, term: int) -> None:
@@ -168,7 +169,7 @@ class Inspector(Protocol):
     def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
         """Reads all data and verifies it against the stored digests. The running time is not bounded.
 
-        A tree that an earlier version did not have may be absent. Only keys that start with `prefix` are counted.
+        A file that an earlier version wrote may lack some trees. Only keys that start with `prefix` are counted.
 
         Raises WrongState if the state is damaged, and CannotRestore if a state machine without keys is given a prefix.
         """
@@ -186,9 +187,9 @@ class StateMachine(Inspector, Protocol):
 
     @property
     def class_version(self) -> int:
-        """The version of a custom state machine's class. It becomes active once every member runs it.
+        """The version of a custom state machine's class. A version becomes active once every member runs it.
 
-        It is 0 for a built-in state machine, whose changes are gated by the cluster version.
+        The value is 0 for a built-in state machine, whose changes are gated by the cluster version.
         """
 
     def declaration(self, version: int) -> bytes:
@@ -206,7 +207,8 @@ class StateMachine(Inspector, Protocol):
     def housekeeping(self, trees: Trees, time_ms: int) -> bytes | None:
         """Returns an internal command, such as a compaction, that the leader should propose now, or None.
 
-        It is called every few seconds and must not write. `time_ms` is cluster time. The proposal has no client.
+        This method is called every few seconds and must not write. `time_ms` is cluster time. No client waits for the
+        command's result.
         """
 
     def maintenance_due(self, trees: Trees) -> bool:
@@ -215,16 +217,16 @@ class StateMachine(Inspector, Protocol):
     def maintain(self, trees: Trees, enough: Callable[[], bool]) -> None:
         """Performs local work that clients cannot observe and that no digest covers.
 
-        Each member calls it on its own schedule, in a separate write transaction. It calls `enough` between small
-        steps, and returns when `enough` returns True or all work is done.
+        Each member calls this method on its own schedule, in a separate write transaction. The method calls `enough`
+        between small steps, and returns when `enough` returns True or all work is done.
         """
 
     def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
         """Converts the state of a lost cluster, offline, into the initial state of a new cluster.
 
-        `later` maps the last known value of a counter to a value that the lost cluster cannot have reached. Revisions
-        and all other numbers that clients compare continue from that value, and older history becomes unreadable
-        (safety rule 35, revision jump). Only keys that start with `prefix` are kept.
+        The function `later` maps the last known value of a counter to a higher value that the lost cluster cannot have
+        reached. Revisions and all other numbers that clients compare continue from the higher value, and older history
+        becomes unreadable (safety rule 35, revision jump). Only keys that start with `prefix` are kept.
         """
 
     def keeper(self) -> LeaderState | None:

@@ -3,8 +3,8 @@
 Kernels with 48-bit virtual addresses have plenty of address space. Kernels with 39-bit addresses, which are common on
 single-board computers, provide 512 GiB per process, and `ulimit -v` may reduce that further.
 
-Every state that a process opens gets the same map size, and so do members on identical hosts. The size must not depend
-on what else was mapped when a snapshot was installed.
+Every state that a process opens gets the same map size, and members on identical hosts choose the same size. The size
+is computed once, because it must not depend on what else happens to be mapped when a snapshot is installed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from contextlib import ExitStack
 
 MAX_BYTES = 1 << 40
 LEAST_BYTES = 1 << 28
-AT_ONCE = 3  # the current state, its replacement, and an earlier state that is still being copied
+AT_ONCE = 3  # maps open at once: the current state, its replacement, and an earlier state that is still being copied
 OTHER_BYTES = 1 << 29  # reserved for the heap and for threads
 
 
@@ -37,7 +37,7 @@ def map_bytes() -> int:
 
 
 def _fits(size: int) -> bool:
-    """Returns True if all the mappings fit at the same time. Their pages are never accessed."""
+    """Returns True if AT_ONCE maps of `size` bytes, plus OTHER_BYTES, fit at the same time. No page is accessed."""
     with ExitStack() as held:
         try:
             for length in (*(size,) * AT_ONCE, OTHER_BYTES):

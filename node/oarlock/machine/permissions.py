@@ -13,8 +13,8 @@ class Permissions(Struct, frozen=True, array_like=True):
     """The operations that a token allows.
 
     `read`, `write` and `lock` are key prefixes. Lock names are matched like keys, and permission to write implies
-    permission to lock. `calls` names commands and queries of a custom state machine. `admin` allows every operation,
-    including token management.
+    permission to lock. `calls` lists the commands and queries of a custom state machine that the token may call.
+    `admin` allows every operation, including token management.
     """
 
     read: tuple[bytes, ...] = ()

@@ -1,7 +1,8 @@
 """Converts a backup into the initial state of a new cluster (safety rule 35, revision jump).
 
 Invariants:
-* The file is the caller's private copy, and is not used until it is published, so a crash leaves nothing to repair.
+* The file is the caller's private copy, and no member uses it until the restore has finished, so a crash leaves nothing
+  to repair.
 * The entire file is read and verified before the first change.
 * The new cluster never reuses a revision, ETag, fencing token or command number that the lost cluster may have issued
   after the backup was taken.
@@ -23,14 +24,17 @@ from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
 LEAP: Final = 1 << 40  # more revisions than a cluster can have created since its backup
-A_SECOND: Final = 1 << 20  # more revisions than fit in a second, so that two restores of one backup share no revision
+# More revisions than a cluster can create in one second. The first revision of a new cluster is at least the Unix time
+# multiplied by this number, so that two restores of one backup share no revision.
+A_SECOND: Final = 1 << 20
 MOST: Final = 1 << 53  # JSON numbers are exact below this value.
 
 
 class RestoredState(NamedTuple):
     """The result of a restore.
 
-    `content` describes what the snapshot covers. `content_hash` equals the backup's content hash for the same prefix.
+    `content` is the log position and configuration of the restored state. `content_hash` equals the backup's content
+    hash for the same prefix.
     """
 
     content: StateContent
@@ -55,9 +59,10 @@ def restore(
     are restored. If authentication was enabled, it stays enabled, but all tokens are revoked unless `keep_tokens` is
     set.
 
-    Idempotency records are normally kept, because their writes are in the state and a retry would apply them twice.
-    They are dropped if there is a prefix, because their writes may have been dropped too. They are also dropped if the
-    backup is older than their lifetime, because they would otherwise be returned for new writes.
+    Idempotency records are normally kept, because their writes are in the state, and without the records a retry would
+    apply a write twice. The records are dropped if there is a prefix, because their writes may have been left out. The
+    records are also dropped if the backup's last write is older than a record's lifetime, because they would otherwise
+    match new requests that reuse an idempotency key.
 
     Raises WrongState, CannotApply or CannotRestore before anything is changed. Can also raise StateOutOfSpace or
     OSError.

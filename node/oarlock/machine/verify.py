@@ -1,8 +1,8 @@
 """Reads and verifies an entire closed state file, such as a backup, before it is used.
 
 Invariants:
-* The file is never modified. For any content, the result is either an accurate report or a WrongState error that
-  explains the problem and the remedy.
+* The file is never modified. Whatever the file contains, the result is either an accurate report or a WrongState error
+  that explains the problem and the remedy.
 * The pages are verified before LMDB opens the file, because LMDB trusts its input, and a damaged page could kill the
   process with a signal.
 """
