@@ -34,8 +34,8 @@ class Ballast:
     def reserve(self, size_bytes: int) -> bool:
         """Allocates `size_bytes` of disk space. Returns False and reserves nothing if there is not enough space.
 
-        The file is not synced. If a power failure shortens it, `held_bytes` reveals that and it is allocated again.
-        Raises OSError for any other failure.
+        Raises OSError for any other failure. The file is not synced. If a power failure shortens the file, the next
+        call finds the wrong size and allocates the space again.
         """
         with self._one_at_a_time:
             return self._reserve(size_bytes)

@@ -1,7 +1,7 @@
 """Compresses and reads the state file of an older snapshot (safety rule 19, snapshot retention).
 
-`state.mdb.zst` replaces `state.mdb`, and consists of standard frames that `zstd -d` can read. All functions block, and
-release the GIL while they do.
+`state.mdb.zst` replaces `state.mdb`, and consists of standard frames that `zstd -d` can read. All functions are
+blocking, but release the GIL while they work.
 
 Invariants:
 * The compressed file is ignored as long as the uncompressed file exists.
@@ -37,8 +37,8 @@ def beside(plain: Path) -> Path:
 class Compression:
     """Compresses one published snapshot in steps.
 
-    Call `begin`, then `step` until it returns False, and then `finish`. `abandon` may be called after any of them. No
-    file stays open between calls. All methods can raise OSError.
+    Call `begin`, then `step` until it returns False, and then `finish`. `abandon` may be called after any of these
+    methods. No file stays open between calls. All methods can raise OSError.
     """
 
     def __init__(self, plain: Path, meta: SnapshotMeta, files: FileSystem) -> None:

@@ -5,7 +5,7 @@
 Invariants:
 * Only one process uses the directory at a time.
 * Data without an identity file is never adopted. A wiped directory gets a new incarnation, and so a new node ID.
-* Data is removed only by moving it into quarantine. quarantine.py defines which quarantines may be deleted.
+* Data is removed only by moving it to a quarantine directory. quarantine.py defines which quarantines may be deleted.
 * The clean-stop marker is valid for only one start (safety rule 21, state file reuse).
 """
 
@@ -87,7 +87,7 @@ class DataDirectory:
         except BlockingIOError:
             raise DirectoryInUse(f"{path} is in use by another process") from None
         try:
-            files.sync_directory(path)  # A process that was killed may have left names that are not durable yet.
+            files.sync_directory(path)  # A killed process may have left directory entries that are not durable yet.
             identity = _load_or_create(path, name, files, new_incarnation)
             if identity.pending_quarantine is not None:
                 identity = _finish_quarantine(path, files, identity)
@@ -113,7 +113,10 @@ class DataDirectory:
 
     @property
     def successor(self) -> Path:
-        """The directory in which a new cluster's log and snapshots are prepared. It has no effect until `succeed`."""
+        """The directory in which a quorum recovery prepares the new cluster's log and snapshots.
+
+        Its content is not used until `succeed` is called.
+        """
         return self.path / _SUCCESSOR
 
     def save(self, identity: Identity) -> None:
@@ -144,7 +147,7 @@ class DataDirectory:
         The operation is crash-safe: the old node ID is permanently replaced before the first file is moved, and the
         next `open` moves any remaining files. Raises OSError.
         """
-        # This is cleared even if the reset fails, because the caller may have closed the state without syncing it.
+        # The flag is cleared even if the reset fails, because the caller may have closed LMDB without syncing it.
         self._stopped_cleanly = False
         with self._moving:
             return self._quarantine(request_id, why, detail)
@@ -168,7 +171,7 @@ class DataDirectory:
         return f"{self.identity.name}-{self._new_incarnation()}"
 
     def _begin_quarantine(self, why: QuarantineCause, detail: str) -> Path:
-        """Creates a quarantine directory that contains only the reason and a copy of the current identity."""
+        """Creates a quarantine directory that contains only the `reason` file and a copy of the current identity."""
         old = self.identity
         reason = QuarantineReason(
             why=why, detail=detail, node_id=old.node_id, cluster_id=old.cluster_id, states_alike=old.states_alike
@@ -181,7 +184,7 @@ class DataDirectory:
         return target
 
     def _become(self, fresh: Identity) -> None:
-        """Writes the new identity and moves the data. The write is the commit point; `open` finishes the move."""
+        """Writes the new identity (the commit point) and moves the data. After a crash, `open` finishes the move."""
         replace_file(self.files, self.path / "identity", encode_identity(fresh))
         self.identity = fresh
         self.identity = _finish_quarantine(self.path, self.files, fresh)
@@ -256,7 +259,8 @@ def _make_directories(path: Path, files: FileSystem) -> None:
         files.mkdir(new)
         files.sync_directory(new.parent)
     for parent in path.parents:
-        # A parent may belong to another user. A real disk failure is detected when the data directory is synced.
+        # Errors are ignored, because a parent may belong to another user. A real disk failure is still detected when
+        # the data directory is synced.
         with contextlib.suppress(OSError):
             files.sync_directory(parent)
 

@@ -15,8 +15,8 @@ class StorageError(Exception):
 class Corrupt(StorageError):
     """Data that was durable is damaged.
 
-    The member must not vote or count toward a quorum. It must be replaced, and its log must never be truncated to
-    repair it (safety rule 2, torn tail or corruption).
+    The member must not vote or count toward a quorum. It must be replaced, and the damage must never be repaired by
+    truncating the log (safety rule 2, torn tail or corruption).
     """
 
 
@@ -30,12 +30,12 @@ class WalFailed(StorageError):
 class OutOfSpace(StorageError):
     """The disk is full.
 
-    Nothing from the call was acknowledged, and it can be retried later (safety rule 5, disk failures and full disks).
+    Nothing from the call was acknowledged, so the caller can retry later (safety rule 5, disk failures and full disks).
     """
 
 
 class NewerFormat(StorageError):
-    """A newer version of Oarlock wrote the data, which was left unchanged (safety rule 34, mixed versions)."""
+    """The data was written by a newer version of Oarlock, and is not modified (safety rule 34, mixed versions)."""
 
 
 class DirectoryInUse(StorageError):

@@ -5,8 +5,8 @@ All storage I/O goes through this interface, so that the production code can als
 Invariants:
 * A write either completes or raises OSError.
 * File contents are durable only after `sync` returns, and file names only after `sync_directory` returns.
-* Only opening a file or a directory is retried, for as long as the kernel is out of file descriptors or memory. That is
-  safe because nothing that could be lost has been written at that point.
+* The only operation that is retried is opening a file or a directory. It is retried for as long as the kernel is out of
+  file descriptors or memory. The retry is safe because a failed open has not written anything that could be lost.
 """
 
 from __future__ import annotations
@@ -24,10 +24,13 @@ from oarlock.event_logging import log
 
 CHUNK_BYTES = 1024 * 1024
 WRITE_BYTES = 64 << 10
-"""The size of one write to a file that small writes will modify later. Linux caches a file in units as large as the
-writes that created it, and each later write or sync processes a whole unit. With 1 MiB, a sync takes 50% longer."""
+"""The size of each write when filling a file that small writes will modify later. Linux caches a file in units as large
+as the writes that created it, and each later write or sync processes a whole unit. If the file is filled in writes of
+1 MiB, a later sync takes 50% longer."""
 FREE_BYTES = 4 << 20  # The number of bytes that are freed in one step when a large file is deleted.
-FREE_SECONDS = 2.0  # After this time, the rest is freed in one step. A shutdown, transfer or full disk may be waiting.
+# The time limit for deleting a file in steps. The rest of the file is then freed in one step, because a shutdown, a
+# transfer or a write to a full disk may be waiting for the deletion.
+FREE_SECONDS = 2.0
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # The process or the host cannot open more files.
 _NO_FILE_SECONDS = 0.1  # The delay between attempts to open a file.
 
@@ -61,7 +64,9 @@ class FileSystem(Protocol):
     def write(self, handle: int, buffers: Sequence[bytes], offset: int) -> None: ...
 
     def write_durably(self, handle: int, buffers: Sequence[bytes], offset: int) -> None:
-        """Writes the buffers and makes them durable. The range must be allocated, and the file otherwise synced.
+        """Writes the buffers and makes them durable.
+
+        The range must already be allocated, and all earlier changes to the file must already be synced.
 
         After an error, it is unknown which bytes reached the disk, so a retry must write all of the data again.
         """

@@ -4,7 +4,8 @@ Invariants:
 * A frame is valid only if its header contains its own location: the segment's nonce, the segment's sequence number and
   the offset. Neither client data nor a misplaced disk block can therefore pass as a frame (safety rule 2, torn tail or
   corruption).
-* Every frame carries the complete hard state and the watermark (safety rule 1, durability watermark).
+* Every frame carries the complete hard state and the watermark, which is the position up to which the log was durable
+  when the frame was written (safety rule 1, durability watermark).
 * Any change to the layout requires a new FORMAT_VERSION (safety rule 34, mixed versions).
 
     header (96 bytes)                                         payload            padding
@@ -65,10 +66,10 @@ class Frame(Struct, frozen=True, array_like=True, gc=False):
 
 class Header(NamedTuple):
     place: LogPosition  # The position of the header's first byte.
-    follows: LogPosition  # The end of the previous frame. For a segment's first frame, it is in an earlier segment.
+    follows: LogPosition  # The end of the previous frame, which is in an earlier segment for a segment's first frame.
     watermark: LogPosition  # All earlier data was durable when this frame was written (rule 1, durability watermark).
-    previous_crc: int  # The header CRC of the previous frame, or 0 after ORIGIN.
-    keeps_tail: bool  # Whether the entries after the marker's index are kept.
+    previous_crc: int  # The header CRC of the previous frame, or 0 for the first frame of a new log.
+    keeps_tail: bool  # Whether the frame's snapshot marker keeps the entries after the snapshot index.
     entries: int
     length: int  # The size of the payload in bytes.
     payload_crc: int

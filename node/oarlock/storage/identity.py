@@ -4,9 +4,9 @@ The file is small, human-readable, protected by a CRC, and replaced atomically.
 
 Invariants:
 * A node ID is generated once for a data directory (safety rule 15, IDs are never reused).
-* An identity file with a newer format is not read (safety rule 34, mixed versions). This also prevents an older version
-  from running a frozen member (safety rule 37, quorum recovery), and from bootstrapping an empty cluster when the
-  cluster should be restored from a backup.
+* An identity file with a newer format is not read (safety rule 34, mixed versions). FROZEN_FORMAT relies on this check
+  to keep an older version from running a frozen member (safety rule 37, quorum recovery), and from bootstrapping an
+  empty cluster when the cluster should be restored from a backup.
 """
 
 from __future__ import annotations
@@ -48,18 +48,18 @@ class RestoreRecord(Struct, frozen=True):
 class BootstrapRecord(Struct, frozen=True):
     """The bootstrap request that generated the cluster ID on this member.
 
-    `done` is set once the log has been initialized, so that it is never initialized twice.
+    `done` is set once the log has been initialized, so that the log is never initialized twice.
     """
 
     request_id: str
-    cluster_id: str  # The requested cluster ID, without the nonce.
+    cluster_id: str  # The requested cluster ID, without the random suffix that the effective cluster ID has.
     min_voters: int
     done: bool = False
     restored: RestoreRecord | None = None
 
 
 class SuccessionRecord(Struct, frozen=True):
-    """The quorum recovery that made this member the first of a new cluster. It is recorded to recognize a retry."""
+    """The quorum recovery that made this member the first of a new cluster. The record identifies a retried request."""
 
     request_id: str
     old_node_id: NodeId
@@ -71,7 +71,7 @@ class FreezeRecord(Struct, frozen=True):
     """The durable record that this member is frozen for a quorum recovery."""
 
     request_id: str  # The request that most recently froze the member.
-    survivor: NodeId = ""  # The member whose data was chosen. A new cluster may already have been created from it.
+    survivor: NodeId = ""  # The member whose data was chosen for the new cluster, which may already exist.
 
 
 class Identity(Struct, frozen=True, kw_only=True):
@@ -113,7 +113,7 @@ class _Version(Struct):
 
 
 def check_name(name: str) -> None:
-    """Raises ValueError unless `name` can be the first part of a node id."""
+    """Raises ValueError unless `name` can be the first part of a node ID."""
     if not _NAME.fullmatch(name):
         raise ValueError(
             f"{name!r} is not a valid member name: use up to 111 lowercase letters, digits, dashes and dots, and start"

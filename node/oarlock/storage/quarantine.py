@@ -1,5 +1,5 @@
-"""Manages the `quarantine-N/` directories, which hold a member's old data, its old identity and the reason for the
-move.
+"""Manages the `quarantine-N/` directories, which hold a member's old data, its old identity and the reason why the data
+was quarantined.
 
 A quarantine may be the only correct copy of a cluster's data. It may be deleted automatically only if a committed
 configuration removed the member, and the state hashes of all members were known to be equal. A quarantine whose reason
@@ -59,7 +59,7 @@ class QuarantineReason(Struct, frozen=True, kw_only=True):
 
 class Quarantine(NamedTuple):
     name: str
-    reason: QuarantineReason | None  # None if the file is damaged, or if an older version did not write it.
+    reason: QuarantineReason | None  # None if the `reason` file is damaged, or if an older version did not write it.
     size_bytes: int
 
     @property
@@ -68,7 +68,10 @@ class Quarantine(NamedTuple):
 
 
 def names(home: Path, files: FileSystem) -> list[str]:
-    """Returns the quarantine names, oldest first. It skips a directory left by a failed reset, which is reused."""
+    """Returns the quarantine names, oldest first.
+
+    An incomplete directory that a failed reset left behind is skipped, because the next reset reuses that directory.
+    """
     found = [n for n in files.listdir(home) if n.startswith(_PREFIX) and n.removeprefix(_PREFIX).isdigit()]
     return sorted((n for n in found if files.exists(home / n / "identity")), key=_number)
 

@@ -1,13 +1,14 @@
 """Reads the write-ahead log at startup, and distinguishes a torn tail from corruption. This module never writes.
 
-A frame is *confirmed* if a later valid frame has a watermark beyond it, which proves that it was durable.
+A frame is *confirmed* if a later valid frame has a watermark beyond it, which proves that the earlier frame was
+durable. A frame or segment is *live* if it belongs to the log and has not been superseded.
 
 Invariants:
 * An invalid frame is corruption if it is confirmed. Otherwise it marks the end of the log (safety rule 2, torn tail or
   corruption). Later frames are found by scanning for aligned headers that carry the segment's nonce.
-* Links alone determine which segments belong to the log: the first frame of a segment records the position that it
-  follows. Any data after that position is superseded, whether or not it is valid, both in the earlier segment and in
-  any segment in between. Recovery can therefore replace an unconfirmed tail by publishing one file, and a crash at any
+* Links alone determine which segments belong to the log. A link is the position at which the preceding frame ends, as
+  recorded in the first frame of a segment. All data between that position and the segment is superseded, whether or
+  not the data is valid. Recovery can therefore replace an unconfirmed tail by publishing one file, and a crash at any
   point leaves either the old tail or the new tail:
 
       segment 4 [ a b c | d e     ]    Before: d and e are readable but not confirmed.
@@ -44,8 +45,8 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Segment, decode_segmen
 class RecoveredLog:
     """The log after recovery.
 
-    `entries` are contiguous, and follow the marker if the marker's segment still exists. If the oldest segments were
-    deleted, the entries can start at any index. `cut_bytes` is the size of the torn tail that was dropped.
+    `entries` are contiguous, and follow the snapshot marker if the marker's segment still exists. If the oldest
+    segments were deleted, the entries can start at any index. `cut_bytes` is the size of the dropped torn tail.
     """
 
     hard_state: HardState
@@ -66,7 +67,7 @@ class LogScan:
     # The live frames that are not confirmed, each with its `keeps_tail` flag.
     tail: list[tuple[Frame, bool]] = field(default_factory=list)
     tail_follows_crc: int = 0  # The header CRC of the frame before the tail.
-    marks: list[tuple[int, int]] = field(default_factory=list)  # Sparse pairs of (log index, frame bytes up to it).
+    marks: list[tuple[int, int]] = field(default_factory=list)  # Samples of (log index, log size); see `add_mark`.
     frame_bytes: int = 0  # The total size of the live frames.
 
 
@@ -129,7 +130,7 @@ def _chain(heads: dict[int, _Head]) -> list[int]:
     while link is not None:
         chain.append(link)
         first = heads[link].first
-        if first is None:  # The first frame is damaged. The scan later finds the frame that confirms it.
+        if first is None:  # The first frame is damaged. `_check_rest` reports this when it finds a confirming frame.
             break
         before = first.follows.segment
         if before >= link:
@@ -231,9 +232,10 @@ MARK_BYTES = 256 * 1024
 
 
 def add_mark(marks: list[tuple[int, int]], first: int, last: int, total: int) -> None:
-    """Records that the log had `total` bytes after entry `last` was written. Marks are at least MARK_BYTES apart.
+    """Adds a mark, which records that the log had `total` bytes after entry `last` was written.
 
-    The write replaced any entries from `first` onward, so their marks are removed to keep the indexes ascending.
+    Marks are at least MARK_BYTES apart. The write replaced any entries from `first` onward, so their marks are removed
+    to keep the indexes ascending.
     """
     while marks and marks[-1][0] >= first:
         marks.pop()

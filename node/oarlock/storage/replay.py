@@ -3,9 +3,9 @@
 Invariants:
 * A frame with entries replaces the log from its first index onward, even if that index is covered by a snapshot. A
   truncated entry therefore never reappears.
-* A snapshot marker keeps the entries after it only if the log matches the snapshot at its index (paper, figure 13).
-  The writer decides this while it knows the whole log, and stores the decision with the marker. Recovery could not
-  decide it, because the segment with the entry at that index may have been deleted:
+* A snapshot marker keeps the later entries only if the log has an entry with the snapshot's index and term (paper,
+  figure 13). The writer checks this while it knows the whole log, and stores the decision with the marker. Recovery
+  could not repeat the check, because the segment with that entry may have been deleted:
 
     segment 1 [ 1 2 3 4 ]   segment 2 [ 5 6 | marker 4 | ... ]
 
@@ -32,7 +32,7 @@ def check_contiguous(entries: Sequence[Entry]) -> None:
 
 
 class Outline:
-    """The term of each log index, without the entry data. It determines whether a marker keeps the entries after it."""
+    """The term of each log index, without the entry data. The terms decide if a snapshot marker keeps later entries."""
 
     __slots__ = ("_base", "_runs", "last_index")
 
@@ -82,7 +82,7 @@ class Outline:
         self.last_index = entries[-1].index
 
     def forget(self, index: int) -> None:
-        """Drops the runs that end at or below `index`, because their terms will not be needed again."""
+        """Drops the ranges of equal terms that end at or below `index`, because they will not be needed again."""
         while len(self._runs) > 1 and self._runs[1][0] <= index + 1:
             del self._runs[0]
 

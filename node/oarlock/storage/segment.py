@@ -79,7 +79,9 @@ class Segment:
     size_bytes: int  # The size of the file.
     end: int = SEGMENT_HEADER_BYTES  # The offset at which the last frame ends.
     max_index: int = 0  # The highest index of any entry or marker in the segment, including overwritten entries.
-    anchored: bool = False  # A frame in the segment establishes a log index without relying on earlier segments.
+    # Whether the segment has entries, or a snapshot marker that discards the log. Either shows which index the log has
+    # reached, without relying on earlier segments.
+    anchored: bool = False
     handle: int | None = None  # None if the file is not open.
 
     def note(self, frame: Frame, keeps_tail: bool) -> None:

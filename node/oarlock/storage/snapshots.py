@@ -4,7 +4,7 @@ Invariants:
 * A snapshot is published by renaming its directory, and only after both files are durable (safety rule 18, snapshot
   installation).
 * Snapshots are ordered numerically by term and index, never by name.
-* A damaged snapshot is renamed and is not counted, so it never causes a valid snapshot to be deleted.
+* A damaged snapshot is renamed and does not count toward retention, so it never causes a valid snapshot to be deleted.
 * The two newest snapshots and all pinned snapshots are kept (safety rule 19, snapshot retention).
 
 The methods of SnapshotStore may block and must be called from the snapshot thread. The exceptions are `pin`, `unpin`
@@ -135,7 +135,7 @@ class SnapshotStore:
         if not files.exists(directory):
             files.mkdir(directory)
             files.sync_directory(directory.parent)
-        files.sync_directory(directory)  # A process that was killed may have left names that are not durable yet.
+        files.sync_directory(directory)  # A killed process may have left directory entries that are not durable yet.
 
     def metas(self) -> list[SnapshotMeta]:
         """Returns the metadata of all published snapshots, in ascending order of (term, index).
@@ -178,10 +178,10 @@ class SnapshotStore:
         return compressed.decompress(compressed.beside(self.path(meta)), self._files)
 
     def staging(self, meta: SnapshotMeta) -> Path:
-        """Returns the path at which to write a snapshot before it is published. An interrupted download can resume
-        there.
+        """Returns the path at which to write a snapshot before it is published.
 
-        For a local snapshot, whose digest is not known yet, `meta.digest` is "".
+        An interrupted download can resume at the same path. For a local snapshot, whose digest is not known yet,
+        `meta.digest` is "".
         """
         home = self._directory / f"{_PARTIAL}{meta.term}-{meta.index}-{meta.digest[:16] or 'local'}"
         self._files.mkdir(home)
@@ -191,8 +191,9 @@ class SnapshotStore:
         """Durably publishes the staged file at `path` as a snapshot, and prunes all but the two newest snapshots.
 
         `path` must come from `staging`, and the caller must have checked that its content matches the digest in `meta`.
-        If a snapshot with the same term and index exists, its whole file is verified. If it is valid, it is kept and
-        returned instead. Raises WalFailed, or OutOfSpace if the caller should retry later.
+        If a snapshot with the same term and index exists, its whole file is verified. If the existing snapshot is
+        valid, it is returned and the staged file is deleted. Raises WalFailed, or OutOfSpace if the caller should retry
+        later.
         """
         home = self._home(meta)
         staged = path.parent
@@ -229,7 +230,7 @@ class SnapshotStore:
             return False
 
     def set_aside(self, meta: SnapshotMeta) -> None:
-        """Marks a snapshot that failed verification as damaged, so that it is not used or counted."""
+        """Marks a snapshot that failed verification as damaged, so that it is not used or counted toward retention."""
         self._set_aside(self._home(meta).name)
 
     def damaged(self) -> list[str]:
@@ -269,7 +270,10 @@ class SnapshotStore:
         return gone
 
     def discard_partial(self) -> None:
-        """Deletes the remains of unfinished copies, downloads and deletions. Call it only at startup, when none run."""
+        """Deletes the remains of unfinished copies, downloads and deletions.
+
+        Call this method only at startup, when no such operation is in progress.
+        """
         for name in self._files.listdir(self._directory):
             if name.startswith(_PARTIAL):
                 remove_tree(self._files, self._directory / name)

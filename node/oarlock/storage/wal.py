@@ -91,7 +91,7 @@ class Wal:
                 files.mkdir(directory)
                 files.sync_directory(directory.parent)
             remove_unfinished(directory, files)
-            files.sync_directory(directory)  # A process that was killed may have left names that are not durable yet.
+            files.sync_directory(directory)  # A killed process may have left directory entries that are not durable.
             found = scan(directory, files)
             wal._resume(found)
         except OSError as error:
@@ -130,8 +130,8 @@ class Wal:
     def begin(self) -> None:
         """Durably appends an empty frame if the log has no frames yet. Raises OutOfSpace or WalFailed.
 
-        A member calls this before it makes any commitment that depends on the log. If it later finds a log without
-        frames, it knows that the log was lost.
+        A member calls this before it makes any commitment that depends on the log. If the member later finds a log
+        without frames, the log must have been lost.
         """
         if not self.begun:
             self.append([Frame(self._hard_state)])
@@ -167,9 +167,10 @@ class Wal:
     def release(self, index: int) -> int:
         """Deletes the oldest segments that contain no index above `index`. Returns the number of bytes freed.
 
-        The caller guarantees that a durable snapshot covers `index`, and that no transfer or peer needs the entries up
-        to it. A segment is kept until a later segment has a durable frame (safety rule 6, segment deletion) that
-        establishes a log index, so that recovery can detect missing data if the snapshot is lost. Raises WalFailed.
+        The caller guarantees that a durable snapshot covers `index`, and that no snapshot transfer or peer needs the
+        entries up to `index`. A segment is kept until a later segment durably records which index the log has reached
+        (`Segment.anchored`; safety rule 6, segment deletion). That record lets recovery detect missing data if the
+        snapshot is lost. Raises WalFailed.
         """
         self._refuse_if_failed()
         freed = 0
@@ -211,7 +212,10 @@ class Wal:
         return sum(segment.size_bytes for segment in self._releasable(index))
 
     def bytes_since(self, index: int) -> int:
-        """Returns the bytes written since entry `index`, plus up to 256 KiB (safety rule 20, snapshot scheduling)."""
+        """Returns the bytes written since entry `index` (safety rule 20, snapshot scheduling).
+
+        The result can be too high by up to 256 KiB.
+        """
         return self._written_bytes - bytes_at(self._marks.copy(), index)
 
     # --- internals
@@ -246,8 +250,8 @@ class Wal:
         try:
             self._files.write_durably(handle, buffers, segment.end)
         except OSError as error:
-            # A copy-on-write file system can run out of space even in a preallocated segment. Any torn data is beyond
-            # the end of the log and is not linked to it, and the next attempt writes all of it again.
+            # A copy-on-write file system can run out of space even in a preallocated segment. A partial write is
+            # harmless, because it is beyond the end of the log, and the next attempt writes all of the data again.
             if space := out_of_space(error, segment.path):
                 raise space from error
             raise self._poisoned(f"cannot write {segment.path}: {error}") from error
@@ -273,7 +277,8 @@ class Wal:
             return self._segments[-1]
         size = SEGMENT_HEADER_BYTES + need
         if self._next is None and size <= self._segment_bytes:
-            # A shorter segment may still fit, and deletes must keep working (rule 5, disk failures and full disks).
+            # If a full-size segment does not fit on the disk, a shorter segment is tried below, so that clients can
+            # still delete keys (rule 5, disk failures and full disks).
             with contextlib.suppress(OutOfSpace):
                 self.prepare()
         if self._next is None or self._next.size_bytes < size:
@@ -315,8 +320,9 @@ class Wal:
     def _resume(self, found: LogScan) -> None:
         """Resumes from a scan. Rewrites the unconfirmed tail as one new segment, and then drops the superseded data.
 
-        The new segment ends with a settle frame, and is complete and durable before it gets its name. A crash therefore
-        leaves either the old tail or the entire new tail, and any damage to the new tail is detected as corruption.
+        The new segment ends with an empty frame that confirms the tail (see `settle`). The segment is complete and
+        durable before it gets its final name. A crash therefore leaves either the old tail or the entire new tail, and
+        any damage to the new tail is detected as corruption.
         """
         files, watermark = self._files, found.watermark
         recovered = found.recovered
@@ -352,7 +358,9 @@ class Wal:
         parts = []
         settle = Frame(found.tail[-1][0].hard_state)
         for frame, keeps_tail in (*found.tail, (settle, False)):
-            if frame is settle:  # This watermark is valid for any reader, because the file is renamed after the sync.
+            # This watermark covers frames that are not synced yet. That is safe, because the file gets its final name
+            # only after the sync.
+            if frame is settle:
                 watermark = follows
             payload = encode_payload(frame)
             length = frame_bytes(len(payload))
