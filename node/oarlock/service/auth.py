@@ -1,9 +1,9 @@
 """Authenticates callers and checks their permissions. While authentication is disabled, every caller is unrestricted.
 
 A token is looked up when a request arrives, and its permissions are checked then. The token is checked again when a
-command is applied, and before a read returns data, because it may have expired or been revoked in the meantime.
+command is applied, and before a read returns data, because the token may have expired or been revoked in the meantime.
 
-An error names the missing permission. It never distinguishes an unknown token from a wrong secret.
+An error message names the missing permission, but never distinguishes an unknown token name from a wrong secret.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MAX_CACHED: Final = 10_000
 
 
 class Caller(NamedTuple):
-    """The client of a request. `number` identifies its token, and `permissions` is None if it is unrestricted.
+    """The client of a request. `number` identifies its token, and `permissions` is None if the client is unrestricted.
 
     A failed check raises a ServiceError with the code `forbidden`. A permission for a key also covers all keys that
     start with that key.
@@ -76,8 +76,8 @@ CLUSTER: Final = Caller(MEMBER, None)
 class Authenticator:
     """Finds the caller for a request's credentials. `secret_of` extracts the token from a protocol's credentials.
 
-    Results are cached, so each token is hashed about once per second. A dictionary compares secrets only if their keyed
-    hashes are equal, so the timing of a lookup reveals nothing about them.
+    Results are cached, so each token is hashed about once per second. The cache is a dict, which compares two secrets
+    only if their keyed hashes are equal, so the timing of a lookup reveals nothing about the cached secrets.
     """
 
     def __init__(self, node: Node, secret_of: Callable[[bytes], bytes | None]) -> None:
@@ -125,7 +125,8 @@ def check_still_valid(node: Node, caller: Caller) -> None:
 def is_invalidated(node: Node, caller: Caller) -> bool:
     """Returns True if the caller's token has become invalid.
 
-    Returns False while the authentication state is unknown, because the token was valid a moment ago.
+    Returns False while this member does not know the authentication state, because the token was valid when the request
+    arrived.
     """
     return node.auth.state is not UNKNOWN and node.auth.state.rejects(caller.number, node.host.wall_ms())
 

@@ -43,8 +43,8 @@ class Consensus:
     def start(self, operation: Prepared[Any], callback: Callback) -> None:
         """Starts an operation without creating a task. Reads are linearizable.
 
-        The callback is canceled at the deadline, unless it has called `deadlines.forget`. If this method raises
-        RequestError, the callback gets no result.
+        The callback is canceled at the deadline, unless it was passed to `deadlines.forget` first. If this method
+        raises RequestError, the callback gets no result.
         """
         node = self.node
         self.deadlines.watch(callback)
@@ -74,10 +74,11 @@ class Consensus:
     async def propose(
         self, context: RequestContext, payload: bytes, *, grows: bool, identity: bytes | None = None
     ) -> Result:
-        """Proposes a client's command with the request's fence and idempotency key.
+        """Proposes a client's command with the request's fencing condition and idempotency key.
 
-        `identity` is the command without its random parts, and is used to recognize a retry. A successful result sets
-        `context.took_effect`. The caller resets that flag if the command changed nothing or has been undone.
+        `identity` is the command without its random parts, such as a new lease ID, and is used to recognize a retry. A
+        successful result sets `context.took_effect`. The calling code resets that flag if the command changed nothing
+        or has been undone.
         """
         if context.fence is not None:
             check_version(self.node)
@@ -140,14 +141,17 @@ class Consensus:
 
 
 def check_version(node: Node) -> None:
-    """Raises an error until cluster version 2, which adds leases, locks and tokens (safety rule 34, mixed versions)."""
+    """Raises an error unless cluster version 2, which adds leases, locks and tokens, is active.
+
+    See safety rule 34 (mixed versions).
+    """
     if node.environment.cluster_version < 2:
         message = "every member must run version 0.2 first; upgrade the remaining members, and then retry"
         raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
 
 
 def fenced(context: RequestContext, payload: bytes) -> bytes:
-    """Wraps a command in the request's fence, if it has one."""
+    """Wraps a command in `Fenced` if the request has a fencing condition."""
     fence = context.fence
     if fence is None:
         return payload

@@ -7,10 +7,11 @@ from oarlock.service.types import Fence
 
 
 class RequestContext:
-    """The context of one request. The protocol sets the caller and, for a write, the idempotency key and the fence.
+    """The context of one request.
 
-    The service sets `took_effect` once the request may have changed something. The protocol must then report every
-    later error with the outcome `unknown` (safety rule 8, write outcomes).
+    The protocol handler sets the caller and, for a write, the idempotency key and the fencing condition. The service
+    sets `took_effect` once the request may have changed something. The protocol handler must then report every later
+    error with the outcome `unknown` (safety rule 8, write outcomes).
     """
 
     __slots__ = ("caller", "fence", "idempotency_key", "took_effect")

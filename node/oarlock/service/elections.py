@@ -23,7 +23,7 @@ PROGRESS_SECONDS: Final = 8.0
 
 
 class Observer(Protocol):
-    """The protocol's side of a stream that reports an election's leaders. None of its methods may block."""
+    """A protocol handler's receiver for the stream of an election's leaders. None of its methods may block."""
 
     @property
     def paused(self) -> bool:
@@ -62,7 +62,7 @@ class Elections:
     ) -> None:
         """Reports the current leader and its successors. A slow client may miss some leaders, but never the latest.
 
-        After `observer.start`, errors go to the observer.
+        Once `observer.start` has been called, errors are passed to `observer.fail` instead of being raised.
         """
         context.caller.check_view_lock(name)
         check_version(self._node)

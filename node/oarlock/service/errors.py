@@ -21,7 +21,10 @@ UNKNOWN_TOKEN: Final = (
 
 
 class ServiceError(RequestError):
-    """`revision` is the store's revision when it rejected the request, or 0 if the request never reached the store."""
+    """An error of the service.
+
+    `revision` is the store's revision when the store rejected the request, or 0 if the request never reached the store.
+    """
 
     def __init__(
         self,
@@ -61,7 +64,7 @@ class RevisionInFuture(ServiceError):
 
 
 class IdempotencyKeyExpired(ServiceError):
-    """`age_seconds` is the key's age by the leader's clock. It is 0 if the leader runs an earlier version."""
+    """`age_seconds` is the key's age by the leader's clock, or 0 if the leader's version does not report the age."""
 
     def __init__(self, age_seconds: int) -> None:
         hours, minutes = divmod(age_seconds // 60, 60)
@@ -78,7 +81,7 @@ class IdempotencyKeyExpired(ServiceError):
 
 
 class LockHeld(ServiceError):
-    """`holder` is None if the lock was released in the meantime."""
+    """Another client held the lock. `holder` is None if that client has released the lock since the attempt failed."""
 
     def __init__(self, holder: Contender | None) -> None:
         message = "another client holds the lock; set wait_seconds to wait for it, or retry later"

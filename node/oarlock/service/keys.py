@@ -3,7 +3,7 @@
 Conditions are evaluated when the command is applied, not here. A write that cluster version 1 can express is proposed
 as a Put or Delete command, and any other write becomes a transaction (safety rule 34, mixed versions).
 
-A read opens and closes its transaction within one iteration of the event loop (safety rule 25, short read
+A read opens and closes its LMDB transaction within one iteration of the event loop (safety rule 25, short read
 transactions), because a snapshot may replace the state during an `await`.
 """
 
@@ -63,7 +63,7 @@ class Keys:
         def command(lease_id: int) -> bytes:
             return fenced(context, encode(_transaction(conditions, PutKey(key, value, lease_id, lease.ttl_ms))))
 
-        # A retry generates a different lease ID, and must still be recognized as the same request.
+        # A retry generates a different lease ID, but must still be recognized as the same request.
         identity = command(lease.lease)
         payload = command(self._consensus.new_lease_id()) if lease.ttl_ms else identity
         retry_key, digest = idempotency_of(context, identity)
@@ -82,7 +82,8 @@ class Keys:
         if auth is not self._node.auth.state:
             check_still_valid(self._node, caller)
         environment = self._node.active_driver().environment
-        if revision is None and environment.shared is not None:  # The reads of one round share a transaction.
+        # Linearizable reads that become ready together share one LMDB transaction.
+        if revision is None and environment.shared is not None:
             return version_from(environment.shared, key, b"")
         with environment.reader() as trees:
             try:
@@ -115,9 +116,10 @@ class Keys:
         return True
 
     def _has_changed(self, key: bytes, seen_revision: int) -> bool:
-        """Returns True if the key has changed after `seen_revision`. If that is 0, returns whether the key exists.
+        """Returns True if the key has changed after `seen_revision`.
 
-        Returns True if the key is absent and its history has been compacted, because a change cannot be ruled out.
+        If `seen_revision` is 0, returns whether the key exists. Otherwise, an absent key also counts as changed if the
+        history after `seen_revision` has been compacted, because a change cannot be ruled out.
         """
         with self._node.environment.reader() as trees:
             revision, deleted = last_change(trees, key)

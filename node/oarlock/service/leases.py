@@ -32,7 +32,10 @@ class Leases:
         return LeaseGrant(result_number(result.body), ttl_ms, result.revision)
 
     def prepare_keepalive(self, context: RequestContext, lease: int) -> PreparedKeepalive[LeaseGrant]:
-        """The leader checks that the lease exists and belongs to the caller, because this member may lag behind."""
+        """Prepares a keepalive.
+
+        This member's state may be stale, so the leader checks that the lease exists and that the caller may use it.
+        """
         check_version(self._node)
         return PreparedKeepalive(encode_lease_request(Renew(lease)), context.caller.number, partial(_renewed, lease))
 

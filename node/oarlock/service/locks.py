@@ -1,13 +1,16 @@
-"""Implements locks. A lock is a queue of keys named `name/lease`, and the first entry holds it (see `kv/leases.py`).
+"""Implements locks. A lock is a queue of keys named `name/lease`, and the first entry in the queue holds the lock.
 
-* A waiter acquires the lock only through a command that finds its entry first in the queue. This proves that the entry
-  has not expired during the wait.
-* While a request waits, this member keeps its queue entry alive. If the client disconnects, the entry is removed
-  immediately. A client with an idempotency key may retry, so its entry stays until it expires.
+* A waiter acquires the lock only through a command that confirms that the waiter's entry is first in the queue. The
+  command proves that the entry has not expired during the wait.
+* While a request waits, this member keeps the request's queue entry alive. If the client disconnects, the entry is
+  removed immediately, unless the request has an idempotency key. Such a client may retry, so its entry stays until the
+  entry expires.
 * Several requests may wait on the same entry. A request must not remove an entry through which another request holds
   the lock.
-* A request may return while it is still queued. The client then resumes on any member, which renews the entry and
-  writes nothing to the log.
+* A request may return while its entry is still queued. The client can then resume waiting on any member, which renews
+  the entry and writes nothing to the log.
+
+See `kv/leases.py` for how the queues are stored.
 """
 
 from __future__ import annotations
@@ -35,13 +38,14 @@ from oarlock.service.long_operations import Disconnected, WaitForDisconnect, Wai
 from oarlock.service.types import Contender, Freshness, LeaseGrant, LockRequest, LockResult
 from oarlock.service.watch_hub import WatchHub
 
-ENTRY_TTL_SECONDS: Final = 10.0  # how long a queue entry outlives the member that renews it
+ENTRY_TTL_SECONDS: Final = 10.0  # how long a waiting queue entry survives after its last renewal
 RENEW_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 1.0  # the delay after a failed renewal
 GIVE_UP_SECONDS: Final = 7.0  # A member whose renewals fail for this long sends the client to another member.
 MAX_LISTED: Final = 1000
 MAX_LISTED_BYTES: Final = 1 << 20
-MAX_NAME_BYTES: Final = MAX_KEY_BYTES - len(queue_key(b"", 1 << 60))  # The key is the name, a slash and the lease.
+# A queue key consists of the lock's name, a slash and the lease ID.
+MAX_NAME_BYTES: Final = MAX_KEY_BYTES - len(queue_key(b"", 1 << 60))
 _NOT_HELD: Final = Result(int(Status.STALE_FENCE), 0)
 
 
@@ -89,7 +93,8 @@ class Locks:
                 if not may_come_back:
                     await self._abandon(Leave(request.name, entry.token, entered))
                 if isinstance(error, RequestError) and not isinstance(error, ServiceError):
-                    raise error.with_unknown_outcome() from None  # The command that queued it has been applied.
+                    # The command that created the queue entry has been applied.
+                    raise error.with_unknown_outcome() from None
                 raise
         if held_at is _NotAcquired.TIMED_OUT:
             context.took_effect = False
@@ -99,7 +104,7 @@ class Locks:
         return LockResult(True, entry.token, entry.lease, held_at)
 
     async def _enqueue(self, context: RequestContext, request: LockRequest) -> tuple[QueueEntry, int, bool]:
-        """Returns the queue entry, the revision at which it was written, and whether it is the first one."""
+        """Returns the queue entry, the revision at which it was written, and whether it is first in the queue."""
 
         def enter(lease: int) -> bytes:
             entry_ttl_ms = int(ENTRY_TTL_SECONDS * 1000) if request.ttl_ms else 0
@@ -134,7 +139,7 @@ class Locks:
         return_at: float,
         caller: Caller,
     ) -> int | _NotAcquired:
-        """Returns the revision at which the queue entry holds the lock, or the reason why it does not."""
+        """Waits for the lock. Returns the revision at which it was acquired, or the reason why it was not acquired."""
         loop = self._node.loop
         renewed_at = loop.time()
         renew_at = renewed_at + RENEW_SECONDS
@@ -151,7 +156,8 @@ class Locks:
                         result = await self._propose(Leave(request.name, entry.token, entered, waits=True))
                         if result.status != Status.HELD:
                             return _NotAcquired.TIMED_OUT
-                        await self._consensus.wait_for_revision(result.revision)  # The entry just became the first.
+                        # HELD means that the entry reached the front of the queue before it could be removed.
+                        await self._consensus.wait_for_revision(result.revision)
                         break
                     if now >= return_at:
                         return _NotAcquired.STILL_QUEUED
@@ -255,7 +261,10 @@ class Locks:
 
 
 def _keepalive(request: LockRequest, lease: int) -> Renew | TimeLeft:
-    """Returns a request that renews a lease created for the queue entry, or that only checks a client's own lease."""
+    """Returns the request that a waiter sends to the leader for its lease.
+
+    A lease that was created for the queue entry is renewed. A lease that the client supplied is only checked.
+    """
     return Renew(lease) if request.ttl_ms else TimeLeft(lease)
 
 

@@ -18,7 +18,7 @@ class Disconnected(Exception):
 class FairQueue:
     """Runs one step of one long operation per iteration of the event loop.
 
-    Otherwise, every short request would wait for a step of each long operation.
+    Without this queue, every short request would wait for one step of each long operation.
     """
 
     def __init__(self) -> None:
@@ -50,7 +50,10 @@ class FairQueue:
 
 
 class WaitingClient:
-    """A context manager that tracks the client of a long operation. Its methods raise Disconnected if it has left."""
+    """A context manager that detects when the client of a long operation disconnects.
+
+    Its methods raise Disconnected once the client has disconnected.
+    """
 
     def __init__(self, disconnect: WaitForDisconnect, queue: FairQueue | None = None) -> None:
         self._disconnect, self._queue = disconnect, queue or FairQueue()

@@ -46,7 +46,10 @@ class Ranges:
 
 
 class Scan:
-    """A scan in progress. A page may be short or empty even if more follow. A `limit` of None requests a full page."""
+    """A scan in progress.
+
+    A page may be short or empty even if more pages follow. In the methods, a `limit` of None requests a full page.
+    """
 
     def __init__(self, node: Node, request: RangeRequest, client: WaitingClient, queue: FairQueue) -> None:
         self._node, self._request, self._client, self._queue = node, request, client, queue

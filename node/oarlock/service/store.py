@@ -13,7 +13,7 @@ from oarlock.service.watch_hub import WatchHub
 
 
 class Store:
-    """All operations of the key-value store on one member. The protocols of a member share one Store."""
+    """All operations of the key-value store on one member. All protocol handlers of a member share one Store."""
 
     def __init__(self, consensus: Consensus) -> None:
         self.consensus = consensus

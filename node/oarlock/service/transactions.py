@@ -1,7 +1,8 @@
 """Runs transactions, and batches of independent writes.
 
-The log holds only a transaction's comparisons and writes. Its reads are served from history afterwards, each at its
-position among the writes. That also works for a retry, as long as the history has not been compacted.
+The log holds only a transaction's comparisons and writes. The transaction's reads are served from history afterward,
+and each read sees only the writes that precede it in the transaction. A retry is served in the same way, as long as the
+history has not been compacted.
 """
 
 from __future__ import annotations
@@ -81,7 +82,10 @@ class Transactions:
         convert: Callable[[KeyValue], Item],
         disconnect: WaitForDisconnect,
     ) -> TxnResult[Item]:
-        """Runs a transaction. `convert` is called as each item is read, to spread encoding over loop iterations."""
+        """Runs a transaction.
+
+        `convert` is called as each item is read, so that the work of encoding is spread over event loop iterations.
+        """
         check_single_writes(request)
         _check_permissions(request, context.caller)
         check_version(self._node)
@@ -97,7 +101,8 @@ class Transactions:
             await self._consensus.wait_for_revision(result.revision)
         with WaitingClient(disconnect, self._queue) as client:
             for read in decoder.reads:
-                if isinstance(read.step, GetPrefix):  # All transactions together read one page per loop iteration.
+                # Prefix reads of all transactions take turns, so that only one page is read per event loop iteration.
+                if isinstance(read.step, GetPrefix):
                     await client.yield_to_others()
                 else:
                     await asyncio.sleep(0)
@@ -193,7 +198,7 @@ def to_command(request: TxnRequest) -> Txn:
 
 
 def _only_reads(request: TxnRequest) -> bool:
-    """Returns True if the transaction has no comparisons and only reads, so that it needs no log entry."""
+    """Returns True if the transaction has only read steps and no comparisons, so that it needs no log entry."""
     steps = (*request.then, *request.otherwise)
     return not request.compares and all(isinstance(step, (GetKey, GetPrefix)) for step in steps)
 
@@ -244,7 +249,7 @@ def _deleted(keys: set[bytes], deletes: set[DeleteKeys]) -> set[bytes]:
 
 
 def _key_within_batch(key: str, position: int) -> str:
-    """Derives the idempotency key of one write in a batch. A UUIDv7 keeps its timestamp."""
+    """Derives the idempotency key of one write from the batch's key. A UUIDv7 key keeps its timestamp."""
     digest = blake2b(f"{key}/{position}".encode(), digest_size=16).hexdigest()
     if uuid7_ms(key) is None:
         return digest

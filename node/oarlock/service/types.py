@@ -32,7 +32,7 @@ class Fence(Struct, frozen=True):
 
 
 class Conditions(Struct, frozen=True):
-    """The conditions of a write to one key. `compares` holds those that the other two fields cannot express."""
+    """The conditions of a write to one key. `compares` holds those that `if_match` and `create_only` cannot express."""
 
     if_match: int | None = None  # the revision that the key must have
     create_only: bool = False
@@ -79,7 +79,7 @@ class LeaseDetails(Struct, frozen=True):
 
 
 class LockRequest(Struct, frozen=True):
-    """A request for a lock. It names either an existing `lease`, or the `ttl_ms` of a lease that is created for it."""
+    """A request for a lock. It has either an existing `lease`, or the `ttl_ms` of a lease to create for the lock."""
 
     name: bytes
     value: bytes
@@ -89,7 +89,10 @@ class LockRequest(Struct, frozen=True):
 
 
 class Contender(Struct, frozen=True):
-    """The holder of a lock or one of its waiters. `value` is the owner of a lock, or the value of a candidate."""
+    """The holder of a lock or one of its waiters.
+
+    For a lock, `value` identifies the owner. For an election, `value` is the value that the candidate publishes.
+    """
 
     token: int
     lease: int
@@ -105,8 +108,9 @@ class LockResult(Struct, frozen=True):
     revision: int
 
 
-# Frequent operations are prepared as values, so that a protocol can run them with a task (`Consensus.run`) or without
-# one (`Consensus.start`). `finish` converts the cluster's reply into the result, or raises the corresponding error.
+# Frequent operations are described by the following structs, so that a protocol handler can run them in an asyncio task
+# (`Consensus.run`) or without a task (`Consensus.start`). `finish` converts the cluster's reply into the result, or
+# raises the corresponding error.
 
 
 class PreparedWrite(Struct, Generic[T], frozen=True):
@@ -118,7 +122,7 @@ class PreparedWrite(Struct, Generic[T], frozen=True):
 
 
 class PreparedRead(Struct, Generic[T], frozen=True):
-    """`finish` takes the applied index, and reads the state in that same iteration of the event loop."""
+    """`finish` takes the applied index and reads the state immediately, without yielding to the event loop."""
 
     finish: Callable[[int], T]
 

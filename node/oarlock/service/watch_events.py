@@ -17,7 +17,10 @@ SLICE_CHANGES: Final = 256
 
 
 class HistoryReader:
-    """Holds the read transaction of the current loop iteration. An event that outlives it uses the next transaction."""
+    """Holds the read transaction of the current event loop iteration.
+
+    Events read through this object, so an event that is kept for a later iteration uses that iteration's transaction.
+    """
 
     trees: Trees
 
@@ -25,7 +28,7 @@ class HistoryReader:
 class Event:
     """One change of one key. Its values are read on demand, and only during a call to a subscriber.
 
-    All subscribers get the same object, so a protocol can keep its encoded forms in `encoded` and share them.
+    All subscribers get the same object, so they can cache the encoded forms of the event in `encoded` and share them.
     """
 
     __slots__ = ("_reader", "change", "encoded")
@@ -54,7 +57,7 @@ class EventBatch:
 
 
 class Subscriber(Protocol):
-    """The protocol's side of one watch. None of its methods may block."""
+    """A protocol handler's receiver for the events of one watch. None of its methods may block."""
 
     @property
     def paused(self) -> bool:
@@ -67,20 +70,26 @@ class Subscriber(Protocol):
         """Reports that the watch has been accepted. It is called before any other method."""
 
     def send(self, batch: EventBatch) -> int | None:
-        """Sends a revision and returns the bytes written, or writes nothing and returns None to request pieces."""
+        """Sends the events of one revision, and returns the number of bytes written.
+
+        The subscriber may instead write nothing and return None. The hub then sends the revision through `send_piece`.
+        """
 
     def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
-        """Sends as many events of a large revision as fit into one piece, and returns the bytes written.
+        """Sends as many events of a large revision as fit into one write (a piece), and returns the bytes written.
 
-        If the subscriber stops iterating, the event that it took last is delivered again in the next call. `last`
-        means that the revision is complete once `events` is exhausted.
+        If the subscriber stops iterating early, the last event that it took from `events` is delivered again in the
+        next call. `last` means that the revision is complete once `events` is exhausted.
         """
 
     def send_progress(self, revision: int, *, resumable: bool) -> None:
-        """Reports that all changes up to `revision` have been sent. `resumable` is False if the watch starts later."""
+        """Reports that all changes up to `revision` have been sent.
+
+        `resumable` is False if the watch starts at a future revision, so the client must not resume from `revision`.
+        """
 
     def fail(self, error: RequestError) -> None:
-        """Reports that the watch has ended with an error. It may be called between two pieces."""
+        """Reports that the watch has ended with an error. This may happen between two pieces of one revision."""
 
 
 class ChangeSignal:
@@ -118,7 +127,10 @@ class ChangeSignal:
 
 
 class RevisionSlice:
-    """A chunk of the changes of a large revision. It follows the sub-revision `after`, which is -1 at the start."""
+    """A chunk of the changes of a large revision.
+
+    The chunk starts after the sub-revision `after`, which is -1 for the first chunk.
+    """
 
     def __init__(self, reader: HistoryReader, revision: int, after: int) -> None:
         start = (revision, after) if after >= 0 else (revision - 1, LAST_SUB)
@@ -132,7 +144,7 @@ class RevisionCursor:
 
     def __init__(self, revision: int) -> None:
         self.revision = revision
-        self.after = -1  # identifies the current slice
+        self.after = -1  # the sub-revision after which the current RevisionSlice starts
         self._index = 0  # the index of the next event within that slice
 
     def remaining(self, current: RevisionSlice, wants: Callable[[KeyChange], bool]) -> Iterator[Event]:

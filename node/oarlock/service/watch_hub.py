@@ -4,12 +4,14 @@
                              ^
     a watcher that starts in the past, or that fell behind, is first served by the catch-up feed
 
-Every event is read from the store, whether it is new or old. So there is no gap between history and live events, and
-nothing is buffered for a slow client: a watcher is only a position in history (safety rule 33, bounded resources).
+A feed is a group of watchers at the same position in history. Every event is read from the store, whether the event is
+new or old. So there is no gap between history and live events, and nothing is buffered for a slow client: the hub keeps
+only each watcher's position in history (safety rule 33, bounded resources).
 
-One iteration of the event loop reads one chunk of history for all watchers at that position, and writes about
-ITERATION_BYTES. Watchers that have not received a revision by then receive it in later iterations (safety rule 25,
-short read transactions). `watchers.WatcherState` defines the states of a watcher.
+One iteration of the event loop reads one chunk of history for all watchers of a feed, and writes about ITERATION_BYTES
+to clients. When that budget is used up, the remaining watchers receive the revision in later iterations (safety rule
+25, short read transactions). A revision that is too large for one chunk or one write is sent in several pieces.
+`watchers.WatcherState` defines the states of a watcher.
 """
 
 from __future__ import annotations
@@ -64,9 +66,11 @@ class WatchHub:
         self._sending: deque[Watcher] = deque()
         self._stalled: dict[Watcher, float] = {}  # the time at which each watcher stalled, oldest first
         self._reader = HistoryReader()
-        self._slice: RevisionSlice | None = None  # Cached because most watchers of a large revision need it next.
+        # The last slice that was read. It is cached because most watchers of a large revision need the same slice next.
+        self._slice: RevisionSlice | None = None
         self._budget = 0  # bytes that may still be written in this iteration
-        self._wheel: list[dict[Watcher, None]] = [{} for _ in range(WHEEL_SLOTS)]  # Every watcher is in one slot.
+        # A timer wheel for progress messages. Every watcher is in one slot.
+        self._wheel: list[dict[Watcher, None]] = [{} for _ in range(WHEEL_SLOTS)]
         self._slot = 0
         self._scheduled: asyncio.Handle | None = None
         self._tick: asyncio.TimerHandle | None = None
@@ -77,7 +81,10 @@ class WatchHub:
     # -- opening and closing ----------------------------------------------------------------------------------------
 
     def watch(self, context: RequestContext, request: WatchRequest, subscriber: Subscriber) -> Watcher:
-        """Starts a watch, which the caller must `close`. After `subscriber.start`, errors go to the subscriber."""
+        """Starts a watch, which the caller must `close`.
+
+        Once `subscriber.start` has been called, errors are passed to `subscriber.fail` instead of being raised.
+        """
         node, start = self._node, request.start_revision
         context.caller.check_read(request.key)
         node.apply_now()  # A watch without a start revision must not report changes that were committed before it.
@@ -151,7 +158,7 @@ class WatchHub:
     # -- state transitions ------------------------------------------------------------------------------------------
 
     def _detach(self, watcher: Watcher) -> None:
-        """Removes the watcher from the collection for its current state, and marks it CLOSED until it is reassigned."""
+        """Removes the watcher from the feed or queue that it is in, and marks it CLOSED until it gets a new state."""
         state, watcher.state = watcher.state, WatcherState.CLOSED
         if state is WatcherState.LIVE:
             self._live.remove(watcher)
@@ -275,7 +282,10 @@ class WatchHub:
         feed.position = end
 
     def _scan_large_revision(self, feed: Feed, found: Sequence[KeyChange], more: bool) -> None:
-        """Finds the watchers that match a large revision, over several iterations. Each then receives it in pieces."""
+        """Finds the watchers that match a large revision, which takes several event loop iterations.
+
+        Each matching watcher then receives the revision in pieces.
+        """
         if feed.large is None:
             feed.large, feed.position = set(), found[0].revision - 1
         revision = feed.position + 1
@@ -291,7 +301,7 @@ class WatchHub:
             self._start_pieces(watcher, revision)
 
     def _send_revision(self, feed: Feed, revision: int, changes: Sequence[KeyChange]) -> bool:
-        """Returns False if the budget ran out before all watchers had received the revision."""
+        """Sends a revision. Returns False if this iteration's byte budget ran out before all watchers received it."""
         wanted: dict[Watcher, list[Event]] = {}
         for change in changes:
             event = None
@@ -369,20 +379,23 @@ class WatchHub:
             if watcher.subscriber.paused:
                 self._stall(watcher, max(watcher.position, position))
             elif not position < watcher.position <= self._node.revision:
-                # A watcher in that range is ahead of the feed, which is still sending the revision to other watchers.
+                # The condition skips a watcher that has received a revision which the feed is still sending to others.
                 self._send_progress(watcher)
         elif watcher.state in (WatcherState.QUEUED, WatcherState.CATCHING_UP) and not watcher.subscriber.paused:
             self._send_progress(watcher)
 
     def _send_progress(self, watcher: Watcher) -> None:
-        """Sends a progress message. A watch that starts at a future revision must not resume from an earlier one."""
+        """Sends a progress message, which is not resumable if the watch starts at a future revision."""
         reached = self._live.position if watcher.state is WatcherState.LIVE else watcher.position
         watcher.subscriber.send_progress(reached, resumable=watcher.position <= reached)
 
     # -- tokens -----------------------------------------------------------------------------------------------------
 
     def _fail_unauthorized(self) -> None:
-        """Checks all watchers if permissions have changed, or if the earliest of their tokens has expired."""
+        """Ends the watches whose tokens are invalid.
+
+        The watchers are checked only if the authentication state has changed, or if a watcher's token may have expired.
+        """
         node = self._node
         expired = self._expires_ms != inf and self._expires_ms <= node.host.wall_ms()
         if node.auth.state is UNKNOWN or (node.auth.state is self._auth and not expired):

@@ -29,7 +29,7 @@ class WatcherState(Enum):
     """
 
     LIVE = auto()  # It is in the live feed, and receives each revision when it is applied.
-    QUEUED = auto()  # It is behind, and waits for the next catch-up feed.
+    QUEUED = auto()  # It is behind the live feed, and waits for the next catch-up feed to start.
     CATCHING_UP = auto()  # It is in the catch-up feed.
     SENDING_PIECES = auto()  # It receives a large revision, one piece at a time.
     STALLED = auto()  # Its client is not reading.
@@ -59,7 +59,7 @@ class Watcher:
         self.position = position
         self.state = WatcherState.CLOSED
         self.cursor: RevisionCursor | None = None  # set while a large revision is being sent
-        self.ticks = ticks  # the interval between progress messages
+        self.ticks = ticks  # the interval between progress messages, in ticks of the hub's timer
         self.slot = 0  # the watcher's slot in the hub's timer wheel
 
     def wants(self, change: KeyChange) -> bool:
@@ -69,9 +69,9 @@ class Watcher:
 
 
 class Feed:
-    """A group of watchers that have received all changes up to `position`, indexed by key and by prefix.
+    """A group of watchers that have received all changes up to `position`. The watchers are indexed by key and prefix.
 
-    An individual watcher may be ahead of `position`, for example if it starts at a later revision.
+    An individual watcher may be ahead of `position`, for example if its watch starts at a later revision.
     """
 
     def __init__(self, position: int) -> None:
