@@ -22,14 +22,16 @@ class State(StrEnum):
     REPLAYING = "Replaying"  # The member is reading its snapshot and log.
     # The member is a voter with a valid identity, and its applied index is within 10,000 of the known commit index.
     PARTICIPATING = "Participating"
-    LAGGING = "Lagging"  # The member is further behind, or is a learner that has not caught up.
+    LAGGING = "Lagging"  # The member is more than 10,000 entries behind, or is a learner that has not caught up.
     ISOLATED = "Isolated"  # The member is a voter that has had no contact with a leader for two election timeouts.
     REMOVED = "Removed"  # The member's node ID has a tombstone.
     STALE = "Stale"  # The data directory belongs to a different cluster.
-    # The log or a snapshot is damaged beyond a torn tail, or the state has diverged. The member must be replaced.
+    # The log or a snapshot has damage other than a torn tail, or the state has diverged. The member must be replaced.
     CORRUPT = "Corrupt"
     OUTDATED = "Outdated"  # The log contains data that only a newer version can read. The member must be upgraded.
-    COPIED = "Copied"  # The data belongs to a different scope. The member contacts no peers until it is detached.
+    # The data is a copy from a different scope (installation of the cluster). The member contacts no peers until a
+    # quorum recovery detaches the copy from the original cluster.
+    COPIED = "Copied"
     FROZEN = "Frozen"  # The member is frozen for a quorum recovery. It does not vote or serve requests.
     DRAINING = "Draining"  # The member is shutting down. It transfers leadership and accepts no new writes.
 
@@ -64,7 +66,7 @@ class MemberModel(_Request):
 
 
 class BackupResponse(_Answer):
-    """The response to uploading a backup with `PUT /admin/backups/DIGEST`. The member keeps it for one `restore`."""
+    """The response to `PUT /admin/backups/DIGEST`. The member keeps the uploaded backup for one `restore`."""
 
     digest: str
     size_bytes: int
@@ -174,7 +176,8 @@ class FreezeRequest(_Request):
     request_id: Annotated[str, Field(min_length=1, max_length=128)]
     # The effective cluster ID. A member of a different cluster is not frozen.
     cluster_id: Annotated[str, Field(min_length=1, max_length=256)]
-    # The member whose data was chosen for the new cluster. It is recorded only if this request already owns the freeze.
+    # The member whose data was chosen for the new cluster. The choice is recorded only if this request already owns the
+    # freeze.
     survivor: NodeId | None = None
 
 
@@ -183,7 +186,7 @@ class UnfreezeRequest(_Request):
 
 
 class NotesRequest(_Request):
-    """The UIDs that the operator sends when it admits a member. The member stores them and reports them."""
+    """The Pod and PVC UIDs that the operator sends to a member before it joins. The member stores and reports them."""
 
     pod_uid: str | None = None
     volume_uid: str | None = None
@@ -200,7 +203,7 @@ class ConfigurationModel(_Answer):
 
 
 class FrozenResponse(_Answer):
-    """A summary of a frozen member's log, which is used to choose the member from which the cluster is recovered."""
+    """A summary of a frozen member's log. A quorum recovery compares the summaries to choose whose data to use."""
 
     node_id: str
     cluster_id: str
@@ -230,7 +233,8 @@ class QuarantineModel(_Answer):
     why: str | None = None  # removed | corrupt | stale | not-a-member | recovered, or None if no reason was recorded.
     detail: str = ""
     node_id: str | None = None  # The node ID that the data belonged to.
-    expendable: bool = False  # If true, the member deletes it before the disk is full. Otherwise a person must do so.
+    # If true, the member deletes the quarantine before the disk is full. Otherwise only an administrator deletes it.
+    expendable: bool = False
 
 
 class StorageModel(_Answer):
@@ -307,11 +311,15 @@ class StatusResponse(_Answer):
     tokens: list[str] = []  # The `token_id` of the token that the member sends, then of other tokens that it accepts.
     # The member's scope, which is NAMESPACE/NAME under the operator. None if it has no scope or runs an older version.
     scope: str | None = None
-    copied_from: str | None = None  # The scope of the data, if it differs. It is also set while Frozen or Corrupt.
+    # The origin of the data, if the data is a copy. This field is also set if the state is Frozen or Corrupt.
+    copied_from: str | None = None
     duplicates: list[str] = []  # The node IDs of recently rejected duplicate processes and members of other scopes.
 
     def peer_urls(self) -> list[tuple[str, str]]:
-        """Returns the node IDs and peer URLs in the configuration that a tool may contact (rule 38, copy isolation)."""
+        """Returns the node ID and peer URL of each configured member that a tool may contact.
+
+        Members whose URLs are in a different scope are omitted (safety rule 38, copy isolation).
+        """
         known = self.configuration
         members = (*known.voters, *known.learners, *known.outgoing) if known is not None else ()
         return [(m.id, m.peer_url) for m in members if may_follow(self.peer_url, m.peer_url)]

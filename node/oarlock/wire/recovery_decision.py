@@ -3,12 +3,12 @@
 This module implements the checks of safety rule 37 (quorum recovery), and performs no I/O.
 
 A recovery freezes all members twice. If every response of the second round has `before` set, no other recovery has
-taken over a member. `decide_recovery` evaluates these responses. Before the new cluster is created, every frozen member
-is told whose data was chosen. recovery_steps.py implements these steps.
+frozen a member in between. `decide_recovery` evaluates these responses. Before the new cluster is created, every frozen
+member is told whose data was chosen. recovery_steps.py implements these steps.
 
 Invariants:
-* Every member of every configuration that may be active is either frozen or permanently gone. The remaining members can
-  therefore neither form a quorum nor be used for a second recovery.
+* Every member of every configuration that may be active is either frozen or permanently gone. No members are therefore
+  left that could form a quorum or be used for a second recovery.
 * The chosen member has every acknowledged write that any surviving member has.
 * No cluster is started alongside a cluster that an earlier recovery may have created.
 """
@@ -26,7 +26,8 @@ class RecoveryDecision(NamedTuple):
     returned: tuple[str, ...]  # The IDs of members that were declared gone but responded.
     contested: tuple[str, ...]  # The IDs of members that another recovery had frozen. Freeze all members again.
     silent: tuple[str, ...]  # The URLs that did not respond and that are not in any possibly active configuration.
-    chosen: tuple[str, ...]  # The IDs that an earlier recovery chose and may have used, and that are not frozen now.
+    # The IDs of members that are not frozen, and from whose data an earlier recovery may have created a cluster.
+    chosen: tuple[str, ...]
     unreadable: tuple[FrozenResponse, ...]  # Members with unreadable logs, which may have contained later writes.
     survivor: FrozenResponse | None  # The member whose data will be used, or None if no member's data is readable.
 
@@ -44,11 +45,11 @@ class RecoveryDecision(NamedTuple):
 def decide_recovery(
     frozen: Sequence[FrozenResponse], gone: Collection[str], silent: Iterable[str] = (), *, start_over: bool = False
 ) -> RecoveryDecision:
-    """Chooses the survivor among the frozen members, and lists everything that blocks the recovery.
+    """Chooses the survivor, which is the frozen member whose data is used, and lists whatever blocks the recovery.
 
-    `gone` lists the IDs of members that will never run again, because their disk is lost or an administrator confirms
-    it. `silent` lists the peer URLs that did not respond. `start_over` means that an administrator confirms that no
-    earlier recovery created a cluster, or that such a cluster is also lost.
+    `gone` lists the IDs of members that will never run again, either because their disks are lost or because an
+    administrator says so. `silent` lists the peer URLs that did not respond. `start_over` is an administrator's
+    confirmation that no earlier recovery created a cluster, or that any such cluster is also lost.
 
     Raises ValueError if the members belong to different clusters.
     """
@@ -72,7 +73,8 @@ def decide_recovery(
 def in_force(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel]:
     """Returns the latest configuration that any member knows to be committed, and all later configurations in any log.
 
-    An earlier configuration cannot form a quorum anymore, because a majority of its voters has received its successor.
+    An earlier configuration cannot form a quorum anymore, because a majority of its voters has received the
+    configuration that replaced it.
     """
     found = [configuration for one in frozen for configuration in one.configurations]
     settled = max((_place(c) for c in found if c.committed), default=(0, 0))
@@ -101,7 +103,7 @@ def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
 def _up_to_date(one: FrozenResponse) -> tuple[int, int, str]:
     """Returns a sort key that orders logs by Raft's election restriction (paper 5.4.1).
 
-    The commit index is not used, because an acknowledged write may be beyond the commit index of every survivor.
+    The commit index is not used, because an acknowledged write may be beyond every frozen member's commit index.
     """
     return one.last_term, one.last_index, one.node_id
 

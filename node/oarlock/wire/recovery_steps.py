@@ -90,8 +90,8 @@ def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | Admi
 def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySteps[StepResults]:
     """Freezes the cluster's members at `urls`, and the members that their logs list.
 
-    It then freezes all of them again, to detect whether another recovery has taken over a member in the meantime (see
-    `decide_recovery`).
+    This step then freezes all of them again, to detect whether another recovery has frozen a member in the meantime
+    (see `decide_recovery`).
     """
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id)
     frozen: dict[str, FrozenResponse] = {}
@@ -128,10 +128,10 @@ def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> Reco
 def recover(
     request_id: str, cluster_id: str, everybody: StepResults, min_voters: int = 1
 ) -> RecoverySteps[RecoverResponse | AdminFailure]:
-    """Tells all frozen members whose data was chosen, and then creates the new cluster on that member.
+    """Tells every frozen member which member's data was chosen, and then creates the new cluster on the chosen member.
 
     This step is irreversible, so call it only after `decide_recovery` has allowed it. If the response is lost, the
-    member's status shows whether the recovery succeeded.
+    chosen member's status shows whether the recovery succeeded.
     """
     survivor = everybody.judge(()).survivor
     assert survivor is not None, "the recovery decision must have chosen a survivor"
@@ -150,7 +150,7 @@ def recover(
 
 
 def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str, ResetResponse | AdminFailure]]:
-    """Quarantines the data of the other frozen members, so that they can be added to the new cluster.
+    """Quarantines the data of the frozen members that were not chosen, so that they can be added to the new cluster.
 
     `frozen` maps peer URLs to node IDs.
     """
@@ -168,8 +168,8 @@ def cancel(
     """Unfreezes the members, unless their cluster may already have been recovered. Returns the failures by peer URL.
 
     If a leader has a quorum without the frozen members, they are unfrozen directly. Otherwise this request first takes
-    over the freeze on every member. If another request could still recover one member, the unfrozen members would run
-    alongside the new cluster.
+    over the freeze on every member, so that no other request can still recover a member. Such a recovery would create a
+    new cluster that runs alongside the unfrozen members.
     """
     found = yield from survey(urls)
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}

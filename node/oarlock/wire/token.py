@@ -13,7 +13,7 @@ SECRET_BYTES: Final = 32
 def decode_token(data: bytes) -> str:
     """Decodes one token, regardless of the editor or operating system that saved it.
 
-    The data may be UTF-8 or UTF-16 with a byte order mark. Surrounding whitespace and empty lines are ignored.
+    The data may be UTF-8, or UTF-16 with a byte order mark. Surrounding whitespace and empty lines are ignored.
     Raises ValueError with a message that never includes the data.
     """
     utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
