@@ -168,7 +168,7 @@ class TypedMachine:
 
     @contextmanager
     def timed(self, name: str, index: int) -> Iterator[None]:
-        """Measures a command, which blocks the member while it runs. Logs `command_slow` if it takes 0.1 s or more."""
+        """Measures how long a command blocks the member. Logs `command_slow` if the command takes 0.1 s or more."""
         began = self._clock()
         self.running = (name, index, began)
         try:

@@ -4,9 +4,9 @@ Invariants:
 * A command that raises any exception changes nothing, and the next command is still applied. Only a storage error may
   stop the member.
 * A result is identical on every member, so it contains no traceback, and no exception text except that of `Rejected`.
-  Results are kept in idempotency records, so the texts in them must also be identical across releases. That includes
-  the text of any exception that a command can catch and pass on.
-* Each command gets a new instance of the class, so it cannot see anything that the previous command left in memory.
+  Results are kept in idempotency records, so the messages in results must also be identical across releases. The same
+  applies to the message of any exception that a command can catch, because the command may put it into its result.
+* Each command gets a new instance of the class, so a command cannot see anything that an earlier one left in memory.
 """
 
 from __future__ import annotations
@@ -82,7 +82,9 @@ class TypedSession:
             try:
                 try:
                     body, changes = with_equal_frames(self._call, call, called, context, index)
-                except KeyboardInterrupt:  # Ctrl-C must not change the result. If the command raised it, it recurs.
+                except KeyboardInterrupt:
+                    # Ctrl-C must not change the result, so the command runs again. If the command itself raised
+                    # KeyboardInterrupt, the second run raises it too, and the command fails.
                     body, changes = with_equal_frames(self._call, call, called, context, index)
             except BaseException as error:
                 return self._raised(called.name, index, error)
@@ -108,7 +110,7 @@ class TypedSession:
         return body, self._rows.changes()
 
     def _known(self, called: CommandEntry) -> bytes:
-        """Returns the encoded arguments without those that the active version of the class does not have yet."""
+        """Returns the encoded arguments, omitting any for which the active version of the class has no parameter."""
         schema = self._schema.get(called.name)
         if schema is None or self._version == self._machine.cls.version:
             return called.arguments

@@ -12,7 +12,7 @@ from oarlock.typed.log_entries import CommandEntry, decode_failure, encode
 
 
 def call_of(machine: type[Machine], command: Callable[..., Any]) -> Call:
-    """Returns the command for a method. Raises TypeError if the method is not a command of this class."""
+    """Returns the `Call` that describes a method. Raises TypeError if the method is not a command of `machine`."""
     call = machine._commands.get(getattr(command, "__name__", ""))
     if call is None:
         raise TypeError(f"{command!r} is not a @command of {machine.__name__}")

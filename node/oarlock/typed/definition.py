@@ -1,6 +1,6 @@
 """Defines `Machine`, `@command` and `@query`, and inspects each subclass of `Machine` when it is defined.
 
-A class that cannot work is rejected at its definition, with an error message that states what to change.
+An invalid subclass is rejected when it is defined, with an error message that states what to change.
 """
 
 from __future__ import annotations
@@ -55,8 +55,9 @@ def command(function: Callable[..., Any] | None = None, /, *, since: int = 1) ->
 def query(function: F, /) -> F:
     """Marks a method of a `Machine` as a query, which reads the state.
 
-    A query runs only on the member that receives it, and is not written to the log. It may raise `Rejected`. Writing to
-    a table or a value in a query raises `TypeError`. Its signature has the same restrictions as that of a `command`.
+    A query runs only on the member that receives it, and is not written to the log. A query may raise `Rejected`.
+    Writing to a table or a value in a query raises `TypeError`. The signature of a query has the same restrictions as
+    the signature of a `command`.
     """
     return typing.cast(F, _marked("query", function, 1))
 
@@ -89,7 +90,8 @@ class Call:
             field = (one.name, hints.get(one.name, Any))
             fields.append(field if one.default is one.empty else (*field, _default(one.default)))
         self.arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
-        logged = msgspec.defstruct(name, fields, kw_only=True)  # Log entries may have arguments of a newer class.
+        # Unknown fields are allowed here, because a newer version of the class may have written the log entry.
+        logged = msgspec.defstruct(name, fields, kw_only=True)
         self.returns = hints.get("return", Any)
         self.decode = msgspec.msgpack.Decoder(logged).decode
         self.decode_result = msgspec.msgpack.Decoder(self.returns).decode
@@ -200,9 +202,9 @@ class Machine:
     def migrate(self, from_version: int) -> Any:
         """Converts the state from `from_version` to the next version. Override it if a new version needs a migration.
 
-        Every member calls it when a higher `version` becomes active, once for each step: an upgrade from 1 to 3 calls
-        `migrate(1)` and then `migrate(2)`. The leader also calls it beforehand as a dry run. It is not called for a new
-        cluster, and its return value is ignored.
+        Every member calls this method when a higher `version` becomes active, once for each step: an upgrade from 1 to
+        3 calls `migrate(1)` and then `migrate(2)`. The leader also calls the method beforehand as a dry run. The method
+        is not called for a new cluster, and its return value is ignored.
 
         A migration must be deterministic, like a command. All steps are applied atomically, and if one raises an
         exception, the old version stays active. A long migration should `yield` periodically, so that the member
@@ -211,7 +213,10 @@ class Machine:
 
     @classmethod
     def _schema(cls) -> dict[str, str]:
-        """Returns the schemas of the tables, values and commands, which must be equal on all members of one version."""
+        """Returns the schemas of the tables, values and commands.
+
+        The schemas must be equal on all members that run the same version of the class.
+        """
         fields = {name: field.schema for name, field in cls._fields.items()}
         return fields | {name: call.schema for name, call in cls._commands.items()}
 
@@ -231,7 +236,7 @@ def _annotations(cls: type, scope: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _own_annotations(cls: type) -> dict[str, Any]:
-    """Returns the annotations of the class itself. One that cannot be evaluated yet is returned as its source text."""
+    """Returns the class's annotations, without inherited ones. One that cannot be evaluated yet is returned as text."""
     if sys.version_info >= (3, 14):  # Annotations are evaluated on demand, so they may use names that are undefined.
         from annotationlib import Format, get_annotations
 

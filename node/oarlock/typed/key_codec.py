@@ -1,6 +1,6 @@
 """Encodes table keys as bytes that sort in the same order as the keys.
 
-Each encoded element starts with a byte for its kind and is self-delimiting, so a tuple is a sequence of its elements:
+Each encoded key starts with a byte for its kind and is self-delimiting, so a tuple can concatenate its elements:
 
     bytes, str    kind, the bytes with 0x00 escaped as 0x00 0xff, 0x00
     int           kind and length in one byte, the magnitude (complemented for a negative number)
@@ -67,7 +67,8 @@ def between(table: bytes, prefix: object) -> tuple[bytes, bytes]:
     if not isinstance(prefix, (str, bytes, tuple)):
         raise TypeError(f"a prefix is a str, bytes or a tuple, not {type(prefix).__name__}")
     low = table + encode(prefix)[:-1]
-    # A tuple prefix must be followed by a new element. 0xff would continue its last element, as an escaped zero byte.
+    # In a matching key, a tuple prefix is followed by a new element or by the end of the tuple. The range excludes
+    # 0xff, because that byte would turn the terminator of the prefix's last element into an escaped zero byte.
     return low, low + b"\xff" if isinstance(prefix, tuple) else after(low)
 
 

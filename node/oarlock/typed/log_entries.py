@@ -22,8 +22,8 @@ class CommandEntry(Struct, frozen=True, array_like=True, gc=False):
 class VersionEntry(Struct, frozen=True, array_like=True):
     """Activates a version of the class.
 
-    `schema` has the schema of each table, value and command of that version. It is empty if the leader's own class is
-    newer than that version.
+    `schema` has the schema of each table, value and command of that version. `schema` is empty if the leader runs a
+    newer version of the class, because the leader knows only the schema of its own version.
     """
 
     version: int

@@ -1,4 +1,4 @@
-"""Migrates the state to a later version of a class, by calling `migrate` for each version as one atomic change."""
+"""Migrates the state to a later version of a class. All calls to `migrate` together form one atomic change."""
 
 from __future__ import annotations
 
@@ -35,7 +35,11 @@ def _once(new_state: Callable[[], Machine], rows: Rows, old: int, new: int) -> I
 
 
 def _step(steps: Any) -> bool:
-    """Runs one step, and returns False at the end. The migration's own GeneratorExit must not look like a `close`."""
+    """Advances the migration to its next `yield`. Returns False if the migration has finished.
+
+    A GeneratorExit from the migration becomes a RuntimeError, so that it is not mistaken for the closing of a
+    generator.
+    """
     try:
         next(steps)
     except StopIteration:

@@ -1,4 +1,4 @@
-"""Gives a command the same number of stack frames on every member, so that all or none raise a RecursionError.
+"""Gives a command the same recursion limit on every member, so that it raises RecursionError on all members or none.
 
 The stack depth differs between members: a leader applies commands from a different call site than a follower, and an
 application that embeds a member adds its own frames.
@@ -27,7 +27,10 @@ def with_equal_frames(function: Callable[P, R], /, *args: P.args, **kwargs: P.kw
 
 
 def _depth() -> int:
-    """Returns the stack depth as the interpreter counts it, from its error message for a limit that is too low."""
+    """Returns the stack depth as the interpreter counts it.
+
+    The interpreter reports the depth in its error message when it rejects a recursion limit as too low.
+    """
     try:
         sys.setrecursionlimit(1)
     except RecursionError as refused:

@@ -30,7 +30,7 @@ def survey(trees: Trees, prefix: bytes) -> ContentSummary:
 
 
 def renew(trees: Trees, later: Callable[[int], int]) -> None:
-    """Advances the revision for a new cluster. The command index advances too, because applications use it as an ID."""
+    """Advances the revision for a new cluster, and also `Context.index`, which applications use as a unique ID."""
     before = read_metadata(trees)
     revision, commands = later(before.revision), later(before.commands)
     write_metadata(trees, type(before)(revision, commands, before.version, before.failed, before.digest))

@@ -1,9 +1,9 @@
-"""Reads the rows of one transaction, and buffers the writes of a command until it has succeeded.
+"""Reads the rows of one transaction, and buffers the writes of a command until the command has succeeded.
 
 Invariants:
-* A command's writes stay in memory until it has succeeded. They are then written to LMDB together.
+* A command's writes stay in memory until the command has succeeded. The writes then go to LMDB together.
 * No decoded object outlives its command. The next command decodes the bytes again, so all members see the same value.
-* A storage error is recorded, so that a command that catches it cannot continue as if the row did not exist.
+* A storage error is recorded, so that the command cannot succeed by catching the error and treating the row as absent.
 """
 
 from __future__ import annotations
@@ -156,7 +156,9 @@ class Rows:
             if after == cell.before:
                 continue
             if origin is not None and after in (origin, codec.encode(codec.decode(origin))):
-                continue  # The value was only read, but a newer class may encode the same value differently.
+                # The command only read the value. A newer class may encode the same value differently, but that must
+                # not count as a change.
+                continue
             changed.append((key, cell.before, after))
         return changed
 
@@ -172,7 +174,7 @@ class Rows:
             self._grown.clear()
 
     def write(self, changes: Changes) -> int:
-        """Writes the changes to LMDB. Returns the change in the sum of all row digests, which ignores row order."""
+        """Writes the changes to LMDB, and returns the amount by which they change the sum of all row digests."""
         sum_of_digests = 0
         for key, before, after in changes:
             if before is not None:

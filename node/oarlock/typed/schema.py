@@ -1,7 +1,8 @@
 """Describes the types of a custom state machine as JSON schemas, and checks whether two schemas are compatible.
 
 Members that run the same version of a class must have equal schemas. While an older version is active, a newer class
-may only add to its schema, because it must still read the data and accept the arguments of the older version.
+may only add to the active schema, because the class must still read the data and accept the arguments of the older
+version.
 """
 
 from __future__ import annotations

@@ -159,8 +159,8 @@ class Value(Generic[T]):
 
         transfers: Value[int] = Value(0)
 
-    Read it with `get`, and change it with `set`. Assigning to the attribute raises `AttributeError`. It can have the
-    same types as the values of a `Table`. The initial value must stay the same in later versions of the class.
+    Read it with `get`, and change it with `set`. Assigning to the attribute raises `AttributeError`. A `Value` supports
+    the same types as the values of a `Table`. The initial value must stay the same in later versions of the class.
     """
 
     __slots__ = ("_field", "_rows", "default")

@@ -134,7 +134,7 @@ class Codec(Generic[T]):
         self.mutable = not is_immutable(declared)
 
     def encode(self, value: T) -> bytes:
-        """Encodes a value. Also raises if it does not have the declared type, because it could never be read back."""
+        """Encodes a value. Raises an error if the value lacks the declared type, because it could not be decoded."""
         data = pack(value)
         self.decode(data)
         return data

@@ -1,7 +1,8 @@
 """Detects a command that never finishes. Such a command blocks every member, so the cluster stops responding.
 
 A background thread logs the command, and records it in a file in the data directory. At the next start, the member
-pauses before it replays that command, so that an administrator can read the remedy in the member's status.
+pauses before it replays that command. During the pause, the member's status tells an administrator how to skip the
+command.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ NOTE = "stuck-command"
 
 
 def start_watching(machine: TypedMachine, data_dir: Path, over: threading.Event) -> None:
-    """Reads the record that the previous process left, and monitors this process's commands until `over` is set."""
+    """Reads any record of a stuck command that the previous process left, and monitors commands until `over` is set."""
     note = data_dir / NOTE
     machine.hold = _noted(note, machine)
     threading.Thread(target=_watch, args=(machine, note, over), name="commands", daemon=True).start()
