@@ -1,8 +1,8 @@
 """Tracks the addresses at which a peer may be reached.
 
-The URL in the configuration is always tried first. If the peer does not respond there under its node ID, the URL that
-it has advertised is tried next, and then the additional peer URLs that this member was started with. None of this is
-persisted, because only a configuration change moves a member permanently.
+The URL in the configuration is always tried first. If no member with the peer's node ID responds there, the URL that
+the peer has advertised is tried next, and then the additional peer URLs that this member was started with. These
+fallback addresses are not persisted, because only a configuration change moves a member permanently.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from oarlock.peers.handshake import BadHandshake
 
 @dataclass(slots=True)
 class PeerAddresses:
-    """The addresses of one peer. `peer_url` comes from the configuration, or from the handshake of a guest."""
+    """The addresses of one peer. `peer_url` comes from the configuration, or from the handshake of an unlisted peer."""
 
     peer_url: str
     ip: str = ""  # the IP address in the peer's last handshake
-    said: str = ""  # the advertised URL, from the peer's last handshake or from that of a third member
+    said: str = ""  # the peer's advertised URL, as last reported in a handshake by the peer or by a third member
 
     def all(self, further: Sequence[str] = ()) -> list[DialAddress]:
         """Returns the distinct addresses in the order in which to try them. Invalid URLs are skipped."""
@@ -34,7 +34,7 @@ class PeerAddresses:
 
     @property
     def moved_to(self) -> str:
-        """The advertised URL if it differs from the configured URL, which may have changed since the handshake."""
+        """The advertised URL if it differs from the currently configured URL, or else the empty string."""
         return self.said if self.said != self.peer_url else ""
 
     def heard(self, peer_url: str) -> bool:

@@ -1,9 +1,10 @@
 """Serves streams, handshakes and snapshot files at /raft/*, as a raw ASGI application on the peer port.
 
 Invariants:
-* The token is checked first, in constant time. Without it, nothing is parsed, changed or reported to the runtime.
-* The handshake is checked next, as safety rule 31 (peer handshake) requires: first its format, then the identities,
-  and only then the runtime's decision on the sender.
+* The token is checked first, in constant time. Without a valid token, nothing is parsed, changed or reported to the
+  runtime.
+* The handshake is checked next, as safety rule 31 (peer handshake) requires: first its format, and then the identities
+  of both members. Only then is the runtime asked whether to accept the sender.
 * Requests have no body, and any body is ignored.
 """
 
@@ -58,7 +59,8 @@ _WHY = {
         "the sender is in a different scope than this member; check --scope, or detach the copy"
     ),
     HandshakeResult.DUPLICATE: (
-        "another process is connected with the sender's node ID; stop the process that runs on a copied data directory"
+        "another connected process has the same node ID as the sender; stop the process that runs on a copied data"
+        " directory"
     ),
     HandshakeResult.REMOVED: "the sender was removed from this cluster, and its node ID cannot be used again",
     HandshakeResult.TOO_MANY: "too many peers that are not in the configuration are connected; try again later",
@@ -141,7 +143,8 @@ class RaftStreamApp:
         if verdict is HandshakeResult.OK:
             verdict = await self._served.judge(handshake)
         elif verdict is HandshakeResult.WRONG_TARGET and self._served.is_removed(handshake.node_id):
-            verdict = HandshakeResult.REMOVED  # All members that the sender knows may have been replaced.
+            # A removed sender must learn of its removal even if every member that it knows has been replaced.
+            verdict = HandshakeResult.REMOVED
         if verdict is HandshakeResult.OK:
             return handshake
         self._served.counters.rejected[verdict.value] += 1

@@ -2,7 +2,7 @@
 
 Invariants:
 * Every request carries the bearer token and a handshake, and goes directly to the member, without proxies or redirects.
-* Every response is limited in time, by the caller's timeout, and in size before it is parsed.
+* The caller's timeout limits the wait for every response, and the size of a response is checked before it is parsed.
 """
 
 from __future__ import annotations
@@ -80,7 +80,8 @@ class DialAddress:
 def addresses(peer_url: str, ip: str) -> list[DialAddress]:
     """Returns the addresses of a peer: first the IP address from its last handshake, and then its host name.
 
-    DNS in real clusters caches negative results for 30 s, and a restarted member sends a handshake sooner than that.
+    The IP address comes first because cluster DNS caches negative results for 30 s. The host name of a restarted member
+    may therefore not resolve yet when its handshake arrives.
     Raises BadHandshake for an invalid URL.
     """
     scheme, host, port, path = split_url(peer_url)
@@ -203,7 +204,8 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
 def check_response(asked: Handshake, answer: Handshake) -> None:
     """Raises HandshakeRejected (wrong_scope or wrong_target) unless a successful response is from the intended member.
 
-    The scope is checked here too, because a copy in another scope accepts the request if it runs an older release.
+    The requester checks the scope too, because a member of a different scope accepts the request if that member runs an
+    older release.
     """
     if in_other_scope(asked, answer):
         raise HandshakeRejected(409, HandshakeResult.WRONG_SCOPE, f"{answer.peer_url} is in a different scope", answer)
@@ -215,8 +217,8 @@ def check_response(asked: Handshake, answer: Handshake) -> None:
 def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
     """Returns the node ID of the member that reported this member's removal, or None if there is no valid report.
 
-    Any member of the same cluster and scope counts, because all members that this member knows may have been replaced.
-    A 410 from any other server is ignored, because the state `Removed` is permanent.
+    A report from any member of the same cluster and scope is valid, because all members that this member knows may have
+    been replaced. A 410 from any other server is ignored, because entering the state `Removed` cannot be undone.
     """
     handshake = rejection.handshake
     if rejection.status != 410 or rejection.code != "removed" or handshake is None:
@@ -227,7 +229,7 @@ def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
 
 
 def stale_by(asked: Handshake, rejection: HandshakeRejected) -> bool:
-    """Returns True if the intended member itself reported that it belongs to a different cluster, and sent that ID."""
+    """Returns True if the intended member itself rejected the request, and its handshake has a different cluster ID."""
     handshake = rejection.handshake
     return (
         rejection.code == HandshakeResult.WRONG_CLUSTER
@@ -273,6 +275,7 @@ def _refused(status: int, body: bytes, handshake: Handshake | None) -> Handshake
         problem = msgspec.json.decode(body, type=_Problem)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         problem = _Problem()
-    # Codes become metric labels, and any server at the address can send arbitrary codes: rule 33 (bounded resources).
+    # The accepted codes are limited, because they become metric labels and any server at the address can send arbitrary
+    # codes: rule 33 (bounded resources).
     code = problem.code if problem.code in _CODES else f"http_{status}"
     return HandshakeRejected(status, code, problem.detail, handshake)

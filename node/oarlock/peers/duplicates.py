@@ -1,10 +1,11 @@
 """Detects a second process that uses a member's node ID, for safety rule 39 (duplicate processes).
 
-A process that is rejected once is not yet a duplicate. It may be the restarted member, whose previous process lost
-power and left a stream open. That stream falls silent within an election timeout. If it is still open after two, both
+A process is rejected if another process with the same node ID is connected, but one rejection does not prove that it is
+a duplicate. It may be the restarted member, whose previous process lost power and left a stream open. Such a stream is
+closed for lack of data within one election timeout. If the stream is still open after two election timeouts, both
 processes were alive at the same time. Rejected members of other scopes are recorded here too.
 
-Time is counted in the transport's ticks, like the silence of a stream.
+Time is counted in the transport's ticks, which occur once per heartbeat interval.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import NamedTuple, TypeVar
 from oarlock.peers.handshake import Handshake, Process
 from oarlock.raft.types import NodeId
 
-MAX_TRACKED = 64  # A new record replaces the oldest one: rule 33 (bounded resources).
+MAX_TRACKED = 64  # At this limit, a new record replaces the oldest record: rule 33 (bounded resources).
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -23,7 +24,7 @@ V = TypeVar("V")
 
 class _Suspect(NamedTuple):
     handshake: Handshake
-    first: Process  # the process that was connected when this one arrived
+    first: Process  # the process that was connected when the suspected duplicate arrived
     since: int
 
 
@@ -56,9 +57,10 @@ class Duplicates:
     def rejects(self, handshake: Handshake) -> bool:
         """Returns True if the sender must be rejected, because a different process has its node ID.
 
-        A known duplicate stays rejected while the first process restarts, because it lacks the entries that the first
-        process has acknowledged. An older release sends no process ID, so its record also matches a later process at
-        that address. Such a record is only renewed while the first process is connected.
+        A known duplicate stays rejected while the first process restarts, because the duplicate lacks the entries that
+        the first process has acknowledged. An older release sends no process ID, so the record of such a duplicate also
+        matches any later process at the same address. That record is therefore renewed only while the first process is
+        connected, and otherwise expires.
         """
         key = handshake.node_id, handshake.process
         first = self._connected(handshake.node_id)

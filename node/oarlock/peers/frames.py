@@ -47,7 +47,7 @@ class FrameReader:
 
     def __init__(self) -> None:
         self._tail = bytearray()  # the start of an incomplete frame
-        self._missing = 0  # the bytes that it is known to lack; this avoids parsing a long frame for each chunk
+        self._missing = 0  # the bytes that `_tail` is known to lack; this avoids parsing a long frame for each chunk
 
     @property
     def buffered_bytes(self) -> int:
@@ -56,8 +56,8 @@ class FrameReader:
     def feed(self, chunk: bytes) -> list[bytes]:
         """Returns the payloads that `chunk` completes, in order.
 
-        Raises FrameError for an invalid frame. Earlier payloads in the same chunk are then lost, which could also
-        happen with a broken connection.
+        Raises FrameError for an invalid frame. Earlier payloads in the same chunk are then lost. That is acceptable,
+        because a broken connection could also lose them.
         """
         if self._tail:
             self._tail += chunk

@@ -2,7 +2,7 @@
 
 Invariants:
 * This module uses neither the clock nor the network.
-* `format_version` is read first, so that a handshake in an unknown format is rejected for that reason.
+* `format_version` is read first, so that a handshake in an unknown format is not reported as malformed.
 * Unknown fields are ignored, because a newer member may send more fields.
 """
 
@@ -49,12 +49,14 @@ class Handshake(Struct, frozen=True):
     """The identity that a member sends in the `oarlock-hello` header of a request or a response.
 
     * `cluster_id` is the effective cluster ID, or "" while the sender is Idle. See safety rule 16 (cluster ID binding).
-    * `ip` is tried before the host name in `peer_url`. It is "" if it is unknown.
+    * `ip` is the sender's IP address, or "" if unknown. Peers try this address before the host name in `peer_url`.
     * `version` is the highest cluster version that the sender supports. See safety rule 34 (mixed versions).
-    * `known` has the IP addresses of the peers that are connected to the sender. `moved` has the URLs of those peers
-      that are not at their configured URL. Two members that have both moved can thus find each other through a third.
+    * `known` has the IP addresses of the peers that are connected to the sender. `moved` has the advertised URLs of the
+      connected peers that are not at their configured URLs. Two members that have both moved can thus find each other
+      through a third member.
     * `machine` is the name of the state machine. `class_version` is the version of a custom state machine, or else 0.
-    * `access_at` is the index of the last entry known to the sender that enabled or disabled authentication, or 0.
+    * `access_at` is the index of the latest entry that enabled or disabled authentication, or 0 if the sender knows of
+      no such entry.
     * `scope` is the sender's scope, for safety rule 38 (copy isolation). `process_id` is generated randomly at each
       start, for safety rule 39 (duplicate processes). Older releases send neither.
     """
@@ -81,7 +83,7 @@ class Handshake(Struct, frozen=True):
 
 
 class LocalIdentity(Struct, frozen=True):
-    """This member's identity. It is requested again for each handshake, because an Idle member's identity changes."""
+    """This member's identity. The transport reads it for each handshake, because an Idle member's identity changes."""
 
     node_id: NodeId
     cluster_id: str
@@ -249,8 +251,9 @@ def check_identity(local: LocalIdentity, handshake: Handshake) -> HandshakeResul
 
     The scope is compared first, so that a member of another scope is never told that its ID was removed.
 
-    The target is compared next. An Idle member has no cluster ID and accepts any cluster, but only if the request is
-    addressed to its own node ID: safety rule 16 (cluster ID binding). A sender without a cluster is always rejected.
+    The target node ID is compared next. An Idle member has no cluster ID and accepts any cluster, but only if the
+    request is addressed to that member's node ID: safety rule 16 (cluster ID binding). A sender without a cluster is
+    always rejected.
     """
     if in_other_scope(local, handshake):
         return HandshakeResult.WRONG_SCOPE

@@ -1,10 +1,11 @@
-"""Implements the receiving end of a stream: opens it on the peer, reads it, and reopens it when it breaks.
+"""Implements the receiving end of a stream: requests it from the peer, reads it, and reopens it when it breaks.
 
 Invariants:
 * No data from a peer causes an exception outside this module. An invalid frame closes the stream, and an invalid
   message is dropped.
-* Every wait for the peer is limited: opening by a timeout, and reading by the silence limit.
-* Silence is counted in the transport's ticks, so that a pause of this process is not mistaken for a silent peer.
+* Every wait for the peer is limited. Opening has a timeout, and a stream is closed after `silence_seconds` without
+  data.
+* That time is counted in the transport's ticks, so that a pause of this process is not mistaken for a silent peer.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class Link:
         self._task = asyncio.create_task(self._run(), name=f"hear-{self.kind}-{self.peer}")
 
     def stop(self) -> asyncio.Task[None]:
-        """Stops the link, and returns the task to wait for. It may be called while the link delivers a message."""
+        """Stops the link, and returns the task to wait for. Calling this while the link delivers a message is safe."""
         assert self._task is not None, "stop() follows start()"
         self._task.cancel()
         return self._task
@@ -119,8 +120,8 @@ class Link:
             if self._opened_at != opened_at:
                 self._owner.counters.reconnects += 1
                 if loop.time() - self._opened_at > options.backoff_max_seconds:
-                    backoff = options.backoff_min_seconds  # Only a stream that lasted resets the backoff.
-            # The jitter keeps members that were disconnected together from reconnecting in lockstep. A nudge cannot
+                    backoff = options.backoff_min_seconds  # Only a long-lived stream resets the backoff.
+            # The jitter keeps members that were disconnected together from reconnecting in lockstep. `nudge` cannot
             # skip the first sleep, so two members that break each other's streams do not do so in a tight loop.
             await asyncio.sleep(options.backoff_min_seconds * rng.uniform(0.5, 1.0))
             with suppress(TimeoutError):

@@ -41,7 +41,7 @@ class ForwardedCommand(Struct, frozen=True, array_like=True, gc=False):
 class Forward(Struct, frozen=True, array_like=True, tag=14):
     """Asks the leader to propose commands. `request` is a number that the sender chooses.
 
-    A Forward is never sent twice, because of safety rule 8 (write outcomes).
+    A Forward is never sent twice, because its commands could then be applied twice (safety rule 8, write outcomes).
     """
 
     sender: NodeId
@@ -82,12 +82,13 @@ class ForwardReply(Struct, frozen=True, array_like=True, tag=15):
 class Report(Struct, frozen=True, array_like=True, tag=16):
     """A follower's report to the leader about its disk space and its state hashes.
 
-    * `low_on_space` is for safety rule 5 (disk failures and full disks).
+    * `low_on_space` is True if the follower is low on disk space. See safety rule 5 (disk failures and full disks).
     * `states` has pairs of a log index and a state hash, for safety rule 26 (state hash comparison). The follower
-      computed them itself, starting from the state at the log index `since`. That is None if it has no hashes yet.
+      computed the hashes itself, starting from the state at the log index `since`. `since` is None if the follower has
+      no hashes yet.
     * `outgrown` is True if the follower's host has almost no address space left for a larger state.
     * `asks` is True if the follower wants to receive a Compared message.
-    * `origin` is the active version of a custom state machine, and the hash of the state when it became active.
+    * `origin` is the active version of a custom state machine, and the state hash when that version became active.
 
     Older members ignore the fields that they do not know.
     """
@@ -113,10 +114,10 @@ class Diverged(Struct, frozen=True, array_like=True, tag=17):
 
 
 class Compared(Struct, frozen=True, array_like=True, tag=18):
-    """Sent by the leader of `term` after it has compared states. `alike` is True if no known state differs from its
-    own.
+    """Sent by the leader of `term` after it has compared state hashes.
 
-    It is sent only to members that ask for it, because older members do not know this message.
+    `alike` is True if no known state differs from the leader's state. This message is sent only to members that set
+    `Report.asks`, because older members cannot decode it.
     """
 
     sender: NodeId
@@ -128,8 +129,9 @@ class Compared(Struct, frozen=True, array_like=True, tag=18):
 class TakeState(Struct, frozen=True, array_like=True, tag=19):
     """Sent by the leader of `term` to a member whose `Report.origin` differs from the leader's.
 
-    The member replaces its state with this snapshot, and applies the log after it. Only members that run a custom state
-    machine receive this message, and every release that can run one knows it.
+    The member replaces its state with the snapshot that the message identifies, and then applies the later log entries.
+    Only members that run a custom state machine receive this message. Every release that supports custom state machines
+    can decode it.
     """
 
     sender: NodeId

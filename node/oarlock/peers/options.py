@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 class PeerOptions:
     """Timeouts and size limits of the transport.
 
-    The heartbeat interval and the silence limit follow Raft's heartbeat interval and election timeout. See safety rule
-    31 (peer handshake).
+    `heartbeat_seconds` follows Raft's heartbeat interval, and `silence_seconds` follows the election timeout. See
+    safety rule 31 (peer handshake).
     """
 
     heartbeat_seconds: float = 0.1  # an idle stream carries an empty frame this often
@@ -37,7 +37,6 @@ class PeerCounters:
     * `rejected` counts what this member rejected. The reason for a request is `unauthorized` or a HandshakeResult. The
       reason for a frame or a message is oversized, damaged, undecodable, misaddressed or wrong_stream.
     * `refused` counts this member's stream requests that a peer rejected, by error code.
-    arrived on a stream). `refused`: openings of ours that a peer refused, by its code.
     """
 
     frames_sent: int = 0

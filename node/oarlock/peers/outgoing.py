@@ -6,8 +6,8 @@ Invariants:
   not be duplicated.
 * While the queue is empty, a message is written to the connection immediately (`direct`). Waking a task to send it
   would cost as much as the message itself, and would add an event loop iteration to every commit.
-* Messages that the connection cannot accept are queued. They are sent as one batch, which is split at `chunk_bytes` so
-  that the connection's flow control applies between the pieces.
+* Messages that the connection cannot accept are queued, and later sent as one batch. The batch is split into pieces of
+  `chunk_bytes`, so that the connection's flow control applies between the pieces.
 * Time is counted in the transport's ticks, so that a pause of this process is not mistaken for a stalled peer.
 """
 
@@ -78,7 +78,7 @@ class Outbox:
         return self._closed
 
     def put(self, payload: bytes) -> bool:
-        """Sends or queues one message. An empty queue accepts a frame even if it is larger than the window.
+        """Sends or queues one message. An empty queue accepts even a frame that exceeds the window (its size limit).
 
         Returns False, and drops the message, if the window is full, the message is too long, or the stream is closed.
         The Raft core detects the loss through its heartbeats.

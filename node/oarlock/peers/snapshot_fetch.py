@@ -1,8 +1,9 @@
 """Downloads a snapshot from a peer with range requests, resumes after interruptions, and verifies the digest.
 
 Invariants:
-* The file's size comes from the snapshot offer, and no more than that is written, whatever the peer sends.
-* The download resumes after any data that the destination file already has. Only the final digest validates that data.
+* The file's size comes from the snapshot offer. Data beyond that size is never written, whatever the peer sends.
+* The download resumes after any data that the destination file already has. That data is not validated until the digest
+  of the complete file is checked.
 * Writing and hashing run in threads, in pieces that release the GIL. Every wait for the peer has a timeout.
 """
 
@@ -29,7 +30,7 @@ class SnapshotFetchFailed(Exception):
 
     * `gone`: the peer does not have the snapshot anymore.
     * `stalled`: no data arrived for `fetch_stall_seconds`.
-    * `refused`: the peer rejected the request. The message contains its error code.
+    * `refused`: the peer rejected the request. The exception's message contains the peer's error code.
     * `mismatch`: the size or the digest is wrong. If the digest is wrong, the file has been deleted.
     """
 
@@ -39,7 +40,7 @@ class SnapshotFetchFailed(Exception):
 
 
 class _Broken(Exception):
-    """A range request ended early. The next request resumes where it ended."""
+    """A range request ended early. The next request resumes after the last byte that was received."""
 
 
 async def fetch_file(
@@ -54,7 +55,7 @@ async def fetch_file(
 ) -> None:
     """Downloads the snapshot `meta` to `destination`. After each write, `on_progress` receives the file's size.
 
-    The file is closed and verified, but not synced, because the snapshot store publishes it. Raises
+    The file is closed and verified, but not synced, because the snapshot store syncs it when publishing it. Raises
     SnapshotFetchFailed, or OSError for the local disk.
     """
     loop = asyncio.get_running_loop()

@@ -2,8 +2,8 @@
 
 Invariants:
 * Bytes go from the socket to `on_chunk` in the event loop iteration in which they arrived, without a task in between.
-  After a pause, one iteration therefore delivers everything that is waiting in the sockets before any timer takes
-  effect. See safety rule 11 (heartbeats before data).
+  After a pause of this process, one iteration therefore delivers everything that is waiting in the sockets before any
+  timer takes effect. See safety rule 11 (heartbeats before data).
 * Only the response headers, up to MAX_HEAD_BYTES, and the data that arrived with them are buffered.
 
 Streams do not use httpx, because they are on the path of every commit. Reading a frame with httpx costs about 35 µs and

@@ -1,6 +1,7 @@
 """Holds the cluster tokens: the bearer token that this member sends, and the tokens that it accepts.
 
-A member accepts one token, or two during a token rotation. A request is compared with all of them in constant time.
+A member accepts one token, or two during a token rotation. The token of a request is compared with every accepted token
+in constant time.
 """
 
 from __future__ import annotations

@@ -3,9 +3,9 @@
 Invariants:
 * `send` never waits, and never raises because of a peer. A message is sent on the currently open stream, or dropped.
 * Callbacks run synchronously on the event loop, and may call back into the transport.
-* The peers are the members of the configuration, and guests. A guest has opened a stream, but is not in the
-  configuration that this member knows. This member receives from a guest for as long as the guest has a stream open,
-  because an Idle member must respond to a leader that it does not know yet.
+* The peers are the members of the configuration, and guests. A guest is a member that has opened a stream, but is not
+  in the configuration that this member knows. This member receives from a guest for as long as the guest has a stream
+  open, because an Idle member must respond to a leader that it does not know yet.
 
 The receiver opens each stream, and the messages flow in the response body:
 
@@ -82,21 +82,23 @@ class Transport:
     do not respond at their other addresses.
 
     Callbacks:
-    * `local()` returns this member's current identity. `local_id()` returns only its node ID, for each message.
+    * `local()` returns this member's current identity. `local_id()` returns only the node ID, and is called for every
+      incoming message.
     * `judge(handshake)` returns the runtime's decision on a request whose identity is valid, such as REMOVED for a
       tombstoned sender. Before an Idle member accepts a stream, it persists `handshake.cluster_id`, as safety rule 16
       (cluster ID binding) requires.
-    * `is_removed(id)` returns whether the ID is tombstoned. It is called if a request targets a different member.
+    * `is_removed(id)` returns whether the ID is tombstoned. It is called with the sender's ID if a request is addressed
+      to a different member.
     * `on_message(message)` receives a message that is addressed to this member and comes from the stream's peer.
     * `on_connected(id)`: both streams to the peer are open. `on_disconnected(id)`: one of them has closed.
     * `on_unheard(id)`: the data stream from the peer, which carries the replies to forwarded commands, has closed.
-    * `on_gone(id)`: all of the peer's addresses refuse connections, and no stream from it is open. This is repeated
-      after each attempt to connect.
-    * `on_handshake(handshake)` receives every accepted handshake, from requests and from responses. Its cluster
-      version is needed for safety rule 34 (mixed versions).
+    * `on_gone(id)`: all of the peer's addresses refuse connections, and no stream from the peer is open. The call is
+      repeated after each attempt to connect.
+    * `on_handshake(handshake)` receives every accepted handshake, from requests and from responses. The runtime needs
+      the cluster version in the handshake for safety rule 34 (mixed versions).
     * `on_removed(by)`: a member of the same cluster reports that this member's ID is tombstoned. See safety rule 10
       (membership never blocks votes).
-    * `on_stale(by)`: a configured member reports that it belongs to a different cluster.
+    * `on_stale(by)`: the configured member `by` reports that its cluster ID differs from this member's.
     * `on_double(handshake)`: a second process with a member's ID, or a member of another scope, was rejected. See
       safety rule 39 (duplicate processes).
     * `snapshot_file(digest)` returns the path of a complete snapshot to serve, or None.
@@ -183,8 +185,8 @@ class Transport:
     def set_peers(self, members: Iterable[Member]) -> None:
         """Sets the peers to the voters, outgoing voters and learners of the latest configuration, except this member.
 
-        The streams of a peer that has left the configuration are closed. When that peer reconnects, it is told if it
-        has been removed.
+        The streams of a peer that has left the configuration are closed. If that peer's ID is tombstoned, the peer is
+        told of its removal when it reconnects.
         """
         own = self._local_id()
         wanted = {member.id: member for member in members if member.id != own}
@@ -204,10 +206,10 @@ class Transport:
                 self._forget_if_gone(peer)
 
     def send(self, message: PeerMessage) -> bool:
-        """Queues a message for `message.to`. Returns False if it was dropped for lack of a stream or of window space.
+        """Queues a message for `message.to`. Returns False, and drops it, if no stream is open or the queue is full.
 
-        A Forward also needs the data stream from the peer. A restarted peer can receive from this member before this
-        member receives from it, and a reply that it sends in the meantime is lost.
+        A Forward is also dropped unless the data stream from the peer is open, because the reply would be lost. A
+        restarted peer may already be receiving from this member before this member can receive from the peer.
         """
         peer = self._peers.get(message.to)
         outbox = peer.outboxes.get(KINDS[message.__class__]) if peer is not None else None
@@ -277,8 +279,8 @@ class Transport:
     async def runs_at(self, url: str) -> bool:
         """Returns True if a different process with this member's node ID and scope responds at `url`.
 
-        This serves safety rule 39 (duplicate processes). Every release rejects a request from its own node ID without
-        side effects, and sends its handshake with the rejection.
+        This serves safety rule 39 (duplicate processes). In every release, a member rejects a request from its own node
+        ID without side effects, and sends its handshake with the rejection.
         """
         own = self.local_identity()
         try:
@@ -312,7 +314,10 @@ class Transport:
         return make_handshake(self.local_identity(), peer, kind, known, moved)
 
     def admit_answer(self, answer: Handshake) -> None:
-        """Raises HandshakeRejected if a second process responded, so that both streams come from one process."""
+        """Raises HandshakeRejected if the response is from a duplicate process.
+
+        This check ensures that both streams from a peer come from the same process.
+        """
         if self.duplicates.rejects(answer):
             raise HandshakeRejected(
                 409, HandshakeResult.DUPLICATE, f"{answer.peer_url} is a second process with this node ID", answer
@@ -321,7 +326,7 @@ class Transport:
             self._drop_outboxes(peer)
 
     def received_handshake(self, handshake: Handshake) -> None:
-        """Passes on an accepted handshake, and learns from it the addresses of peers that are not connected."""
+        """Passes an accepted handshake to `on_handshake`, and takes from it the addresses of unconnected peers."""
         for node_id in {**handshake.known, **handshake.moved}:
             peer = self._peers.get(node_id)
             if peer is None or peer.outboxes or self._hears(node_id):
@@ -389,7 +394,7 @@ class Transport:
         outbox = Outbox(
             handshake.node_id, kind, window_bytes=window, chunk_bytes=self.options.chunk_bytes, counters=self.counters
         )
-        if self._closed or self.duplicates.rejects(handshake):  # Either may have changed since `judge`.
+        if self._closed or self.duplicates.rejects(handshake):  # Either condition may have changed since `judge`.
             outbox.close()
             return outbox
         peer = self._peers.get(handshake.node_id)
@@ -431,7 +436,7 @@ class Transport:
     # --- internal ---------------------------------------------------------------------------------------------------
 
     def _places(self, member: Member) -> PeerAddresses:
-        """Returns the peer's known addresses. If the peer is unknown or has a different URL, uses the given URL."""
+        """Returns the peer's known addresses. If they are missing or have a different URL, uses `member.peer_url`."""
         peer = self._peers.get(member.id)
         if peer is not None and peer.places.peer_url == member.peer_url:
             return peer.places
@@ -442,12 +447,15 @@ class Transport:
         return link is not None and link.connected
 
     def _connected_process(self, node_id: NodeId) -> Process | None:
-        """Only an incoming stream shows that a peer is alive, because a stream to a host without power stays open."""
+        """Returns the process that sends on an open stream from the peer, if any.
+
+        Only an incoming stream shows that a peer is alive, because a stream to a host without power stays open.
+        """
         peer = self._peers.get(node_id)
         return next((link.process for link in peer.links.values() if link.connected), None) if peer else None
 
     def _drop_outboxes(self, peer: _Peer) -> None:
-        """Closes the streams to a process that a different process has replaced."""
+        """Closes the streams to a peer's previous process, after a different process has connected with its node ID."""
         for outbox in list(peer.outboxes.values()):
             outbox.abandon()
             self._detach(outbox)
